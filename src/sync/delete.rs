@@ -1,4 +1,5 @@
-//! Deletes listed files from a cluster, with one request for many where the cluster allows that.
+//! Deletes the files of a listing from a cluster. Files are deleted in batches if the cluster
+//! supports that, and one by one otherwise.
 
 use std::convert::Infallible;
 
@@ -49,14 +50,14 @@ pub async fn delete_listed(
 
     // Try each batch with one request, until that kind of request is refused, as it is by older
     // servers and some proxies.
-    let mut takes_many = true;
-    for files in steps(files) {
+    let mut supports_batches = true;
+    for files in batches(files) {
         let mut deleted = vec![false; files.len()];
-        if takes_many && !report.is_stopped() {
+        if supports_batches && !report.is_stopped() {
             match client.delete_unchanged(files).await {
                 Ok(done) => deleted = done.deleted,
                 Err(error) if error.code() == "precondition_failed" => {}
-                Err(error) if is_only_refused_for_many(&error) => takes_many = false,
+                Err(error) if is_only_refused_for_many(&error) => supports_batches = false,
                 Err(error) => {
                     let paths = files.iter().map(|it| &it.file.name[prefix.len()..]);
                     report.fail_all(&paths.collect::<Vec<_>>(), &error);
@@ -79,8 +80,9 @@ pub async fn delete_listed(
     }
 }
 
-/// Cuts a listing into the longest pieces that [`Client::delete_unchanged`] takes.
-fn steps<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a FileDetails]> {
+/// Splits a listing into the largest batches that [`Client::delete_unchanged`] accepts: up to
+/// `MAX_DELETIONS` files if none has an ETag attribute, and up to `MAX_BATCH` otherwise.
+fn batches<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a FileDetails]> {
     std::iter::from_fn(move || {
         let plain = files.iter().take(MAX_DELETIONS).take_while(|it| it.attributes.etag.is_none());
         let count = plain.count().max(MAX_BATCH).min(files.len());
@@ -88,7 +90,8 @@ fn steps<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a 
     })
 }
 
-/// Whether files can be deleted one by one, although the request for many has failed.
+/// Whether deleting the files one by one may still succeed after a batch request failed with
+/// `error`.
 pub fn is_only_refused_for_many(error: &Error) -> bool {
     error.code() == "needs_upgrade" || !affects_all_files(error)
 }

@@ -10,8 +10,9 @@ pub fn local_error(path: &Path, error: io::Error) -> Error {
     Error::Local { what: path.display().to_string(), error }
 }
 
-/// Whether other files would fail for the same reason: no server answers, accepts the client or has
-/// space, the address is wrong, the lock is lost, or the cluster is too old.
+/// Whether all other files would fail with the same error. That is so if no server responds, the
+/// client is not authorized, the cluster is full, the address is wrong, the lock is lost, or the
+/// cluster is too old.
 pub fn affects_all_files(error: &Error) -> bool {
     match error {
         // This refusal is not from a jangada server. A proxy may refuse just the files that are too
@@ -35,7 +36,7 @@ pub fn absent(detail: String) -> Error {
     Error::Refused(Refusal { status: 404, code, detail, retry_after: None })
 }
 
-/// The error if the destination no longer has what the plan has seen there.
+/// The error for a path that has changed in the destination since it was listed.
 pub(crate) fn changed_meanwhile() -> Error {
     let reason = "somebody has changed this path in the destination since the command began, so \
          it was left unchanged; check it, and run the command again";

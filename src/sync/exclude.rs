@@ -14,22 +14,27 @@ use crate::wildcard::Wildcard;
 pub struct Rules(Vec<Rule>);
 
 struct Rule {
-    /// Whether it begins with `+ `, and so exempts what it matches from later rules.
+    /// Whether the rule begins with `+ `, and so exempts the paths that it matches from later
+    /// rules.
     includes: bool,
     wildcard: Wildcard,
     start: Start,
+    /// Whether the pattern ends in `/`, and so matches only folders.
     only_folders: bool,
-    /// Whether it ends in `***`, with which `a/***` matches the folder `a`, too.
+    /// Whether the pattern ends in `***`. The pattern `a/***` matches the folder `a` itself, too.
     with_folder: bool,
 }
 
-/// Where in a path a match may begin. It always ends where the path does.
+/// Where in a path a match may begin. A match always extends to the end of the path.
 enum Start {
+    /// At the beginning of the path.
     Top,
     /// At a `/` that is put before the path, so that `**/a` matches `a`.
     BeforeTop,
-    /// At the name that has so many `/` behind it.
+    /// At the path component that is followed by this many `/`. The pattern `a/b` has one, so it is
+    /// matched against the last two components.
     FromEnd(usize),
+    /// At any path component.
     AnyName,
 }
 
@@ -37,13 +42,14 @@ enum Start {
 const LIMITS: Limits = Limits { bytes: 1 << 20, line: 4095 };
 
 impl Rules {
-    /// Whether a path is excluded, if the folders that it is in are not. The path of a folder ends
-    /// in `/`.
+    /// Whether the rules exclude this path. The caller must check its parent folders separately.
+    /// The path of a folder ends in `/`.
     pub fn excludes(&self, path: &[u8]) -> bool {
         self.0.iter().find(|rule| rule.matches(path)).is_some_and(|rule| !rule.includes)
     }
 
-    /// Adds a rule, or says why it is none.
+    /// Adds a rule, or returns why the text is not a valid rule. A lone `!` removes all earlier
+    /// rules.
     pub fn add(&mut self, text: &[u8]) -> Result<(), String> {
         if text == b"!" {
             self.0.clear();
@@ -125,15 +131,17 @@ impl Rule {
             Some(folder) if !self.with_folder => folder,
             _ => path,
         };
+
+        // The suffixes of the path that begin at a component, longest first.
         let starts = (0..text.len()).filter(|at| *at == 0 || text[at - 1] == b'/');
-        let mut ends = starts.map(|at| &text[at..]);
+        let mut suffixes = starts.map(|at| &text[at..]);
         match self.start {
             Start::Top => self.wildcard.matches(text),
             Start::BeforeTop => self.wildcard.matches(&[b"/", text].concat()),
             Start::FromEnd(slashes) => {
-                ends.nth_back(slashes).is_some_and(|end| self.wildcard.matches(end))
+                suffixes.nth_back(slashes).is_some_and(|suffix| self.wildcard.matches(suffix))
             }
-            Start::AnyName => ends.any(|end| self.wildcard.matches(end)),
+            Start::AnyName => suffixes.any(|suffix| self.wildcard.matches(suffix)),
         }
     }
 }

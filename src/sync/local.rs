@@ -9,6 +9,9 @@
 //! sticky bit. Without `-p`, an existing directory keeps its mode, and a new file or directory gets
 //! its stored mode minus the umask. A link is stored as in s3fs: as a file whose content is the
 //! target, with the metadata `mode=41471`.
+//!
+//! Paths are relative to the *top*, the root directory of the transfer. A parameter named `there`
+//! is the entry that the listing showed at a path, and `None` means that the path was unused.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,13 +30,13 @@ use crate::side::Entry;
 pub struct LocalFolder<'a> {
     files: &'a dyn FileSystem,
     dir: &'a Path,
-    /// The folders that were made writable for the time of the command, with their old modes.
+    /// The folders that are temporarily writable, with their original modes.
     opened: RefCell<BTreeMap<String, u32>>,
 }
 
 /// The permissions of the owner of a folder.
 const OWNER: u32 = 0o700;
-/// The longest target of a link, in bytes: that of Linux.
+/// The maximum length of a link's target on Linux, in bytes.
 pub(crate) const MAX_TARGET: u64 = 4095;
 
 impl<'a> LocalFolder<'a> {
@@ -47,8 +50,9 @@ impl<'a> LocalFolder<'a> {
         local_error(&self.dir.join(path), error)
     }
 
-    /// The place of a path. Neither a name from a server nor a link can lead outside of the folder.
-    /// Only the last part may be a link, which the caller must not follow.
+    /// Returns the full local path, after checking that neither a name from a server nor a link
+    /// leads outside the top. Only the last component may be a link, which the caller must not
+    /// follow.
     fn locate(&self, path: &str) -> io::Result<PathBuf> {
         if path.is_empty() {
             // The user has named the top, so that may be a link.
@@ -71,8 +75,9 @@ impl<'a> LocalFolder<'a> {
         self.files.symlink_metadata(&self.locate(path)?)
     }
 
-    /// The place of a path and what is there, provided that this is still what the walk has found
-    /// `there`. A folder only has to be one: its times change with what is in it.
+    /// Returns the full local path and its current metadata, if it exists. Fails if the path holds
+    /// anything other than the listed entry `there`. A listed folder only has to be a folder still,
+    /// because its times change with its contents.
     fn check(
         &self,
         path: &str,
@@ -87,6 +92,7 @@ impl<'a> LocalFolder<'a> {
             {
                 Ok((place, Some(found)))
             }
+            // The file system has found a file with another spelling of this name.
             (Ok(_), None) if !self.files.is_listed(&place) => Err(collision()),
             (Ok(_), _) => Err(changed_meanwhile()),
         }
@@ -110,12 +116,14 @@ impl<'a> LocalFolder<'a> {
         Ok((content, now.time_and_mode))
     }
 
-    /// Creates a folder that is no more open than `mode`, except to its owner.
+    /// Creates a folder that gives its group and others no more permissions than `mode` does.
     pub(crate) fn create_folder(&self, path: &str, mode: Option<u32>) -> Result<(), Error> {
         let failed = |error| self.error(path, hint_at_name(error));
         let place = if path.is_empty() {
             let top: PathBuf = self.dir.components().collect();
-            top.parent().map_or(Ok(()), |it| self.files.create_dir_all(it)).map_err(failed)?;
+            if let Some(parent) = top.parent() {
+                self.files.create_dir_all(parent).map_err(failed)?;
+            }
             top
         } else {
             self.locate(path).map_err(failed)?
@@ -132,12 +140,12 @@ impl<'a> LocalFolder<'a> {
         }
     }
 
-    /// Takes from the group and from others what `mode` does not give them, before anything is
-    /// written into a folder.
+    /// Removes from a folder the permissions for group and others that `mode` lacks. This is called
+    /// before anything is written into the folder.
     ///
     /// # Errors
-    /// If the folder is to be private, but is another user's. That a file system has no modes at
-    /// all is no error.
+    /// If the folder belongs to another user, and stays readable or searchable by others although
+    /// `mode` forbids that. A file system that has no modes causes no error.
     pub(crate) fn restrict(&self, path: &str, mode: u32) -> Result<(), Error> {
         let (place, Some(found)) = self.check(path, Some(&Entry::IMPLIED))? else { return Ok(()) };
         let excess = found.mode & !mode & 0o077;
@@ -155,8 +163,8 @@ impl<'a> LocalFolder<'a> {
         Ok(())
     }
 
-    /// Lets the owner write to a folder until [`restore_mode`](Self::restore_mode) is called. If
-    /// that fails, so do the changes in it, which say why.
+    /// Lets the owner write to a folder until [`restore_mode`](Self::restore_mode) is called. A
+    /// failure is ignored here, because the later changes in the folder will fail and report it.
     pub(crate) fn make_writable(&self, path: &str) {
         if let Ok((place, Some(found))) = self.check(path, Some(&Entry::IMPLIED))
             && found.mode & OWNER != OWNER
@@ -173,9 +181,11 @@ impl<'a> LocalFolder<'a> {
         self.files.set_mode(&place, mode).map_err(|error| self.error(path, error))
     }
 
-    /// Writes a file in the place of what was `there`. It gets the stored time and mode if it is to
-    /// `preserve` them; otherwise a new one is still no more open than the stored one. Returns
-    /// whether the file system has taken these attributes.
+    /// Downloads a file, which replaces the listed entry `there`.
+    ///
+    /// With `preserve`, the file gets the stored time and mode. Otherwise a new file still gives
+    /// its group and others no more permissions than the stored file does. Returns whether the file
+    /// system has accepted the time and the mode.
     pub(crate) async fn write_file(
         &self,
         path: &str,
@@ -186,27 +196,37 @@ impl<'a> LocalFolder<'a> {
     ) -> Result<bool, Error> {
         let failed = |error| self.error(path, hint_at_name(error));
         let (place, found) = self.check(path, there)?;
-        // Only the listing has the mode of a file from s3fs.
+
+        // Decide on the time and the mode. Only the listing has the mode of a file from s3fs.
         let stored = TimeAndMode::new(download.modified(), download.mode().or(listed.mode()));
         let time_and_mode = if preserve { stored } else { TimeAndMode::NONE };
+        let default_mode = if time_and_mode.mode().is_none() {
+            // The file is not executable, and its owner can always read and write it.
+            Some((stored.mode().unwrap_or(0o666) & 0o666) | 0o600)
+        } else {
+            None
+        };
+
+        // Write the file, which does not have its name yet.
         let old = found.as_ref().filter(|found| found.is_file());
-        let default_mode =
-            time_and_mode.mode().is_none().then(|| stored.mode().unwrap_or(0o666) & 0o666);
-        let default_mode = default_mode.map(|mode| mode | 0o600);
         let mut file = self.files.create_file(place, old, default_mode).map_err(failed)?;
-        // Whether this has worked is seen below: some file systems refuse, and others ignore it.
+        // The mode is verified at the end, because some file systems ignore it without an error.
         let _ = time_and_mode.set_mode_of(&mut *file);
         copy(download, &mut file, |_| {}).await?.map_err(failed)?;
         let has_time = time_and_mode.set_time_of(&mut *file).is_ok();
         file.sync().map_err(failed)?;
+
+        // Rename the file into place, unless the destination has changed during the download.
         let (place, found) = self.check(path, there)?;
-        file.rename(found.is_some()).map_err(|error| self.not_created(path, error))?;
+        let replace = found.is_some();
+        file.rename(replace).map_err(|error| self.not_created(path, error))?;
         Ok(has_time
             && time_and_mode.has_mode_of(&self.files.symlink_metadata(&place).map_err(failed)?))
     }
 
-    /// Makes a link in the place of what was `there`. Its target may be any, because nothing here
-    /// follows it.
+    /// Downloads a symbolic link, which replaces the listed entry `there`. Any target is allowed,
+    /// because a transfer never follows links. Returns whether the file system has accepted the
+    /// time.
     pub(crate) async fn write_link(
         &self,
         path: &str,
@@ -224,9 +244,8 @@ impl<'a> LocalFolder<'a> {
         let (place, found) = self.check(path, there)?;
         let made = self.files.create_link(&place, &target, found.is_some());
         made.map_err(|error| self.not_created(path, error))?;
-        Ok(TimeAndMode::new(download.modified().filter(|_| preserve), None)
-            .apply_to(self.files, &place)
-            .is_ok())
+        let modified = if preserve { download.modified() } else { None };
+        Ok(TimeAndMode::new(modified, None).apply_to(self.files, &place).is_ok())
     }
 
     fn not_created(&self, path: &str, error: io::Error) -> Error {
@@ -236,8 +255,8 @@ impl<'a> LocalFolder<'a> {
         }
     }
 
-    /// Gives a time and a mode to what is `there`. Returns those that it then has, and whether the
-    /// file system has taken the new ones. It may round the time.
+    /// Sets the time and the mode of the listed entry `there`. Returns the resulting time and mode,
+    /// and whether the file system has accepted the change. The file system may round the time.
     pub(crate) fn set_time_and_mode(
         &self,
         path: &str,
@@ -256,7 +275,7 @@ impl<'a> LocalFolder<'a> {
         Ok((TimeAndMode::of_local(&found), is_taken && time_and_mode.has_mode_of(&found)))
     }
 
-    /// Deletes a file, a link or an empty folder, if it is still what was `there`.
+    /// Deletes a file, a link or an empty folder, if it still matches the listed entry `there`.
     pub(crate) fn delete(&self, path: &str, there: &Entry) -> Result<(), Error> {
         let (place, Some(found)) = self.check(path, Some(there))? else { return Ok(()) };
         let deleted = if found.is_dir() {
@@ -272,15 +291,15 @@ impl<'a> LocalFolder<'a> {
         }
     }
 
-    /// Makes the file system list a file as this path spells it.
+    /// Renames a file on a case-insensitive file system, so that its name is spelled as in `path`.
     pub(crate) fn respell(&self, path: &str) -> Result<(), Error> {
         let respelled = self.locate(path).and_then(|place| self.files.respell(&place));
         respelled.map_err(|error| self.error(path, error))
     }
 }
 
-/// Copies a download. Calls `progress` with the size of each piece. The inner result is that of
-/// writing.
+/// Copies a download into a writer, and calls `progress` with the size of each piece. The outer
+/// error comes from the download, and the inner one from the writer.
 pub async fn copy(
     download: &mut Download<'_>,
     to: &mut impl Write,
@@ -301,7 +320,8 @@ fn collision() -> Error {
     Error::Conflict(reason.to_owned())
 }
 
-/// Whether a file system has no such attribute, or does not let this user set it.
+/// Whether the error means that the file system does not support an attribute, or that this user
+/// may not set it.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
     let refusals = [libc::EPERM, libc::ENOSYS, libc::ENOTSUP, libc::EOPNOTSUPP];
     error.raw_os_error().is_some_and(|code| refusals.contains(&code))

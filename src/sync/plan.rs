@@ -12,8 +12,9 @@ pub enum Compare {
     /// Every file is copied.
     #[default]
     Nothing,
-    /// The file has the size and time of its source, or else the same hash.
+    /// A file is not copied if it has the size and time of its source, or else the same hash.
     Times,
+    /// A file is not copied if it has the size and hash of its source.
     Hashes,
 }
 
@@ -24,56 +25,67 @@ pub(crate) enum Difference {
     Content,
     /// Only the hashes can tell whether the contents differ.
     Unknown,
+    /// The contents are taken to be equal, but the time or the mode differs.
     TimeAndMode,
 }
 
 /// What keeps a path from being created in the destination.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Obstacle<'a> {
-    /// A file where the source has a folder, or the reverse. This is its path.
+    /// The destination has a file where the source has a folder, or the reverse. Holds the path in
+    /// the destination.
     OtherKind(String),
-    /// Something that is left alone.
+    /// The destination has something at this path that the transfer must not touch, for this
+    /// reason.
     LeftOut(&'a str, &'a Reason),
 }
 
 impl Compare {
     /// How an entry differs from the one that has its path in the destination, if it does.
     pub(crate) fn difference(self, source: &Entry, dest: Option<&Entry>) -> Option<Difference> {
+        // Without a real entry to compare with, or without a comparison, the entry is copied.
         let Some(dest) = dest.filter(|dest| !dest.is_implied() && self != Self::Nothing) else {
             return Some(Difference::Content);
         };
         let has_other_time = source.time_and_mode.modified != dest.time_and_mode.modified;
-        if (source.kind, source.size) != (dest.kind, dest.size) || dest.is_corrupted() {
+        let needs_hashes = self == Self::Hashes || has_other_time || source.kind == Kind::Link;
+        if source.kind != dest.kind || source.size != dest.size || dest.is_corrupted() {
             Some(Difference::Content)
-        } else if source.size > 0
-            && (self == Self::Hashes || has_other_time || source.kind == Kind::Link)
-        {
+        } else if source.size > 0 && needs_hashes {
             Some(Difference::Unknown)
+        } else if source.time_and_mode.holds_for(dest.time_and_mode) {
+            None
         } else {
-            (!source.time_and_mode.holds_for(dest.time_and_mode)).then_some(Difference::TimeAndMode)
+            Some(Difference::TimeAndMode)
         }
     }
 }
 
-/// The entries that only the destination has, and that `--delete` may take.
+/// Returns the *surplus*: the entries that only the destination has, and that `--delete` may
+/// remove.
 ///
-/// What the source has skipped still exists there, so its counterpart stays. That does not go for
-/// exclusions, which the destination has applied by itself.
+/// A path that was skipped in the source still exists there, so it stays in the destination.
+/// Excluded paths need no such protection, because the destination's listing has applied the
+/// exclusions itself.
 pub(crate) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
     let is_skipped = |path| source.reason(path).is_some_and(|it| *it != Reason::Excluded);
     let paths = dest.entries.keys().filter(|path| {
-        let holds_something = is_folder(path) && dest.spares_below(path);
-        !(source.entries.contains_key(*path) || downwards(path).any(is_skipped) || holds_something)
+        let holds_left_out = is_folder(path) && dest.spares_below(path);
+        let is_kept =
+            source.entries.contains_key(*path) || downwards(path).any(is_skipped) || holds_left_out;
+        !is_kept
     });
     paths.cloned().collect()
 }
 
-/// Whether a surplus entry must go before something of the source can take its place.
+/// Whether a surplus entry must be deleted before the copy, because the source has a file where the
+/// destination has this entry or one of its parents as a folder, or the reverse.
 pub(crate) fn is_in_the_way(path: &str, source: &Side, surplus: &BTreeSet<String>) -> bool {
     downwards(path).any(|it| surplus.contains(it) && source.entries.contains_key(&other_kind(it)))
 }
 
-/// What is in the place of a path of the source, or of a folder that leads to it.
+/// Returns the first thing in the destination that blocks a source path or one of its parent
+/// folders.
 pub(crate) fn obstacle<'a>(path: &'a str, source: &Side, dest: &'a Side) -> Option<Obstacle<'a>> {
     downwards(path).skip(1).find_map(|step| {
         // A stored folder can have both `a` and `a/b`, and so may its copy.
@@ -81,12 +93,12 @@ pub(crate) fn obstacle<'a>(path: &'a str, source: &Side, dest: &'a Side) -> Opti
         if dest.entries.contains_key(&other) && !source.entries.contains_key(&other) {
             return Some(Obstacle::OtherKind(other));
         }
-        let reason = dest.reason(step).filter(|_| !dest.entries.contains_key(step));
-        reason.map(|reason| Obstacle::LeftOut(step, reason))
+        let reason = dest.reason(step)?;
+        if dest.entries.contains_key(step) { None } else { Some(Obstacle::LeftOut(step, reason)) }
     })
 }
 
-/// The path of the folder that has the name of a file, or the reverse.
+/// Turns the file path `a` into the folder path `a/`, and the reverse.
 fn other_kind(path: &str) -> String {
     path.strip_suffix('/').map_or_else(|| format!("{path}/"), str::to_owned)
 }

@@ -19,9 +19,9 @@ pub enum Action {
     Delete,
 }
 
-/// Keeps account of what a transfer has changed, skipped and failed at.
+/// Records the changes, skips and failures of a transfer.
 pub trait Reporter {
-    /// Records a change, for which so many `bytes` were copied.
+    /// Records a change. `bytes` is the number of bytes that were copied for it.
     fn done(&self, action: Action, path: &str, bytes: u64);
 
     /// Records that something is skipped. That alone is no failure.
@@ -41,7 +41,7 @@ pub trait Reporter {
     /// Records a warning.
     fn warn(&self, warning: String);
 
-    /// Takes note of what the rules of a bucket are going to do to the files of an upload.
+    /// Records what the bucket's rules will do to the files of an upload.
     fn foresee(&self, _effects: &RuleEffects) {}
 
     /// Whether a failure has been recorded.

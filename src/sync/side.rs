@@ -1,5 +1,8 @@
 //! Describes the source or the destination of a folder transfer at one moment. Local and stored
 //! folders are listed in the same form, a [`Side`], so that any two can be compared.
+//!
+//! The *top* is the root folder of the transfer. A stored folder's *marker* is the empty file, with
+//! a name that ends in `/`, that holds the folder's attributes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,11 +15,11 @@ use crate::file_system::{Kind, Metadata};
 /// The source or the destination of a transfer. Paths are relative to its top.
 #[derive(Clone, Default)]
 pub struct Side {
-    /// The path of a folder ends in `/`, and that of the top is empty. Every folder that holds
-    /// something has an entry, so there is none only if the top does not exist.
+    /// The entries by path. The path of a folder ends in `/`, and the top's path is empty. Every
+    /// non-empty folder has an entry, so the map is empty only if the top does not exist.
     pub entries: BTreeMap<String, Entry>,
-    /// What is there, but is left alone with all below it. These paths never end in `/`, and need
-    /// not be UTF-8.
+    /// The paths that exist but that the transfer does not touch, nor anything below them. These
+    /// paths never end in `/`, and need not be UTF-8.
     pub left_out: BTreeMap<Vec<u8>, Reason>,
 }
 
@@ -30,6 +33,7 @@ pub struct Entry {
     pub(crate) origin: Origin,
 }
 
+/// Where an entry was listed.
 #[derive(Clone)]
 pub(crate) enum Origin {
     Local(Status),
@@ -38,11 +42,12 @@ pub(crate) enum Origin {
     Implied,
 }
 
-/// What tells whether a local file has been touched, besides its size, time and mode.
+/// The data that shows whether a local file has changed, besides its size, time and mode.
 #[derive(Clone, Copy)]
 pub(crate) struct Status {
+    /// The time of the last status change (ctime).
     changed: (i64, i64),
-    /// The inode of a file that has several names.
+    /// The inode, if the file has several hard links.
     shared: Option<u64>,
 }
 
@@ -55,7 +60,7 @@ pub enum Reason {
     Link,
     /// It is a device, a pipe or a socket.
     Special,
-    /// It is a lock, or another file that belongs to whoever renews it.
+    /// It is a lock, or another file with a TTL, which belongs to the client that renews it.
     TimeToLive,
     /// No stored file can have its name; the text says why.
     BadName(String),
@@ -63,11 +68,11 @@ pub enum Reason {
     Unreadable(String),
     /// It is the `lost+found` of a volume, which only root can read.
     LostAndFound,
-    /// Its content is there, but the file system does not take its mode or its time.
+    /// Its content was copied, but the file system did not accept its mode or its time.
     AttributesNotKept,
     /// It would have been deleted, but something has failed.
     AfterFailure,
-    /// It would have been deleted, but for `--max-delete`.
+    /// It was not deleted, because `--max-delete` was exceeded.
     MaxDelete,
     /// The command has stopped at an error that all files would have.
     NotTried,
@@ -93,6 +98,7 @@ impl Entry {
         self.stored().is_some_and(|stored| stored.corrupted)
     }
 
+    /// The entry of a folder about which nothing is known except that it exists.
     pub(crate) const IMPLIED: Self = Self {
         kind: Kind::Folder,
         size: 0,
@@ -109,11 +115,12 @@ impl Entry {
         Some(Self { kind, size, time_and_mode: TimeAndMode::of_local(found), origin })
     }
 
-    /// Whether a local file is still what this entry has seen.
+    /// Whether a local file is unchanged since it was listed as this entry.
     ///
-    /// Inodes alone cannot tell: those of FAT and of many FUSE file systems change by themselves.
-    /// The time of the last status change can, except for a file with several names, where it also
-    /// changes if the same command replaces one of the others.
+    /// Inode numbers cannot show this, because they are not stable on FAT and many FUSE file
+    /// systems, so the ctime is compared. The exception is a file with several hard links, whose
+    /// inode is compared: its ctime also changes when this transfer replaces one of the other
+    /// links.
     pub(crate) fn is_still(&self, found: &Metadata) -> bool {
         let (Origin::Local(status), Some(now)) = (&self.origin, Self::of_local(found)) else {
             return false;
@@ -134,7 +141,7 @@ impl Entry {
         }
     }
 
-    /// Whether it is a local file that has other names, too.
+    /// Whether this is a local file with several hard links.
     pub(crate) fn is_shared(&self) -> bool {
         matches!(self.origin, Origin::Local(Status { shared: Some(_), .. }))
     }
@@ -187,13 +194,14 @@ pub(crate) fn is_folder(path: &str) -> bool {
     path.is_empty() || path.ends_with('/')
 }
 
-/// The folder that a path is in, and the name in it, without the `/` of a folder.
+/// Splits a path into its parent folder and its last component, without any trailing `/`.
 pub(crate) fn split(path: &str) -> (&str, &str) {
     let path = path.trim_end_matches('/');
     path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
 }
 
-/// The top, the folders that lead from there to a path, and the path itself.
+/// Returns the path's ancestors from the top down, and then the path itself. For `a/b`, these are
+/// the empty path, `a/` and `a/b`.
 pub(crate) fn downwards(path: &str) -> impl Iterator<Item = &str> {
     let folders = path.match_indices('/').map(|(slash, _)| &path[..=slash]);
     [""].into_iter().chain(folders).chain((!is_folder(path)).then_some(path))

@@ -14,12 +14,13 @@ use jangada_text::twins::composed;
 use crate::file_system::Metadata;
 use crate::side::{Side, is_folder, split};
 
-/// Moves each entry of `dest` that `find` returns for a path of `source` to that path, so that the
-/// two are compared and the entry does not count as surplus. Returns the paths that differ in case,
-/// each with its name in the destination.
+/// Finds the entries of `dest` that are the same file as a path of `source` under another spelling,
+/// and moves them to the source's path in the listing. The two are then compared, and `--delete`
+/// does not remove the entry. `find` looks a path up in the local file system. Returns the paths
+/// that differ in case, each with its name in the destination.
 ///
-/// An entry is not moved if the source has its own spelling, too. The other path then collides with
-/// it, and fails when it is to be created.
+/// An entry is not moved if the source also has the entry's own spelling. The source's other
+/// spelling then collides with the entry, and fails when it is created.
 pub(crate) fn match_spellings(
     source: &Side,
     dest: &mut Side,
@@ -53,12 +54,13 @@ pub(crate) fn match_spellings(
             names
         });
         let end = if found.is_dir() { "/" } else { "" };
-        let is_it = |listed: &&String| {
+        let is_same_file = |listed: &&String| {
             let entry = dest.entries.get(&format!("{folder}{listed}{end}"));
             entry.is_some_and(|it| it.is_still(&found))
                 && !has(source, &format!("{folder}{listed}"))
         };
-        let Some(listed) = unclaimed.get(&folded(path)).and_then(|it| it.iter().find(is_it)) else {
+        let candidates = unclaimed.get(&folded(path));
+        let Some(listed) = candidates.and_then(|names| names.iter().find(is_same_file)) else {
             continue;
         };
 
@@ -71,7 +73,7 @@ pub(crate) fn match_spellings(
     respelled
 }
 
-/// Gives another path to an entry, and to all that is in it.
+/// Changes the path of an entry in the listing, and the paths of everything below it.
 fn move_entries(side: &mut Side, old: &str, new: &str) {
     let is_moved = |path: &[u8]| {
         if is_folder(old) { path.starts_with(old.as_bytes()) } else { path == old.as_bytes() }
@@ -88,13 +90,14 @@ fn move_entries(side: &mut Side, old: &str, new: &str) {
     }
 }
 
-/// A name without what a file system may change when it stores it: HFS+ decomposes characters, and
-/// FAT drops dots and blanks at the end.
+/// Removes the differences that a file system may introduce when it stores a name: HFS+ decomposes
+/// characters, and FAT drops trailing dots and spaces.
 fn normalized(name: &str) -> String {
     composed(name.trim_end_matches(['.', ' '])).into_owned()
 }
 
-/// What all paths have in common that some file system takes for the same one.
+/// Normalizes and case-folds a path. Two paths that some file system treats as equal have the same
+/// result.
 pub(crate) fn folded(path: &str) -> String {
     let names = path.split_terminator('/').map(|it| normalized(it).to_lowercase().to_uppercase());
     names.collect::<Vec<_>>().join("/")

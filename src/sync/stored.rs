@@ -4,6 +4,9 @@
 //! Every change is conditional on the listed version, or on the name being unused. A transfer
 //! therefore never overwrites a file that was written, or a lock that was acquired, after the
 //! listing.
+//!
+//! A parameter named `there` is the entry that the listing showed at a path. A folder's *marker* is
+//! the empty file, with a name that ends in `/`, that holds the folder's attributes.
 
 use jangada_client::{
     Client, Content, Download, Error, FileDetails, Precondition, PutOptions, ReadOptions,
@@ -21,7 +24,7 @@ pub struct StoredFolder<'a> {
     pub(crate) client: &'a Client,
     pub(crate) prefix: &'a str,
     consistency: Consistency,
-    /// Whether a file is stored whatever has its name, because the folder could not be listed.
+    /// Whether uploads overwrite unconditionally, because the folder could not be listed.
     pub replaces_unseen: bool,
 }
 
@@ -90,7 +93,7 @@ impl<'a> StoredFolder<'a> {
         format!("{}{path}", self.prefix)
     }
 
-    /// Stores a file, a link or the marker of a folder in the place of what was `there`.
+    /// Stores a file, a link or a folder's marker, which replaces the listed entry `there`.
     pub(crate) async fn put(
         &self,
         path: &str,
@@ -110,7 +113,7 @@ impl<'a> StoredFolder<'a> {
         self.client.put_with(&name, content, &options, |_| {}).await.map(drop).map_err(explain)
     }
 
-    /// Copies a stored file to a path, in the place of what was `there`.
+    /// Copies a stored file to a path, where it replaces the listed entry `there`.
     pub(crate) async fn copy(
         &self,
         from: &str,
@@ -198,7 +201,8 @@ fn kind_of(details: &FileDetails) -> Kind {
 /// Returns what a stored file becomes on a local disk.
 pub(crate) fn local_form(name: &str, attributes: &Attributes) -> (Kind, TimeAndMode) {
     let Attributes { modified, mode, .. } = *attributes;
-    // Without the bits of its type, the number is some other program's.
+    // The metadata counts as an s3fs mode only if it has the expected file type bits. Any other
+    // number was written by another program.
     let of_s3fs = |bits| s3fs_mode(attributes).filter(|it| it & TYPE_BITS == bits).map(u32::from);
     match s3fs_mode(attributes) {
         _ if is_folder(name) => {
@@ -219,7 +223,7 @@ fn entry_of(details: FileDetails) -> Entry {
     }
 }
 
-/// The condition that a name still has what the listing has shown, which may be nothing.
+/// The precondition that a name still has its listed version, or is still unused.
 fn if_unchanged(there: Option<&Entry>) -> Precondition {
     there.and_then(Entry::stored).map_or(Precondition::Absent, version_of)
 }
@@ -228,7 +232,8 @@ fn version_of(details: &FileDetails) -> Precondition {
     Precondition::Version(details.file.uuid, details.file.revision)
 }
 
-/// Rewords the refusal of a condition that the user has not written.
+/// Rewords a failed precondition, because the transfer added it and the user knows nothing about
+/// it.
 fn explain(error: Error) -> Error {
     match error.code() {
         "name_exists" | "precondition_failed" => changed_meanwhile(),

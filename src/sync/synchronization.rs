@@ -25,11 +25,11 @@ pub struct Synchronization {
     pub dir: PathBuf,
     /// The prefix of the stored names, which ends in `/`.
     pub prefix: String,
-    /// What is left alone on both sides.
+    /// The exclude rules, which apply to both sides.
     pub rules: Rules,
     /// Whether the stored folder is the source.
     pub down: bool,
-    /// Whether what only the destination has is deleted.
+    /// Whether entries that only the destination has are deleted.
     pub delete: bool,
     /// If more than this would be deleted, nothing is.
     pub max_delete: Option<usize>,
@@ -41,7 +41,8 @@ pub struct Synchronization {
     pub checksum: bool,
     /// Whether folders are only made for the files in them.
     pub files_only: bool,
-    /// The client's time, by which expiry is judged if the server is too old to do that.
+    /// The client's current time. It is used to predict which files will expire if the server is
+    /// too old to predict that itself.
     pub now: Option<Timestamp>,
 }
 
@@ -57,7 +58,8 @@ impl Synchronization {
     /// Lists the stored folder, which need not exist if it is the destination.
     pub async fn list_stored(&self, client: &Client) -> Result<Side, Error> {
         if self.down && self.delete {
-            // The listing leaves out the files outside a scope, which would look deleted.
+            // A scoped token's listing omits the files outside its scope, so `--delete` would
+            // remove their local copies.
             let scope = client.scope().await?;
             if !scope.is_empty() && !scope.iter().any(|it| self.prefix.starts_with(it)) {
                 return Err(Error::InvalidRequest(format!(

@@ -14,8 +14,8 @@ use crate::side::{Entry, Reason, Side, is_folder};
 use crate::spelling::folded;
 
 impl Side {
-    /// Reads all below `dir`, whose files correspond to the stored names that begin with `prefix`.
-    /// `excludes` is asked about each path, which ends in `/` for a folder.
+    /// Lists everything below `dir`, whose files correspond to the stored names that begin with
+    /// `prefix`. `excludes` is asked about each path, which ends in `/` for a folder.
     ///
     /// # Errors
     /// If `dir` itself cannot be read.
@@ -51,7 +51,7 @@ impl Side {
             for Child { name, is_dir, metadata } in children {
                 let path = [folder.as_bytes(), name.as_bytes()].concat();
                 let examined = match metadata {
-                    _ if excludes(&with_end(&path, is_dir)) => Err(Reason::Excluded),
+                    _ if excludes(&with_slash_if_folder(&path, is_dir)) => Err(Reason::Excluded),
                     Ok(found) => examine(&found, prefix, &path, with_links),
                     // The entry was deleted after its folder was listed.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -59,7 +59,9 @@ impl Side {
                 };
                 match examined {
                     Ok((path, entry)) => {
-                        folders.extend(is_folder(&path).then(|| path.clone()));
+                        if is_folder(&path) {
+                            folders.push(path.clone());
+                        }
                         side.entries.insert(path, entry);
                     }
                     Err(reason) => drop(side.left_out.insert(path, reason)),
@@ -70,8 +72,8 @@ impl Side {
         Ok(side)
     }
 
-    /// Reads only as much of `dir` as a copy of `source` can touch: it may be a whole home
-    /// directory.
+    /// Lists only the paths in `dir` that a copy of `source` can touch, because `dir` may be a
+    /// whole home directory.
     ///
     /// # Errors
     /// If `dir` exists, and cannot be read.
@@ -92,6 +94,7 @@ impl Side {
     }
 }
 
+/// Returns the path and the entry for a local file, or the reason why it is left out.
 fn examine(
     found: &Metadata,
     prefix: &str,
@@ -102,12 +105,12 @@ fn examine(
     if entry.kind == Kind::Link && !with_links {
         return Err(Reason::Link);
     }
-    let path = String::from_utf8(with_end(path, entry.kind == Kind::Folder));
+    let path = String::from_utf8(with_slash_if_folder(path, entry.kind == Kind::Folder));
     let path = path.map_err(|_| Reason::BadName("it is not UTF-8".to_owned()))?;
     FileName::extended(&format!("{prefix}{path}")).map_err(|it| Reason::BadName(it.to_string()))?;
     Ok((path, entry))
 }
 
-fn with_end(path: &[u8], is_folder: bool) -> Vec<u8> {
+fn with_slash_if_folder(path: &[u8], is_folder: bool) -> Vec<u8> {
     [path, if is_folder { b"/" } else { b"" }].concat()
 }

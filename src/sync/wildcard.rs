@@ -1,8 +1,8 @@
 //! Matches the patterns of `sync --exclude`, with the wildcards of rsync: `?`, `*`, `**`, classes
 //! and escapes. They match bytes, not characters.
 //!
-//! The libraries for globs differ from rsync in `**` inside a name, in classes and in escapes, and
-//! every difference is a file that `--delete` should have spared.
+//! No glob library is used, because those differ from rsync in `**` inside a name, in classes and
+//! in escapes. Any difference could make `--delete` remove a file that the user has excluded.
 
 /// A pattern that must match all of a text.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ impl Wildcard {
     /// Parses a pattern. As in rsync, a backslash is an escape only if there is a `*`, `?` or `[`.
     ///
     /// # Errors
-    /// If rsync would take the pattern, and then match nothing with it.
+    /// If the pattern is one that rsync accepts but that never matches.
     pub(crate) fn parse(pattern: &[u8]) -> Result<Self, String> {
         let has_wildcards = pattern.iter().any(|byte| b"*?[".contains(byte));
         let mut tokens = Vec::new();
@@ -52,7 +52,7 @@ impl Wildcard {
 
     /// Whether it matches the text. The time is at most the product of the two lengths.
     pub(crate) fn matches(&self, text: &[u8]) -> bool {
-        // Most patterns end in an extension or a name, and most texts in another.
+        // Fast path: most patterns end in a literal byte, and most texts end in a different one.
         if matches!(self.0.last(), Some(Token::Byte(last)) if text.last() != Some(last)) {
             return false;
         }
@@ -61,10 +61,13 @@ impl Wildcard {
         reached[0] = true;
         for token in &self.0 {
             if matches!(token, Token::InName | Token::Anything) {
+                // A star may match nothing, or extend any match by one byte after another.
                 for (at, byte) in text.iter().enumerate() {
                     reached[at + 1] |= reached[at] && token.takes(*byte);
                 }
             } else {
+                // The token consumes exactly one byte. Going backwards reads each old value before
+                // it is overwritten.
                 for (at, byte) in text.iter().enumerate().rev() {
                     reached[at + 1] = reached[at] && token.takes(*byte);
                 }

@@ -2,6 +2,9 @@
 //!
 //! Unlike a folder transfer, it fetches files in archive order, many per request, and flushes the
 //! file system to disk once at the end. When run again, it compares the contents of existing files.
+//!
+//! An *extent* is a byte range of a chunk in the archive, and a file's content is a list of
+//! extents. A *draft* is a local file that is still being written, under a temporary name.
 
 mod target;
 
@@ -24,10 +27,11 @@ use crate::local::LocalFolder;
 use crate::side::{Entry, downwards, is_folder, split};
 use crate::stored::local_form;
 
-/// How many batches of small files, and how many large files, are under way at a time.
+/// How many batches of small files, or how many large files, are written concurrently.
 const PARALLEL: usize = 4;
+/// A file above this size is streamed on its own, instead of being fetched in a batch.
 const LARGE_BYTES: u64 = 8 << 20;
-/// A file counts as this large at least, which limits the files of a batch.
+/// The minimum size that a file counts for in a batch. This limits the number of files per batch.
 const LEAST_BYTES: usize = 8 << 10;
 
 /// What an extraction has done.
@@ -41,6 +45,7 @@ pub struct Extracted {
     pub failed: BTreeMap<String, Error>,
 }
 
+/// The state of one call of `extract`.
 struct Extraction<'a> {
     chunks: &'a Chunks,
     dir: &'a Path,
@@ -87,8 +92,10 @@ pub async fn extract(
 
     // Write the files in log order: small ones in batches, then large ones as streams.
     files.sort_by_cached_key(|it| it.details.info.index);
-    let is_large =
-        |it: &&ArchivedFile| it.details.info.size > LARGE_BYTES && form_of(it).0 == Kind::File;
+    let is_large = |file: &&ArchivedFile| {
+        let (kind, _) = form_of(file);
+        file.details.info.size > LARGE_BYTES && kind == Kind::File
+    };
     let (large, small): (Vec<_>, Vec<_>) = files.into_iter().partition(is_large);
     let small = batches(&small, |it| LEAST_BYTES.max(it.details.info.size as usize));
     stream::iter(small)
@@ -123,8 +130,8 @@ pub async fn extract(
     Ok(this.done.into_inner())
 }
 
-/// Returns the names of the files that [`extract`] would write, each with whether it would replace
-/// another, and what it would report of the other files. It changes nothing.
+/// Performs a dry run of [`extract`]. Returns the names that it would write, each with whether a
+/// local file would be replaced, and its report on all other files.
 pub async fn plan_extraction<'a>(
     point: &'a Files,
     dir: &Path,
@@ -145,7 +152,11 @@ pub async fn plan_extraction<'a>(
         }
     }
     for folder in point.files.iter().map(name_of).filter(|it| is_folder(it)) {
-        if dir.join(folder).is_dir() { others.present += 1 } else { written.push((folder, false)) }
+        if dir.join(folder).is_dir() {
+            others.present += 1;
+        } else {
+            written.push((folder, false));
+        }
     }
     (written, others)
 }
@@ -198,23 +209,34 @@ impl Extraction<'_> {
         created
     }
 
+    /// Restores a batch of small files, whose contents are fetched together.
     async fn write_small(&self, batch: &[&ArchivedFile]) -> Result<(), Error> {
+        // Find out which files must be written.
         let targets =
             Vec::from_iter(batch.iter().map(|it| Target::new(self.dir, it, self.replace)));
-        let examined =
-            on_thread(|| Vec::from_iter(targets.into_iter().map(|mut it| (it.is_needed(), it))))
-                .await;
-        let needed = batch.iter().zip(&examined).filter(|(_, (it, _))| matches!(it, Ok(true)));
+        let examine = |mut target: Target| (target.repair_or_needs_write(), target);
+        let examined = on_thread(move || Vec::from_iter(targets.into_iter().map(examine))).await;
+
+        // Fetch the contents of those files.
+        let needed = batch.iter().zip(&examined);
+        let needed = needed.filter(|(_, (needs_write, _))| matches!(needs_write, Ok(true)));
         let extents = Vec::from_iter(needed.flat_map(|(file, _)| file.extents.iter().cloned()));
         let fetched = self.chunks.fetch_extents(&extents).await?;
-        let jobs = Vec::from_iter(batch.iter().zip(examined).map(|(file, (is_needed, target))| {
-            let pieces =
-                is_needed.and_then(|it| it.then(|| fetched.pieces(&file.extents)).transpose());
-            move || {
-                pieces?
-                    .map_or(Ok(target.is_repaired), |pieces| target.write(&pieces).map(|()| true))
-            }
-        }));
+
+        // Write the files on a blocking thread. Each job returns whether it has changed its file.
+        let jobs =
+            Vec::from_iter(batch.iter().zip(examined).map(|(file, (needs_write, target))| {
+                let pieces = match needs_write {
+                    Ok(true) => fetched.pieces(&file.extents).map(Some),
+                    Ok(false) => Ok(None),
+                    Err(error) => Err(error),
+                };
+                move || match pieces {
+                    Ok(Some(pieces)) => target.write(&pieces).map(|()| true),
+                    Ok(None) => Ok(target.is_repaired),
+                    Err(error) => Err(error),
+                }
+            }));
         let outcomes = on_thread(|| Vec::from_iter(jobs.into_iter().map(|job| job()))).await;
         for (file, outcome) in batch.iter().zip(outcomes) {
             self.record(name_of(file), outcome);
@@ -227,6 +249,7 @@ impl Extraction<'_> {
     /// or mode.
     async fn write_large(&self, file: &ArchivedFile) -> Result<bool, Error> {
         let mut target = Target::new(self.dir, file, self.replace);
+        // Without a hash of the whole file, an existing file is compared extent by extent.
         if let Some(last) = file.extents.last_chunk::<1>()
             && !file.details.info.hash.is_known()
         {
@@ -234,8 +257,10 @@ impl Extraction<'_> {
         }
 
         // Skip a file that is already there. Otherwise resume the draft of an earlier run, if any.
-        let resume = |mut target: Target| {
-            target.is_needed().map(|is_needed| (is_needed.then(|| target.resume()), target))
+        let resume = |mut target: Target| -> Result<_, Error> {
+            let needs_write = target.repair_or_needs_write()?;
+            let resumed = if needs_write { Some(target.resume()) } else { None };
+            Ok((resumed, target))
         };
         let (resumed, target) = on_thread(move || resume(target)).await?;
         let Some(resumed) = resumed else {
@@ -279,10 +304,12 @@ fn name_of(file: &ArchivedFile) -> &str {
     file.details.info.name.as_str()
 }
 
+/// Returns the kind, and the time and mode, that an archived file gets on a local disk.
 fn form_of(file: &ArchivedFile) -> (Kind, TimeAndMode) {
     local_form(name_of(file), &file.details.attributes)
 }
 
+/// Runs blocking work on tokio's thread pool.
 #[expect(clippy::disallowed_methods, reason = "no simulation writes to the real disk")]
 async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("invariant: the work does not panic")

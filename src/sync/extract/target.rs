@@ -1,5 +1,6 @@
-//! Writes one file from an archive. The file has a temporary name until it is complete. That name
-//! is derived from the file's UUID, so the next run can resume an interrupted download.
+//! Writes one file from an archive to the local disk. Until the file is complete it is a *draft*,
+//! with a temporary name. That name is derived from the file's UUID, so the next run can resume an
+//! interrupted download.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -23,14 +24,18 @@ use crate::local::{MAX_TARGET, is_refusal};
 /// A file or a link that is to be restored. All methods block.
 pub(super) struct Target {
     path: PathBuf,
+    /// The temporary name of the file.
     draft: PathBuf,
     kind: Kind,
     time_and_mode: TimeAndMode,
     size: u64,
     hash: ContentHash,
+    /// The file's content as a list of *extents*: each is the hash of a chunk, and a byte range in
+    /// that chunk.
     extents: Vec<(ContentHash, Range<usize>)>,
+    /// Whether an existing local file may be changed.
     replace: bool,
-    /// Whether it had the right content, and has been given its time or its mode.
+    /// Whether the local file already had the right content, and only its time or mode was set.
     pub(super) is_repaired: bool,
 }
 
@@ -53,7 +58,8 @@ impl Target {
         }
     }
 
-    /// Makes the last extent comparable, which may be only a part of its chunk.
+    /// Replaces the last extent with the hash of its `bytes`. That extent may cover only a part of
+    /// its chunk, and then the chunk's hash cannot verify it.
     pub(super) fn set_last_extent(&mut self, bytes: &[u8]) {
         self.extents.pop();
         self.extents.push((blake3::hash(bytes).into(), 0..bytes.len()));
@@ -63,9 +69,9 @@ impl Target {
         local_error(&self.path, error)
     }
 
-    /// Returns whether it has to be written, or why it must not be. If only its time or its mode is
-    /// wrong, that is fixed.
-    pub(super) fn is_needed(&mut self) -> Result<bool, Error> {
+    /// Returns whether the file must be written. If the content is right and `replace` is set,
+    /// repairs a wrong time or mode in place. Fails if a local file is in the way.
+    pub(super) fn repair_or_needs_write(&mut self) -> Result<bool, Error> {
         let Some(found) = self.compare()? else { return Ok(true) };
         if self.replace && !self.time_and_mode.holds_for(found) {
             let set = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
@@ -86,9 +92,8 @@ impl Target {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             found => found.map_err(|it| self.error(it))?,
         };
-        if (found.kind, found.size) == (Some(self.kind), self.size)
-            && self.has_content().unwrap_or(false)
-        {
+        let has_kind_and_size = found.kind == Some(self.kind) && found.size == self.size;
+        if has_kind_and_size && self.has_content().unwrap_or(false) {
             return Ok(Some(TimeAndMode::of_local(&found)));
         }
         match (found.is_dir(), self.replace) {
@@ -103,6 +108,7 @@ impl Target {
         }
     }
 
+    /// Whether the local file has the archived content.
     fn has_content(&self) -> io::Result<bool> {
         if self.kind == Kind::Link {
             return Ok(self.hash == blake3::hash(&RealFileSystem.read_link(&self.path)?).into());
@@ -116,13 +122,16 @@ impl Target {
     }
 
     fn open_draft(&self, truncate: bool) -> io::Result<File> {
+        // A draft is private until `finish` sets its mode. Without a stored mode, the umask
+        // decides.
         let mode = if self.time_and_mode.mode().is_some() { 0o600 } else { 0o666 };
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(truncate);
         options.mode(mode).custom_flags(libc::O_NOFOLLOW).open(&self.draft)
     }
 
-    /// Opens the draft at the end of what is right in it, and returns how many extents that is.
+    /// Opens the draft, and truncates it after the leading extents that are intact. Returns the
+    /// file, positioned at its end, and the number of those extents.
     pub(super) fn resume(&self) -> io::Result<(File, usize)> {
         let mut draft = self.open_draft(false)?;
         let kept = intact_extents(&mut draft, &self.extents);
@@ -132,6 +141,7 @@ impl Target {
         Ok((draft, kept))
     }
 
+    /// Writes the whole file or link. Removes the draft if that fails.
     pub(super) fn write(&self, pieces: &[Bytes]) -> Result<(), Error> {
         let write = || {
             if self.kind == Kind::Link {
@@ -145,9 +155,10 @@ impl Target {
         write().inspect_err(|_| _ = fs::remove_file(&self.draft)).map_err(|it| self.error(it))
     }
 
-    /// Gives a whole draft its attributes and its name.
+    /// Sets the mode and the time of a complete draft, and renames it into place.
     pub(super) fn finish(&self, draft: &File) -> io::Result<()> {
-        // Where case is ignored, another file of the point may have taken the name meanwhile.
+        // On a case-insensitive file system, another restored file may have taken the name
+        // meanwhile.
         if !self.replace && fs::symlink_metadata(&self.path).is_ok() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -161,7 +172,8 @@ impl Target {
     }
 }
 
-/// A file system without modes or times still gets the contents.
+/// Ignores the error of a file system that cannot set a mode or a time, so that the content is
+/// still restored.
 fn if_supported(set: io::Result<()>) -> io::Result<()> {
     set.or_else(|error| if is_refusal(&error) { Ok(()) } else { Err(error) })
 }

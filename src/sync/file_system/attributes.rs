@@ -16,8 +16,8 @@ pub struct TimeAndMode {
     mode: Option<u32>,
 }
 
-/// The bits of a mode that are copied. No server may hand out set-user-ID, set-group-ID or the
-/// sticky bit of a file.
+/// The mode bits that are copied for a file. Set-user-ID, set-group-ID and the sticky bit are left
+/// out, because a server must not be able to set them on a client's files.
 const PERMISSIONS: u32 = 0o777;
 /// A folder keeps its sticky bit, without which it would be more open.
 const STICKY: u32 = 0o1000;
@@ -54,7 +54,7 @@ impl TimeAndMode {
         Self { modified: self.modified.or(other.modified), mode: self.mode.or(other.mode) }
     }
 
-    /// Whether `other` has the same time and mode, as far as they are known here.
+    /// Whether `other` has this time and this mode. An unknown time or mode in `self` matches any.
     pub(crate) fn holds_for(self, other: Self) -> bool {
         self.or(other) == other
     }
@@ -75,23 +75,29 @@ impl TimeAndMode {
     }
 
     /// Sets the time and the mode of a file, a folder or a link, which is not followed. A folder
-    /// keeps the bits for its group and the sticky one, which its owner has set for those who share
-    /// it.
+    /// keeps its set-ID and sticky bits, which its owner has set for the users who share it.
     pub(crate) fn apply_to(self, files: &dyn FileSystem, path: &Path) -> io::Result<()> {
         let found = files.symlink_metadata(path)?;
         let kept = if found.is_dir() { found.mode & 0o7000 } else { 0 };
-        let mode = self.mode.filter(|_| !found.is_symlink()).map(|mode| mode | kept);
-        let mode = mode.filter(|mode| *mode != found.mode & (PERMISSIONS | kept));
-        let mode_set = mode.map(|mode| files.set_mode(path, mode));
-        // A file system without modes may still have times.
+        let present_mode = found.mode & (PERMISSIONS | kept);
+
+        // A link has no mode of its own.
+        let mut mode_set = Ok(());
+        if let Some(mode) = self.mode
+            && !found.is_symlink()
+            && (mode | kept) != present_mode
+        {
+            mode_set = files.set_mode(path, mode | kept);
+        }
+        // Set the time even if setting the mode failed: a file system without modes may have times.
         if let Some(time) = self.modified.filter(|time| *time != found.modified) {
             files.set_time(path, time)?;
         }
-        mode_set.unwrap_or(Ok(()))
+        mode_set
     }
 }
 
-/// Adds the type that the end of a name suggests.
+/// Adds the content type that the name's extension suggests. A folder gets none.
 pub fn with_guessed_type(mut options: PutOptions, name: &str) -> PutOptions {
     let guess = mime_guess::from_path(name).first_raw().filter(|_| !name.ends_with('/'));
     options.guessed_type = guess.map(str::to_owned);

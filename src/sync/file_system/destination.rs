@@ -28,8 +28,9 @@ const WITHOUT_NAME: i32 = 0;
 
 /// Where on this machine a download is written.
 pub enum Destination {
-    /// A file that replaces `dest` when it is complete. Until then it has no name, so that nothing
-    /// is left of it if the program is killed; or a temporary one, if the file system requires one.
+    /// A file that replaces `dest` when it is complete. Until then the file has no name, so that
+    /// nothing is left behind if the program is killed. On a file system without `O_TMPFILE`, it
+    /// has a temporary name instead.
     File {
         /// The open file.
         file: File,
@@ -43,7 +44,8 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// Opens the destination. Follows links: their target is written, and they stay.
+    /// Opens the destination. If `dest` is a symbolic link, the link stays and its target is
+    /// written.
     pub fn open(dest: &Path, time_and_mode: TimeAndMode) -> io::Result<Self> {
         let there = match fs::metadata(dest) {
             Ok(there) => Some(Metadata::from(there)),
@@ -54,8 +56,8 @@ impl Destination {
             return OpenOptions::new().write(true).open(dest).map(Self::Stream);
         }
         let dest = if there.is_some() { dest.canonicalize()? } else { end_of_links(dest) };
-        let mut destination =
-            Self::create(dest, there.as_ref(), time_and_mode.mode().is_none().then_some(0o666))?;
+        let default_mode = if time_and_mode.mode().is_none() { Some(0o666) } else { None };
+        let mut destination = Self::create(dest, there.as_ref(), default_mode)?;
         time_and_mode.set_mode_of(&mut destination)?;
         Ok(destination)
     }
@@ -66,7 +68,11 @@ impl Destination {
         old: Option<&Metadata>,
         default_mode: Option<u32>,
     ) -> io::Result<Self> {
-        let mode = default_mode.filter(|_| old.is_none()).unwrap_or(0o600);
+        // The file starts private if its mode will come from the old file or from the caller.
+        let mode = match (old, default_mode) {
+            (None, Some(mode)) => mode,
+            _ => 0o600,
+        };
         let (file, name) = create_in(folder_of(&dest), mode)?;
         if let Some(old) = old {
             // Take over the owner and the permissions of the old file, as far as this process may.
@@ -92,7 +98,8 @@ impl Destination {
         let dest = dest.clone();
         time_and_mode.set_time_of(&mut self)?;
         self.sync()?;
-        Box::new(self).rename(true)?;
+        let replace = true;
+        Box::new(self).rename(replace)?;
         sync_parent(&dest)
     }
 }
@@ -126,6 +133,7 @@ impl NewFile for Destination {
         let mut name = name.map_or_else(|| name_in(folder_of(&dest), &file), Ok)?;
         if !replace {
             match name.persist_noclobber(&dest) {
+                // The file system may not support an exclusive rename, so fall back to a plain one.
                 Err(failed) if failed.error.kind() != io::ErrorKind::AlreadyExists => {
                     name = failed.path;
                 }
@@ -156,7 +164,7 @@ fn create_in(folder: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
     }
 }
 
-/// Gives a file without a name a temporary one.
+/// Links an unnamed file into `folder` under a temporary name.
 fn name_in(folder: &Path, file: &File) -> io::Result<TempPath> {
     let open = format!("{OPEN_FILES}/{}", file.as_raw_fd());
     let named = tempfile::Builder::new().prefix(TEMPORARY_PREFIX).make_in(folder, |path| {
@@ -187,7 +195,7 @@ fn end_of_links(path: &Path) -> PathBuf {
 
 pub(super) const NANOS: i64 = 1_000_000_000;
 
-/// The bits of an `st_mode` that do not tell its type.
+/// The bits of an `st_mode` other than the file type.
 pub(super) const MODE_BITS: u32 = 0o7777;
 
 /// The argument that sets the modification time of a file, and keeps its access time.

@@ -17,7 +17,7 @@ pub use self::real::RealFileSystem;
 
 /// A local file system.
 pub trait FileSystem {
-    /// The id of the user on whose behalf it is used.
+    /// The effective user ID with which files are accessed.
     fn user(&self) -> u32;
 
     /// Describes a file, and follows links.
@@ -29,7 +29,8 @@ pub trait FileSystem {
     /// Lists a folder, in any order.
     fn children(&self, folder: &Path) -> io::Result<Vec<Child>>;
 
-    /// Whether the folder of a file lists it under exactly this name.
+    /// Whether the parent folder lists the file under exactly this name. A case-insensitive file
+    /// system also finds a file under names that it does not list.
     fn is_listed(&self, path: &Path) -> bool;
 
     /// Opens a file for an upload.
@@ -41,12 +42,14 @@ pub trait FileSystem {
     /// Creates a folder with this mode, less the umask.
     fn create_dir(&self, path: &Path, mode: u32) -> io::Result<()>;
 
-    /// Creates a folder and those that lead to it, as far as they are missing.
+    /// Creates a folder and its missing parents.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Creates the file that is to get this path, in the place of the regular file `old`, if there
-    /// is one. It gets the permissions of that, or else `default_mode` less the umask. Without a
-    /// default it is private, and the caller sets its mode.
+    /// Creates a file that gets `path` as its name when it is renamed. `old` is the regular file
+    /// that it will replace, if any.
+    ///
+    /// With a `default_mode`, the new file gets the permissions of `old`, or else `default_mode`
+    /// minus the umask. Without one, the file is private, and the caller sets its mode.
     fn create_file(
         &self,
         path: PathBuf,
@@ -54,7 +57,7 @@ pub trait FileSystem {
         default_mode: Option<u32>,
     ) -> io::Result<Box<dyn NewFile + '_>>;
 
-    /// Creates a symbolic link. Unless it is to `replace` something, it fails if the name is taken.
+    /// Creates a symbolic link. Fails if the name is taken, unless `replace` is set.
     fn create_link(&self, path: &Path, target: &[u8], replace: bool) -> io::Result<()>;
 
     /// Sets the permissions of a file or a folder.
@@ -63,7 +66,8 @@ pub trait FileSystem {
     /// Sets the modification time of a file, a folder or a link, which is not followed.
     fn set_time(&self, path: &Path, time: Timestamp) -> io::Result<()>;
 
-    /// Makes the folder of a file list it as this path spells it.
+    /// Renames a file that a case-insensitive file system lists under another spelling, so that it
+    /// has exactly the name in `path`.
     fn respell(&self, path: &Path) -> io::Result<()>;
 
     /// Removes a file or a link.
@@ -84,8 +88,8 @@ pub trait NewFile: Write {
     /// Waits until all that was written is on the disk.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Gives the file its name. Unless it is to `replace` another, it fails if the name is taken,
-    /// on the file systems that can tell that in the same step.
+    /// Gives the file its final name. Unless `replace` is set, this fails if the name is taken,
+    /// provided that the file system can check that atomically.
     fn rename(self: Box<Self>, replace: bool) -> io::Result<()>;
 }
 
@@ -111,11 +115,11 @@ pub struct Metadata {
     pub mode: u32,
     /// The modification time.
     pub modified: Timestamp,
-    /// The time of the last change of any kind, in seconds and nanoseconds.
+    /// The time of the last status change (ctime), in seconds and nanoseconds.
     pub changed: (i64, i64),
     /// The number of its inode.
     pub inode: u64,
-    /// The number of its names.
+    /// The number of hard links to it.
     pub links: u64,
     /// The id of its owner.
     pub user: u32,
@@ -127,7 +131,7 @@ pub struct Metadata {
 pub struct Child {
     /// Its name in the folder.
     pub name: OsString,
-    /// The listing tells this even if the metadata cannot be read.
+    /// Whether the entry is a directory. This is known even if the metadata cannot be read.
     pub is_dir: bool,
     /// For a link, this describes the link itself.
     pub metadata: io::Result<Metadata>,

@@ -87,7 +87,8 @@ impl FileSystem for RealFileSystem {
         Ok(utimensat(CWD, path, &timestamps(time), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// This takes two steps, because to rename a file to another of its own names does nothing.
+    /// Goes through a temporary name, because renaming a file to another spelling of its own name
+    /// does nothing.
     fn respell(&self, path: &Path) -> io::Result<()> {
         let mut names = temporary_name();
         let names = names.rand_bytes(16).disable_cleanup(true);

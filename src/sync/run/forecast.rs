@@ -28,7 +28,8 @@ pub(super) struct Changes<'a> {
 }
 
 impl Run<'_> {
-    /// Returns the refusals of single files. `now` counts only if the server is too old to judge.
+    /// Returns the files that the cluster will refuse. The client's time `now` is used only if the
+    /// server is too old to make the forecast itself.
     ///
     /// # Errors
     /// If the transfer would stop before its end. The path is that of the file that would stop it.
@@ -38,7 +39,7 @@ impl Run<'_> {
         changes: &Changes<'_>,
         now: Timestamp,
     ) -> Result<Refusals, (String, Error)> {
-        let of_all = |error| (String::new(), error);
+        let without_path = |error| (String::new(), error);
         let mut steps = changes.steps.to_vec();
         steps.retain(|(path, _)| self.is_free(path));
         let deleted = [changes.in_the_way, changes.surplus].concat();
@@ -46,9 +47,10 @@ impl Run<'_> {
             return Ok(Refusals::new());
         }
 
-        let refusals = self.judge(folder, &steps, &deleted, now).await.map_err(of_all)?;
+        let refusals = self.judge(folder, &steps, &deleted, now).await.map_err(without_path)?;
 
-        // A step that has only to compare hashes may need no write.
+        // Fail early if a write or a deletion would get an error that stops the whole transfer. A
+        // step that only compares hashes is left out, because it may need no write.
         let written = steps.iter().filter(|step| self.is_sure_to_write(step)).map(|step| step.0);
         for path in written.chain(deleted) {
             let refusal = refusals.get(path).cloned().map(Error::from);
@@ -58,7 +60,7 @@ impl Run<'_> {
         }
 
         steps.retain(|(path, _)| !refusals.contains_key(*path));
-        self.require_space(folder, &steps, changes.in_the_way, now).await.map_err(of_all)?;
+        self.require_space(folder, &steps, changes.in_the_way, now).await.map_err(without_path)?;
         Ok(refusals)
     }
 
@@ -71,6 +73,7 @@ impl Run<'_> {
         }
     }
 
+    /// Returns whether a step needs a write, whatever a comparison of the hashes shows.
     fn is_sure_to_write(&self, (path, difference): &Step<'_>) -> bool {
         let wanted = self.source.entries[*path].time_and_mode;
         let has_time_and_mode = |there: &Entry| wanted.holds_for(there.time_and_mode);

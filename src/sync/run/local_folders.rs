@@ -24,33 +24,39 @@ impl<'a> Run<'a> {
 
     /// The time and the mode that a folder of the destination is to get.
     fn time_and_mode_for(&self, path: &str) -> TimeAndMode {
-        let entry = self.source.entries.get(path);
-        let is_kept = self.settings.preserve && self.settings.folders;
-        entry.filter(|_| is_kept).map_or(TimeAndMode::NONE, |entry| entry.time_and_mode)
+        let is_preserved = self.settings.preserve && self.settings.folders;
+        match self.source.entries.get(path) {
+            Some(entry) if is_preserved => entry.time_and_mode,
+            _ => TimeAndMode::NONE,
+        }
     }
 
-    /// Makes the existing local folders as private as their sources, and lets the owner write to
-    /// those in which something changes, if the command decides about their modes.
+    /// Restricts each existing local folder to the permissions of its source. Also makes a folder
+    /// writable for its owner if something in it will change, provided that the transfer sets the
+    /// folder's mode or deletes the folder anyway.
     pub(super) fn prepare_local_folders(&self, steps: &[Step<'_>], surplus: &BTreeSet<String>) {
         let Some(local) = self.local_dest() else { return };
+
+        // Collect the folders in or below which an entry is created, deleted or renamed.
         let is_copy = |step: &&Step<'_>| step.1 != Difference::TimeAndMode;
         let changed = steps.iter().filter(is_copy).map(|step| step.0);
         let changed =
             changed.chain(surplus.iter().chain(self.respelled.keys()).map(String::as_str));
         let written: BTreeSet<_> = changed.flat_map(|path| downwards(split(path).0)).collect();
+
         for path in self.dest.entries.keys().filter(|path| is_folder(path)) {
             let mode = self.time_and_mode_for(path).mode();
             if let (Some((path, _)), Some(mode)) = (self.source.entries.get_key_value(path), mode) {
                 self.check_usable(path, local.restrict(path, mode));
             }
-            let is_doomed = self.settings.delete && !self.source.entries.contains_key(path);
-            if written.contains(&**path) && (mode.is_some() || is_doomed) {
+            let is_to_be_deleted = self.settings.delete && !self.source.entries.contains_key(path);
+            if written.contains(&**path) && (mode.is_some() || is_to_be_deleted) {
                 local.make_writable(path);
             }
         }
     }
 
-    /// Creates the local folders that these steps need, each before those in it.
+    /// Creates the local folders that these steps need, parents first.
     pub(super) fn create_local_folders(&self, steps: &[Step<'a>]) {
         let Some(local) = self.local_dest() else { return };
         let needed = steps.iter().flat_map(|step| downwards(step.0)).filter(|it| is_folder(it));
@@ -77,14 +83,22 @@ impl<'a> Run<'a> {
     /// Gives local entries the spelling of the source, and folders their times and modes.
     pub(super) fn finish_local_folders(&self) {
         let Route::Down(_, local) = self.route else { return };
-        // A new name could bring what is excluded in a folder out of the reach of its pattern.
+
+        // Rename the entries, children first. A folder that contains left-out entries keeps its
+        // name, because their exclude patterns might not match under the new one.
         let paths = self.respelled.keys().rev().filter(|it| !self.dest.spares_below(it));
-        for path in paths.filter(|_| self.settings.delete && !self.report.has_failures()) {
-            match if self.settings.dry_run { Ok(()) } else { local.respell(path) } {
+        for path in paths {
+            if !self.settings.delete || self.report.has_failures() {
+                continue;
+            }
+            let renamed = if self.settings.dry_run { Ok(()) } else { local.respell(path) };
+            match renamed {
                 Ok(()) => self.report.done(Action::Update, path, 0),
                 Err(error) => self.report.fail(path, &error),
             }
         }
+
+        // Set the times and modes of the folders, children first.
         let Some(local) = self.local_dest() else { return };
         let paths = self.source.entries.keys().chain(self.dest.entries.keys());
         for path in paths.filter(|path| is_folder(path)).collect::<BTreeSet<_>>().into_iter().rev()

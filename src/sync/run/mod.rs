@@ -4,6 +4,10 @@
 //! file is never in a folder with wider permissions than its source. All other deletions follow.
 //! The times and modes of local directories are set last, because any change inside a directory
 //! updates its modification time.
+//!
+//! A *step* copies or updates one entry. The *surplus* is the set of entries that only the
+//! destination has, which `--delete` removes. The *top* is the root folder of the transfer, and its
+//! path is empty.
 
 mod forecast;
 mod local_folders;
@@ -29,11 +33,12 @@ use crate::stored::StoredFolder;
 /// From where to where files are copied.
 #[derive(Clone, Copy)]
 pub enum Route<'a> {
-    /// Each file is stored with these options.
+    /// An upload. Each file is stored with these options.
     Up(&'a LocalFolder<'a>, &'a StoredFolder<'a>, &'a PutOptions),
-    /// Each file is fetched.
+    /// A download.
     Down(&'a StoredFolder<'a>, &'a LocalFolder<'a>),
-    /// The function returns the attributes of a copy, if they are not those of its original.
+    /// A copy within the cluster, from the first folder to the second. The function maps the
+    /// original's attributes to those of the copy, or returns `None` to keep them.
     Within(
         &'a StoredFolder<'a>,
         &'a StoredFolder<'a>,
@@ -52,30 +57,35 @@ pub struct Settings {
     pub folders: bool,
     /// Whether a file fails if the destination has its name already.
     pub no_replace: bool,
-    /// Whether what only the destination has is deleted.
+    /// Whether entries that only the destination has are deleted.
     pub delete: bool,
     /// If more than this would be deleted, nothing is.
     pub max_delete: Option<usize>,
     /// Whether changes are only reported.
     pub dry_run: bool,
-    /// The client's time, if an upload first asks the cluster what it will refuse.
+    /// If set, an upload first asks the cluster which files it will refuse. The value is the
+    /// client's current time.
     pub forecast_at: Option<Timestamp>,
 }
 
+/// The state of one transfer.
 struct Run<'a> {
     route: Route<'a>,
     source: &'a Side,
     dest: Side,
     settings: Settings,
     report: &'a dyn Reporter,
-    /// The entries that the destination has in another case, with their names there.
+    /// The source paths that exist in the destination in a different letter case, each with its
+    /// name in the destination.
     respelled: BTreeMap<String, String>,
     /// The local folders that nothing may be written to.
     unusable: RefCell<BTreeSet<&'a str>>,
+    /// The files that the cluster has said it will refuse.
     refusals: Refusals,
 }
 
-/// An entry of the source that the destination may not have as it is.
+/// The path of a source entry that may have to be copied or updated, and how the destination
+/// differs.
 type Step<'a> = (&'a str, Difference);
 
 impl Route<'_> {
@@ -149,7 +159,7 @@ impl<'a> Run<'a> {
         self.finish_local_folders();
     }
 
-    /// Reports that the error of one path keeps all steps from being tried.
+    /// Reports the error of the path `failed`, and all other steps as not tried.
     fn give_up(&self, steps: &[Step<'_>], failed: &str, error: &Error) {
         self.report.fail(failed, error);
         for (path, _) in steps.iter().filter(|(path, _)| !path.is_empty() && *path != failed) {
@@ -167,35 +177,43 @@ impl<'a> Run<'a> {
                 _ => self.report.skip(path, reason),
             }
         }
-        for (path, reason) in self.dest.left_out.iter().filter(|_| self.settings.delete) {
+        if !self.settings.delete {
+            return;
+        }
+        for (path, reason) in &self.dest.left_out {
             let is_wanted = |path| self.source.entries.contains_key(path);
             match reason {
                 Reason::Unreadable(_) => self.report.skip_and_fail(path, reason),
+                // The loop above has already reported this path.
                 _ if self.source.left_out.contains_key(path) => {}
+                // The source has this path too, so `--delete` does not apply to it.
                 _ if str::from_utf8(path).is_ok_and(is_wanted) => {}
                 _ => self.report.skip(path, reason),
             }
         }
     }
 
+    /// Returns a step for each source entry that may differ in the destination.
     fn steps(&self) -> Vec<Step<'a>> {
         let Settings { compare, folders, .. } = self.settings;
         let is_copied =
-            |entry: &Entry| entry.kind != Kind::Folder || folders && !entry.is_implied();
+            |entry: &Entry| entry.kind != Kind::Folder || (folders && !entry.is_implied());
         let entries = self.source.entries.iter().filter(|(_, entry)| is_copied(entry));
-        let step = |(path, entry): (&'a String, _)| {
-            // An equal entry behind an obstacle gets a step, which fails unless that is deleted.
-            let is_blocked = || plan::obstacle(path, self.source, &self.dest).is_some();
-            let difference = compare.difference(entry, self.dest.entries.get(path));
-            Some((
-                path.as_str(),
-                difference.or_else(|| is_blocked().then_some(Difference::TimeAndMode))?,
-            ))
-        };
-        entries.filter_map(step).collect()
+        let mut steps = Vec::new();
+        for (path, entry) in entries {
+            if let Some(difference) = compare.difference(entry, self.dest.entries.get(path)) {
+                steps.push((path.as_str(), difference));
+            } else if plan::obstacle(path, self.source, &self.dest).is_some() {
+                // An equal entry behind an obstacle also gets a step, which fails unless the
+                // obstacle is deleted.
+                steps.push((path.as_str(), Difference::TimeAndMode));
+            }
+        }
+        steps
     }
 
-    /// What is to be deleted. That is nothing if it would be more than the user allows.
+    /// Returns the paths to delete. If there are more than `--max-delete` allows, reports a failure
+    /// and returns none.
     fn surplus(&self) -> BTreeSet<String> {
         if !self.settings.delete {
             return BTreeSet::new();

@@ -1,5 +1,8 @@
 //! Executes one step of a folder transfer: makes one file, link or folder in the destination match
 //! the source, by copying it or by updating its time and mode.
+//!
+//! `entry` always names the source's entry, and `there` the entry that the destination's listing
+//! has at the same path. The empty path is the *top*, the root folder of the transfer.
 
 use std::io;
 
@@ -22,6 +25,7 @@ enum Outcome {
 }
 
 impl Run<'_> {
+    /// Executes a step, and reports its outcome.
     pub(super) async fn take(&self, (path, difference): Step<'_>) {
         let outcome = if self.report.is_stopped() {
             Ok(Outcome::Skipped(Reason::NotTried))
@@ -87,14 +91,15 @@ impl Run<'_> {
         };
 
         // Do the least that is needed: nothing, an update of the time and mode, or a copy.
+        // A refusal for size (413) applies only to a copy: a file that exceeds the current limit
+        // can still get a new time.
+        let is_refused =
+            self.refusals.get(path).is_some_and(|it| equal.is_none() || it.status != 413);
         match (equal, self.respelled.get(path)) {
             (Some(there), _) if entry.time_and_mode.holds_for(there.time_and_mode) => {
                 Ok(Outcome::Nothing)
             }
-            // A file that is too large for the present limit can still get another time.
-            _ if self.refusals.get(path).is_some_and(|it| equal.is_none() || it.status != 413) => {
-                Err(self.refusals[path].clone().into())
-            }
+            _ if is_refused => Err(self.refusals[path].clone().into()),
             (Some(_), _) if self.settings.dry_run => Ok(Outcome::Done(Action::Update)),
             (Some(there), _) => self.update(path, entry, there).await,
             (None, Some(name)) if !self.settings.delete && entry.kind != Kind::Folder => {
@@ -150,22 +155,26 @@ impl Run<'_> {
         })
     }
 
-    /// Whether a file is to be created on a disk, where a folder of the source takes its name.
+    /// Whether a download would create a local file whose name the source also uses for a folder.
     fn is_file_and_folder(&self, path: &str) -> bool {
         matches!(self.route, Route::Down(..))
             && self.source.entries.contains_key(&format!("{path}/"))
             && !self.dest.entries.contains_key(path)
     }
 
+    /// Whether the local file and the stored file have the same content. Returns `false` for a copy
+    /// within the cluster, and if the stored hash is unknown.
     async fn has_equal_hashes(&self, path: &str, entry: &Entry) -> Result<bool, Error> {
         let (Route::Up(local, ..) | Route::Down(_, local)) = self.route else { return Ok(false) };
         let stored = entry.stored().or_else(|| self.dest.entries[path].stored());
         let Some(hash) = stored.and_then(|it| it.file.hash.as_ref()) else { return Ok(false) };
-        if local.content(path, entry.kind)?.0.hash().await?.to_string() != *hash {
+        let local_hash = local.content(path, entry.kind)?.0.hash().await?;
+        if local_hash.to_string() != *hash {
             return Ok(false);
         }
 
-        // The hash of a stored file says only what was once written.
+        // The stored hash describes the content as it was written, so an upload also checks that
+        // the stored file has not been corrupted since.
         match (self.route, stored) {
             (Route::Up(_, folder, _), Some(stored)) => {
                 Ok(!folder.client.is_corrupted(stored).await?)
@@ -182,6 +191,7 @@ impl Run<'_> {
         there: Option<&Entry>,
     ) -> Result<Outcome, Error> {
         let preserve = self.settings.preserve;
+        // The outcome if a file with a TTL has taken the source's name since the listing.
         let has_become_lock = Ok(Outcome::Skipped(Reason::TimeToLive));
 
         match self.route {
@@ -231,7 +241,8 @@ impl Run<'_> {
         Ok(Outcome::Done(Action::Copy))
     }
 
-    /// Gives the time and the mode of an entry to the equal one that is `there`.
+    /// Sets the time and the mode of `entry` on the destination's entry `there`, which has the same
+    /// content.
     async fn update(&self, path: &str, entry: &Entry, there: &Entry) -> Result<Outcome, Error> {
         match (self.route, there.stored()) {
             (Route::Up(_, stored, _) | Route::Within(_, stored, _), Some(details)) => {
@@ -247,13 +258,14 @@ impl Run<'_> {
                     self.set_local_time_and_mode(local, path, entry.time_and_mode, there)?;
                 Ok(if has_changed { Outcome::Done(Action::Update) } else { Outcome::Nothing })
             }
-            // The turn of a local folder comes when nothing in it changes any more.
+            // A local folder is updated at the end of the transfer, when its contents no longer
+            // change.
             _ => Ok(Outcome::Nothing),
         }
     }
 
-    /// Sets the time and the mode of a local entry. Returns whether that has made a difference,
-    /// which it does not if the file system has only rounded the same time again.
+    /// Sets the time and the mode of a local entry. Returns whether they have changed. They have
+    /// not if the file system rounds the new time to the old value.
     pub(super) fn set_local_time_and_mode(
         &self,
         local: &LocalFolder<'_>,
