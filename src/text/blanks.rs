@@ -2,13 +2,14 @@
 //! functions treat them like plain ones when they trim a text, or split it into words or the items
 //! of a list.
 
-/// Whether a character looks like a space or like nothing: the space and the tab, and what comes
-/// along from web pages and word processors, such as no-break and zero-width spaces.
+/// Whether a character is a *blank*: a space, a tab, or an unusual or invisible space from a web
+/// page or a word processor, such as a no-break or zero-width space. A line ending is not a blank.
 pub fn is_blank(character: char) -> bool {
     matches!(character, '\t' | '\u{200b}' | '\u{2060}' | '\u{feff}')
         || character.is_whitespace() && !character.is_control()
 }
 
+/// Whether a character is a blank or any other white space, such as a line ending.
 fn is_gap(character: char) -> bool {
     is_blank(character) || character.is_whitespace()
 }
@@ -40,7 +41,8 @@ pub fn list(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Replaces the blanks that TOML and JSON do not know with spaces, except in quoted strings.
+/// Replaces the non-ASCII blanks, which TOML and JSON reject, with spaces. Quoted strings and
+/// comments stay unchanged.
 pub fn plain_blanks(text: &str) -> String {
     // The character that ends the string or the comment that is being read.
     let mut end = None;

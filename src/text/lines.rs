@@ -56,6 +56,7 @@ pub enum Error {
     BrokenUtf16(usize),
 }
 
+/// Formats a number of bytes in the largest unit that divides it.
 fn bytes(count: u64) -> String {
     let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
     let unit = units.into_iter().find(|&(_, shift)| count.trailing_zeros() >= shift);
@@ -113,10 +114,11 @@ pub struct Lines<R> {
     limits: Limits,
     /// `None` before the first bytes are known, and then the decoder if the text is UTF-16.
     utf16: Option<Option<Decoder>>,
-    /// What was read, no longer in UTF-16. The bytes before `start` have been used.
+    /// The last bytes that were read, converted to UTF-8 if the input is UTF-16. The bytes before
+    /// `start` have been consumed.
     buffer: Vec<u8>,
     start: usize,
-    /// How many bytes have been in the buffer.
+    /// How many bytes have passed through the buffer in total.
     total: u64,
     /// The number of the line that is being read.
     number: usize,
@@ -124,6 +126,7 @@ pub struct Lines<R> {
     after_cr: bool,
     /// Whether invalid UTF-16 follows the buffer.
     broken: bool,
+    /// Whether the input has reached its end, or has failed.
     ended: bool,
 }
 
@@ -137,7 +140,7 @@ impl Lines<Box<dyn Read + Send>> {
             return Ok(Self::new(Box::new(io::stdin()), limits));
         }
         let file = File::open(expand_home(path))?;
-        // UTF-16 takes up to twice the room.
+        // UTF-16 takes up to twice as many bytes as the UTF-8 that the limit counts.
         if file.metadata()?.len() / 2 > limits.bytes {
             return Err(Error::TooLarge(limits.bytes));
         }
@@ -176,7 +179,8 @@ impl<R: Read> Lines<R> {
                     return Err(Error::BrokenUtf16(self.number));
                 }
                 if self.ended {
-                    return Ok((!line.is_empty()).then(|| decode(self.number, line, true)));
+                    let unfinished = true;
+                    return Ok((!line.is_empty()).then(|| decode(self.number, line, unfinished)));
                 }
                 self.fill()?;
                 continue;
@@ -204,7 +208,8 @@ impl<R: Read> Lines<R> {
                 Some(&ending) => {
                     self.start += 1;
                     self.after_cr = ending == b'\r';
-                    return Ok(Some(decode(self.number, line, false)));
+                    let unfinished = false;
+                    return Ok(Some(decode(self.number, line, unfinished)));
                 }
             }
         }
@@ -214,7 +219,8 @@ impl<R: Read> Lines<R> {
     fn fill(&mut self) -> Result<(), Error> {
         let mut chunk = [0; CHUNK];
         let mut length = self.read(&mut chunk)?;
-        // It takes two bytes to tell the encoding, but nobody waits for more after a whole line.
+        // Detecting the encoding takes two bytes. But a lone newline is a complete line, and must
+        // be returned without blocking for more input.
         if self.utf16.is_none() && length == 1 && chunk[0] != b'\n' {
             length += self.read(&mut chunk[1..])?;
         }
@@ -225,7 +231,8 @@ impl<R: Read> Lines<R> {
         match self.utf16.get_or_insert_with(detect) {
             None => self.buffer.extend_from_slice(chunk),
             Some(decoder) => {
-                // Two bytes become at most three, and a character may have begun earlier.
+                // Two bytes of UTF-16 become at most three of UTF-8. The extra space is for a
+                // character that began in the previous chunk.
                 self.buffer.resize(2 * length + 16, 0);
                 let (result, _, written) =
                     decoder.decode_to_utf8_without_replacement(chunk, &mut self.buffer, self.ended);
@@ -241,6 +248,7 @@ impl<R: Read> Lines<R> {
         }
     }
 
+    /// Reads from the input, retries if it is interrupted, and records whether the input has ended.
     fn read(&mut self, chunk: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.input.read(chunk) {
@@ -257,6 +265,7 @@ impl<R: Read> Iterator for Lines<R> {
     fn next(&mut self) -> Option<Self::Item> {
         let line = self.line();
         if line.is_err() {
+            // End the iteration after the error.
             self.start = self.buffer.len();
             self.broken = false;
             self.ended = true;
@@ -265,8 +274,8 @@ impl<R: Read> Iterator for Lines<R> {
     }
 }
 
-/// Recognizes UTF-16 by its mark, or by the zero byte of the ASCII character that every format
-/// begins with.
+/// Recognizes UTF-16 by its byte order mark, or by the zero byte in its first character. All of
+/// jangada's text formats begin with an ASCII character.
 fn utf16_of(start: &[u8]) -> Option<&'static Encoding> {
     match start {
         [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(UTF_16LE),

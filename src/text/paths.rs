@@ -10,7 +10,7 @@ pub fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
-/// What messages call the input at this path.
+/// Returns the name of an input for use in messages.
 pub fn name(path: &Path) -> Cow<'_, str> {
     if is_standard(path) { "standard input".into() } else { path.to_string_lossy() }
 }
@@ -20,8 +20,8 @@ pub fn expand_home(path: &Path) -> PathBuf {
     resolve(Path::new(""), path)
 }
 
-/// Finds a path that is relative to `folder`, or begins with `~` for the home directory. If it
-/// exists below a directory that is really called `~`, that one is meant.
+/// Resolves `path` relative to `folder`. A leading `~` means the home directory, unless the path
+/// exists below a directory that is literally named `~`.
 pub fn resolve(folder: &Path, path: &Path) -> PathBuf {
     resolve_with(env::home_dir, folder, path)
 }

@@ -18,8 +18,8 @@ fn decomposed(name: &str) -> Cow<'_, str> {
     DecomposingNormalizerBorrowed::new_nfd().normalize(name)
 }
 
-/// The likely twins of a name, at most four. The folder and the last part are each in either form,
-/// because one is often typed while the other comes from a disk.
+/// Returns the likely twins of a name, at most four. The folder and the last component are
+/// normalized independently, because one is often typed while the other comes from a disk.
 pub fn spellings(name: &str) -> Vec<String> {
     let (folder, last) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
     let mut found = Vec::new();

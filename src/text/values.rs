@@ -7,7 +7,7 @@ use super::{is_blank, trim};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The names of a unit, and how many of the smallest unit it is.
+/// The names of a unit, and its size in nanoseconds or bytes.
 type Unit = (&'static [&'static str], u64);
 
 const TIME: [Unit; 8] = [
@@ -34,9 +34,10 @@ const BYTES: [Unit; 9] = [
     (&["tib", "ti"], 1 << 40),
 ];
 
+/// Returns the size of the unit with this name.
 fn factor(units: &[Unit], name: &str) -> Option<u64> {
-    let is_it = |(names, _): &&Unit| names.iter().any(|known| known.eq_ignore_ascii_case(name));
-    units.iter().find(is_it).map(|(_, factor)| *factor)
+    let has_name = |(names, _): &&Unit| names.iter().any(|known| known.eq_ignore_ascii_case(name));
+    units.iter().find(has_name).map(|(_, factor)| *factor)
 }
 
 /// Whether this word is a unit of time, such as `ms` or `seconds`.
@@ -44,8 +45,8 @@ pub fn is_unit_of_time(word: &str) -> bool {
     factor(&TIME, word).is_some()
 }
 
-/// Parses a duration: `200ms`, `1.5 s`, `7 days`, `1m30s`. One of more than 584 years is
-/// [`Duration::MAX`]; the caller sets the limit.
+/// Parses a duration: `200ms`, `1.5 s`, `7 days`, `1m30s`. A duration of more than 584 years
+/// becomes [`Duration::MAX`]; the caller enforces its own limit.
 ///
 /// # Errors
 /// If the text is not a duration. The message says how to write one.
@@ -103,13 +104,14 @@ pub fn months_or_minutes(text: &str) -> Option<&str> {
 /// # Errors
 /// If the text is not a range of durations. The message says how to write one.
 pub fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
-    // Three dots come first: `1...5s` does not end at half a second.
+    // Try three dots first, or `1...5s` would be read as `1` to `.5s`.
     let bounds = ["...", "..", "…", "-", "–"].iter().find_map(|dots| text.split_once(dots));
     let (min, max) = bounds
         .filter(|(min, max)| !trim(min).is_empty() && !trim(max).is_empty())
         .ok_or("expected a range, such as 150ms..300ms")?;
     let end = duration(max)?;
     match (quantity(trim(min))?, quantity(trim(max))?) {
+        // In `150-300 ms`, the lower bound takes the unit of the upper bound.
         (Some((number, "", "")), Some((_, unit, ""))) => {
             Ok((duration(&format!("{number}{unit}"))?, end))
         }
@@ -140,7 +142,8 @@ pub fn size(text: &str) -> Result<u64, String> {
     if unit == 1 && number.contains('.') {
         return Err(format!("{} is not a whole number of bytes", quoted(text)));
     }
-    u64::try_from(scaled(number, unit)?.0).map_err(|_| format!("{} is too large", quoted(text)))
+    let (bytes, _is_exact) = scaled(number, unit)?;
+    u64::try_from(bytes).map_err(|_| format!("{} is too large", quoted(text)))
 }
 
 /// Parses a switch: `true`, `yes`, `on`, `1`, or their opposites.
@@ -178,14 +181,16 @@ fn quantity(text: &str) -> Result<Option<(&str, &str, &str)>, String> {
     Ok(Some((number, unit, rest)))
 }
 
-/// Multiplies a decimal number by a whole one. Returns the whole part of the product, which is
-/// beyond `u64` if the number is, and whether that is all of it.
+/// Multiplies a decimal number by `unit`. Returns the integer part of the product, and whether the
+/// product is an exact integer. A number that overflows `u64` gives a product that does, too.
 fn scaled(number: &str, unit: u64) -> Result<(u128, bool), String> {
     const MOST_DECIMALS: usize = 18;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     if fraction.is_empty() || fraction.contains('.') {
         return Err(format!("{} is not a number", quoted(number)));
     }
+
+    // Parse digits, and saturate at 2^64 so that the products below fit into `u128`.
     let value = |digits: &str| {
         let next = |value: u128, digit: u8| (value * 10 + u128::from(digit - b'0')).min(1 << 64);
         digits.bytes().fold(0, next)
@@ -198,7 +203,7 @@ fn scaled(number: &str, unit: u64) -> Result<(u128, bool), String> {
     Ok((value(whole) * u128::from(unit) + part / scale, exact))
 }
 
-/// Puts the start of a text in backquotes, without anything that a terminal would obey.
+/// Quotes the start of a text for an error message, and escapes control characters.
 fn quoted(text: &str) -> String {
     const SHOWN: usize = 40;
     let shown: String = text.chars().take(SHOWN).flat_map(char::escape_debug).collect();
