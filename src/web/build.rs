@@ -1,5 +1,5 @@
-//! This build script lists the files of the two pages and the example scenarios, so that the crate can
-//! embed them unchanged.
+//! This build script lists the files of the two web pages (the laboratory and `jangada browse`) and
+//! the example scenarios, so that the crate can embed them unchanged.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -13,7 +13,8 @@ fn main() -> io::Result<()> {
     fs::write(out.join("examples.rs"), table("scenarios", &["jangada", "txt"])?)
 }
 
-/// Returns an array of the names and the contents of the files with these extensions.
+/// Returns the Rust source of an array with the name and the content of each file below `folder`
+/// that has one of these extensions.
 fn table(folder: &str, extensions: &[&str]) -> io::Result<String> {
     println!("cargo::rerun-if-changed={folder}");
     let mut names = Vec::new();
@@ -21,7 +22,7 @@ fn table(folder: &str, extensions: &[&str]) -> io::Result<String> {
     while let Some(inner) = folders.pop() {
         for entry in fs::read_dir(inner)? {
             let path = entry?.path();
-            // The scenarios of an example program are for its own state machine.
+            // Skip the directory of an example program: its scenarios need its own state machine.
             if path.is_dir() && !path.join("main.rs").exists() {
                 folders.push(path);
             } else if path.extension().is_some_and(|it| extensions.iter().any(|known| it == *known))

@@ -1,5 +1,5 @@
-//! This engine shows a real cluster on the page. It polls the servers by HTTP, and never changes
-//! anything.
+//! This engine answers the requests of the laboratory page for a real cluster. It polls the servers
+//! by HTTP, and never changes anything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,11 +32,13 @@ pub(crate) struct ClusterEngine {
     options: Options,
     system: SystemRunner,
     clock: Clock,
-    /// Where servers may be: what was given, and what the members have reported since.
+    /// The addresses to poll: those that the user gave, and those that the members have reported
+    /// since.
     endpoints: Vec<Endpoint>,
     /// The HTTP client, which is kept with its connections until the endpoints change.
     client: Option<Client>,
-    /// Every member, where it has answered last, and what.
+    /// Each member's last status and the endpoint that sent it, or `None` if the member has never
+    /// responded.
     servers: BTreeMap<ServerId, Option<(Endpoint, Status)>>,
     status: ClusterStatus,
     chronicle: Chronicle,
@@ -79,7 +81,10 @@ impl ClusterEngine {
 
     /// Asks every server for its status.
     fn poll(&mut self) -> Result<(), String> {
-        let client = self.client.take().map_or_else(|| self.client(self.endpoints.clone()), Ok)?;
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => self.client(self.endpoints.clone())?,
+        };
         let answers = self.system.block_on(client.statuses());
         let answers = answers.into_iter().filter_map(|(at, status)| Some((at, status.ok()?)));
         let mut answered = BTreeMap::new();
@@ -97,12 +102,17 @@ impl ClusterEngine {
             self.servers.retain(|id, _| members.iter().any(|member| member.id == id.0));
             for member in members.iter().take(jangada_raft::internal::MAX_MEMBERS) {
                 self.servers.entry(ServerId(member.id)).or_default();
-                let address =
-                    member.http.as_ref().filter(|_| !answered.contains_key(&ServerId(member.id)));
-                let endpoint = address.and_then(|http| format!("{scheme}://{http}").parse().ok());
-                let has_room = self.endpoints.len() < 4 * jangada_raft::internal::MAX_MEMBERS;
-                self.endpoints
-                    .extend(endpoint.filter(|it| has_room && !self.endpoints.contains(it)));
+                if answered.contains_key(&ServerId(member.id)) {
+                    continue;
+                }
+                let is_full = self.endpoints.len() >= 4 * jangada_raft::internal::MAX_MEMBERS;
+                if !is_full
+                    && let Some(http) = &member.http
+                    && let Ok(endpoint) = format!("{scheme}://{http}").parse::<Endpoint>()
+                    && !self.endpoints.contains(&endpoint)
+                {
+                    self.endpoints.push(endpoint);
+                }
             }
         }
 
@@ -126,11 +136,12 @@ impl ClusterEngine {
         Ok(())
     }
 
+    /// Polls the cluster, and responds with its frame and its tape.
     fn show(&mut self) -> Result<Answer, String> {
         self.poll()?;
         let mut frame = frame::frame(&self.status, &self.chronicle, |_| Vec::new());
         for server in frame.servers.iter_mut().filter(|server| server.role.is_none()) {
-            // Why it does not answer is not known here.
+            // A real server that does not respond has not necessarily crashed.
             server.condition = "unreachable";
         }
         let questions = frame::questions(&self.status, &self.chronicle);
@@ -150,7 +161,8 @@ impl ClusterEngine {
         self.options.endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns the connections between servers that answer, with half of their round trips.
+    /// Returns the links between the servers that respond. A link's latency is half its round-trip
+    /// time.
     fn links(&self) -> Vec<Link> {
         let is_up = |id: u64| {
             self.status.server(ServerId(id)).is_some_and(jangada_engine::ServerStatus::is_up)
@@ -215,6 +227,7 @@ impl ClusterEngine {
         Ok(Why { text, statement, ..Why::default() })
     }
 
+    /// Executes a console line, which must be a read-only command.
     fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let mut answer = self.show()?;
         let transcript = Transcript::new(|| false);
@@ -235,6 +248,7 @@ impl ClusterEngine {
     }
 }
 
+/// Returns the beginning of a file, if it can be read and is text.
 async fn preview(client: &Client, name: &str) -> Option<String> {
     let range = Some(0..Files::MAX_TEXT);
     let consistency = Consistency::Stale;

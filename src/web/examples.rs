@@ -1,5 +1,6 @@
 //! The scenarios and talks of `examples/` are embedded in the binary, with the files that they
-//! load. This module lists them for the page, and finds them by name.
+//! load. This module lists them for the laboratory page, and finds them by name. A *talk* is a
+//! scenario whose comments the page presents as slides.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,10 +15,13 @@ fn scenarios() -> impl Iterator<Item = (&'static str, &'static str)> {
     FILES.iter().filter_map(|(file, text)| Some((file.strip_suffix(".jangada")?, *text)))
 }
 
-/// The talks are `talks/01_NAME.jangada` and so on, in their order.
+/// Returns the name and the text of each talk, in order. The talk in `talks/01_NAME.jangada` is
+/// named `NAME`.
 fn scenarios_of_talks() -> impl Iterator<Item = (&'static str, &'static str)> {
-    scenarios()
-        .filter_map(|(path, text)| Some((path.strip_prefix("talks/")?.split_once('_')?.1, text)))
+    scenarios().filter_map(|(path, text)| {
+        let (_number, name) = path.strip_prefix("talks/")?.split_once('_')?;
+        Some((name, text))
+    })
 }
 
 /// Gives a scenario its first comment line as a title.
@@ -30,11 +34,13 @@ pub(crate) fn talks() -> Vec<Example> {
     scenarios_of_talks().map(titled).collect()
 }
 
-/// Returns the other scenarios. One that has the name of a talk goes by that of its file.
+/// Returns the top-level scenarios. If a talk has the same name, the scenario's name keeps the file
+/// extension.
 fn other_scenarios() -> impl Iterator<Item = (&'static str, &'static str)> {
     FILES.iter().filter(|(file, _)| !file.contains('/')).filter_map(|(file, text)| {
         let name = file.strip_suffix(".jangada")?;
-        Some((if scenarios_of_talks().any(|it| it.0 == name) { *file } else { name }, *text))
+        let is_taken = scenarios_of_talks().any(|(talk, _)| talk == name);
+        Some((if is_taken { *file } else { name }, *text))
     })
 }
 
@@ -47,7 +53,7 @@ pub(crate) fn named(name: &str) -> Result<&'static str, String> {
     found.map(|(_, text)| text).ok_or_else(|| format!("there is no example `{name}`"))
 }
 
-/// Returns all that a run on the page can read.
+/// Returns the embedded files, which a run on the page may read.
 pub(crate) fn files() -> BTreeMap<PathBuf, Bytes> {
     FILES.iter().map(|(name, text)| (name.into(), Bytes::from_static(text.as_bytes()))).collect()
 }

@@ -1,5 +1,5 @@
-//! The page shows Raft's rules (figure 2 of the paper), and an indicator for each of its safety
-//! properties (figure 3). This module has their short texts.
+//! The laboratory page shows Raft's rules (figure 2 of the paper), and an indicator, called a
+//! *lamp*, for each of its safety properties (figure 3). This module has their short texts.
 
 use serde::Serialize;
 
@@ -13,10 +13,13 @@ pub(crate) struct Rule {
     text: &'static str,
 }
 
-/// Returns the rules that servers follow. Those of an exercise have only the first five groups.
+/// Returns the rules that servers follow. A student's exercise has only the rules of figure 2.
 pub(crate) fn rules(is_exercise: bool) -> &'static [Rule] {
-    let beyond = RULES.iter().position(|rule| rule.id == NO_OP).filter(|_| is_exercise);
-    &RULES[..beyond.unwrap_or(RULES.len())]
+    // The no-op is the first rule beyond figure 2.
+    match RULES.iter().position(|rule| rule.id == NO_OP) {
+        Some(beyond) if is_exercise => &RULES[..beyond],
+        _ => RULES,
+    }
 }
 
 /// Defines [`RULES`], and a constant with the id of each.
@@ -80,7 +83,8 @@ rules! {
     }
 }
 
-/// The id, the name and the promise of each lamp. The last stands for all other properties.
+/// The ID, the name and the description of each lamp. The last lamp stands for all other
+/// properties.
 pub(crate) const LAMPS: [(&str, &str, &str); 6] = [
     ("election_safety", "Election Safety", "No term has two leaders."),
     ("leader_append_only", "Leader Append-Only", "A leader only ever adds to its own log."),

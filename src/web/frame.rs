@@ -1,5 +1,9 @@
-//! A frame is all that the page draws for one moment. This module builds the part that all engines
-//! share, from the status of a cluster and its chronicle.
+//! A *frame* is everything that the laboratory page draws for one moment. This module builds the
+//! part that all engines (sandbox, real cluster and recording) share, from a cluster's status and
+//! its recorded history, the `Chronicle`.
+//!
+//! A frame includes *lamps*, which show whether each safety property holds, and the `why` questions
+//! that the page can offer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +21,7 @@ use crate::protocol::{
     self, Dated, Entry, Frame, Lamp, Link, Log, Members, Moment, Peer, Server, Timer, milliseconds,
 };
 
-/// The most entries that a frame offers each kind of question about.
+/// The most log entries for which a frame offers a question, per kind of question.
 const MAX_ASKED_ENTRIES: usize = 40;
 
 /// Returns a frame without lamps and questions. `entries` returns the end of a server's log.
@@ -62,6 +66,7 @@ pub(crate) fn entry(LogLine { index, term, command }: LogLine) -> Entry {
     Entry { index, term, kind: entry_kind(&command), text: command }
 }
 
+/// Describes one server for the page. `entries` is the end of its log.
 fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<Entry>) -> Server {
     let raft = it.raft.as_ref();
     let timer = it.timer.zip(cluster.timing).map(|(left, timing)| {
@@ -82,7 +87,7 @@ fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<
     };
 
     let snapshot = raft.map_or(it.sizes.snapshot.index, |raft| raft.snapshot);
-    let first = entries.first().map_or(snapshot, |first| first.index.previous());
+    let before_entries = entries.first().map_or(snapshot, |first| first.index.previous());
     let campaigns = matches!(it.role, Some(RoleKind::Candidate | RoleKind::PreCandidate));
 
     Server {
@@ -116,7 +121,7 @@ fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<
         latency: milliseconds(it.latency),
         notes: notes(it),
         log: Log {
-            base: raft.map_or(first.min(snapshot), |raft| raft.log_base),
+            base: raft.map_or(before_entries.min(snapshot), |raft| raft.log_base),
             snapshot,
             durable: raft.map_or(it.last_log.index, |raft| raft.durable_index),
             commit: it.commit_index,
@@ -130,6 +135,7 @@ fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<
     }
 }
 
+/// Describes the faults that currently affect a server.
 fn notes(server: &ServerStatus) -> Vec<String> {
     let recovering = server.raft.as_ref().is_some_and(|raft| raft.recovering);
     let notes = [
@@ -160,6 +166,7 @@ fn links(server: &ServerStatus) -> impl Iterator<Item = Link> {
     })
 }
 
+/// Returns a lamp for each safety property, with its first violation, if any.
 pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
     let lamp_of = |it: &Violated| {
         LAMPS.iter().map(|(id, ..)| *id).find(|id| *id == it.property).unwrap_or("other")
@@ -191,12 +198,12 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
     let mut questions = Vec::new();
 
     // Ask about the cluster unless a quorum follows a leader.
-    let followers = |leader: &ServerStatus| {
+    let has_quorum = |leader: &ServerStatus| {
         let follows =
             |id| status.server(id).is_some_and(|it| it.is_up() && it.leader == Some(leader.id));
         status.configuration().is_none_or(|members| members.reached_by_quorum(follows))
     };
-    if !status.leader().is_some_and(followers) {
+    if !status.leader().is_some_and(has_quorum) {
         questions.push(ask(AnyQuestion::NoLeader, "cluster", None, None));
     }
 
@@ -210,12 +217,13 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
     }
 
     // Ask about the newest entries that are uncommitted, and the newest that were overwritten.
-    let most =
+    let highest =
         |of: fn(&ServerStatus) -> Index| status.servers.iter().map(of).max().unwrap_or_default();
-    let open =
-        most(|it| it.commit_index).max(chronicle.committed).0 + 1..=most(|it| it.last_log.index).0;
+    let committed = highest(|it| it.commit_index).max(chronicle.committed);
+    let last = highest(|it| it.last_log.index);
+    let uncommitted = committed.0 + 1..=last.0;
     let entry = |index| ask(AnyQuestion::NotCommitted(index), "entry", None, Some(index));
-    questions.extend(open.rev().take(MAX_ASKED_ENTRIES).map(Index).map(entry));
+    questions.extend(uncommitted.rev().take(MAX_ASKED_ENTRIES).map(Index).map(entry));
     let lost = chronicle.servers.values().flat_map(|past| &past.overwritten);
     let lost: BTreeSet<_> = lost.map(|it| (it.index, it.term)).collect();
     for (index, term) in lost.into_iter().rev().take(MAX_ASKED_ENTRIES) {

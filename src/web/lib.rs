@@ -1,10 +1,10 @@
 //! This crate shows Raft clusters in a web browser, where they can be watched, disturbed and
 //! rewound.
 //!
-//! The page (`page/`) has no Raft of its own. It sends an engine one JSON request at a time, and
-//! draws the response; `page/protocol.d.ts` describes both. There are three engines: a sandbox in
-//! virtual time behind the console's session, a cluster of processes, and the black box recordings
-//! of a cluster. The page never changes a real cluster.
+//! The page (`page/`) contains no Raft code. It sends one JSON request at a time to an *engine*,
+//! its back end, and draws the response; `page/protocol.d.ts` describes both. There are three
+//! engines: one runs a sandbox in virtual time, as the console does, one polls a real cluster, and
+//! one replays the black box recordings of a cluster. The page never changes a real cluster.
 //!
 //! `jangada web` serves the page on loopback, and gives each tab an engine on its own thread. The
 //! page's files are embedded as they are, but a debug build serves those in the directory

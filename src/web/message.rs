@@ -1,5 +1,5 @@
-//! This module describes a message between servers for the page, with the names that the Raft paper
-//! gives its fields.
+//! This module describes a message between servers for the laboratory page, with the field names of
+//! the Raft paper.
 
 use jangada_engine::internal::has_student_servers;
 use jangada_raft::{AppendOutcome, Message, Position, RoleKind, ServerId, Time};
@@ -17,6 +17,7 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
+    /// Describes the message for the page. `due` is when it arrives or is lost.
     pub(crate) fn view(&self, state: &'static str, due: Option<Time>) -> protocol::Message {
         let Self { number, from, to, message, at } = *self;
         let (kind, reply, ok) = kind(&message);
@@ -28,14 +29,14 @@ impl Sent {
         let mut text = message.to_string();
         let mut fields = fields(from, &message);
         if has_student_servers() {
-            // Figure 2 has neither hints nor rounds.
-            text.truncate(
-                [" hint=", " has=", " round="]
-                    .iter()
-                    .find_map(|it| text.find(it))
-                    .unwrap_or(text.len()),
-            );
+            // A student's program follows figure 2, which has neither hints nor rounds.
+            let extras = [" hint=", " has=", " round="];
+            if let Some(start) = extras.iter().find_map(|it| text.find(it)) {
+                text.truncate(start);
+            }
             fields.retain(|(name, _)| *name != "hint");
+
+            // The sandbox carries a message type that the student has defined as a `ReadIndex`.
             if let Message::ReadIndex(it) = message {
                 text = format!("a message of a type that your program defines, term={}", it.term);
             }
@@ -60,7 +61,8 @@ impl Sent {
     }
 }
 
-/// Returns the name of its request, whether it is a reply, and whether that says yes.
+/// Returns the name of the message's RPC, whether the message is a reply, and for a reply whether
+/// it reports success.
 pub(crate) fn kind(message: &Message) -> (&'static str, bool, Option<bool>) {
     let vote = |pre_vote| if pre_vote { "RequestPreVote" } else { "RequestVote" };
     match message {

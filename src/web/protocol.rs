@@ -1,5 +1,5 @@
-//! The page talks to an [`Engine`] in JSON. This module defines the requests and the responses, and
-//! `page/protocol.d.ts` says what each field means.
+//! The laboratory page talks to its back end, an [`Engine`], in JSON. This module defines the
+//! requests and the responses. `page/protocol.d.ts` documents each field.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::figures::{Rule, rules};
 
-/// What answers the page.
+/// A back end of the page: a sandbox, a real cluster or a recording.
 pub(crate) trait Engine {
-    /// Answers a request. An error is for the person at the page.
+    /// Answers a request. The page shows an error to its user.
     fn answer(&mut self, request: Request) -> Result<Answer, String>;
 
     /// Answers a request in JSON.
@@ -24,13 +24,13 @@ pub(crate) trait Engine {
     }
 }
 
-/// A moment, in milliseconds for the page.
+/// A point in time. In JSON, it is the number of milliseconds since the start of the run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Deserialize)]
 #[serde(from = "f64")]
 pub(crate) struct Moment(pub(crate) Time);
 
 impl From<f64> for Moment {
-    /// Keeps microseconds, as traces do. What is out of range becomes the nearest moment.
+    /// Rounds to microseconds, the resolution of traces. A value out of range is clamped.
     fn from(milliseconds: f64) -> Self {
         Self(Time::from_nanos(((milliseconds * 1e3).round() as u64).saturating_mul(1000)))
     }
@@ -46,6 +46,7 @@ pub(crate) fn milliseconds(time: Duration) -> f64 {
     time.as_micros() as f64 / 1e3
 }
 
+/// A request from the page.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub(crate) enum Request {
@@ -92,6 +93,7 @@ pub(crate) enum Request {
     },
 }
 
+/// A request to begin a new run, from a scenario's text, an example, a lesson or a seed.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Open {
     pub(crate) text: Option<String>,
@@ -101,13 +103,15 @@ pub(crate) struct Open {
     pub(crate) at: Option<Moment>,
 }
 
-/// A lesson of a teacher.
+/// A lesson that a teacher has added to the built-in course.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LessonFile {
     pub(crate) name: String,
     pub(crate) text: String,
 }
 
+/// A lesson in the page's menu. A teacher's lesson comes with its file, and with an exam version
+/// that has no solution.
 #[derive(Serialize)]
 pub(crate) struct ListedLesson {
     #[serde(flatten)]
@@ -116,6 +120,7 @@ pub(crate) struct ListedLesson {
     pub(crate) exam: Option<String>,
 }
 
+/// How far a step goes: to the next arrival of a message, or to the next notable happening.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Stride {
@@ -123,6 +128,7 @@ pub(crate) enum Stride {
     Event,
 }
 
+/// The response to a request.
 #[derive(Default, Serialize)]
 pub(crate) struct Answer {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -139,7 +145,7 @@ pub(crate) struct Answer {
     pub(crate) asked: Option<Asked>,
 }
 
-/// The answers that come alone.
+/// The responses that come without a frame.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Asked {
@@ -177,6 +183,7 @@ impl From<Asked> for Answer {
     }
 }
 
+/// Text that the console would have printed.
 #[derive(Serialize)]
 pub(crate) struct Output {
     kind: &'static str,
@@ -195,6 +202,7 @@ impl Output {
     }
 }
 
+/// The response to the page's first request: what the engine is, and what it offers.
 #[derive(Serialize)]
 pub(crate) struct Hello {
     pub(crate) engine: &'static str,
@@ -232,10 +240,10 @@ pub(crate) struct Limits {
     pub(crate) script_bytes: usize,
     /// Virtual time, in milliseconds.
     pub(crate) time: u64,
-    /// Lines of the trace, which stand for the memory of a run and the time that going back takes.
+    /// Lines of the trace. This limits the memory of a run, and the time that rewinding takes.
     #[serde(skip)]
     pub(crate) lines: u64,
-    /// The real time of one request.
+    /// The wall-clock time that one request may take.
     #[serde(skip)]
     pub(crate) timeout: Duration,
 }
@@ -253,6 +261,7 @@ impl Limits {
     }
 }
 
+/// Everything that the page draws for one moment.
 #[derive(Default, Serialize)]
 pub(crate) struct Frame {
     pub(crate) now: Moment,
@@ -276,6 +285,7 @@ pub(crate) struct Frame {
     pub(crate) printed: Vec<Printed>,
 }
 
+/// The cluster's configuration. During joint consensus, `old` has the outgoing voters.
 #[derive(Default, Serialize)]
 pub(crate) struct Members {
     pub(crate) voters: Vec<ServerId>,
@@ -303,12 +313,14 @@ pub(crate) struct Server {
     pub(crate) peers: Vec<Peer>,
 }
 
+/// The replies that a candidate has received, including its own vote.
 #[derive(Clone, Default, Serialize)]
 pub(crate) struct Votes {
     pub(crate) granted: Vec<ServerId>,
     pub(crate) refused: Vec<ServerId>,
 }
 
+/// A server's election or heartbeat timer.
 #[derive(Serialize)]
 pub(crate) struct Timer {
     pub(crate) kind: &'static str,
@@ -316,6 +328,7 @@ pub(crate) struct Timer {
     pub(crate) longest: f64,
 }
 
+/// A leader's view of a follower.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Peer {
@@ -348,6 +361,7 @@ pub(crate) struct Entry {
     pub(crate) text: String,
 }
 
+/// An entry that a server has lost from its log, and when.
 #[derive(Clone, Copy, Serialize)]
 pub(crate) struct Overwritten {
     pub(crate) index: Index,
@@ -355,6 +369,7 @@ pub(crate) struct Overwritten {
     pub(crate) at: Moment,
 }
 
+/// The network conditions from one server to another.
 #[derive(Serialize)]
 pub(crate) struct Link {
     pub(crate) from: ServerId,
@@ -367,6 +382,7 @@ pub(crate) struct Link {
     pub(crate) reorder: f64,
 }
 
+/// A message between servers that is in flight, or has just arrived or been lost.
 #[derive(Serialize)]
 pub(crate) struct Message {
     pub(crate) number: u64,
@@ -385,6 +401,7 @@ pub(crate) struct Message {
     pub(crate) why: Option<String>,
 }
 
+/// A client's file command, and its outcome.
 #[derive(Serialize)]
 pub(crate) struct Call {
     pub(crate) id: u64,
@@ -403,6 +420,7 @@ pub(crate) struct Lock {
     pub(crate) claims: Vec<Claim>,
 }
 
+/// A client that has asked for a lock, and what that client believes.
 #[derive(Serialize)]
 pub(crate) struct Claim {
     pub(crate) holder: String,
@@ -413,6 +431,7 @@ pub(crate) struct Claim {
     pub(crate) expiry: Moment,
 }
 
+/// One sentence of the narration. Routine events, such as heartbeats, are not `notable`.
 #[derive(Clone, Serialize)]
 pub(crate) struct Happening {
     pub(crate) at: Moment,
@@ -423,12 +442,14 @@ pub(crate) struct Happening {
     pub(crate) transition: Option<Transition>,
 }
 
+/// A change of role, which the page shows as an arrow in the state diagram.
 #[derive(Clone, Copy, Serialize)]
 pub(crate) struct Transition {
     pub(crate) from: &'static str,
     pub(crate) to: &'static str,
 }
 
+/// The indicator of one safety property.
 #[derive(Serialize)]
 pub(crate) struct Lamp {
     pub(crate) id: &'static str,
@@ -437,13 +458,14 @@ pub(crate) struct Lamp {
     pub(crate) violation: Option<Dated>,
 }
 
+/// A text with the moment that it refers to.
 #[derive(Clone, PartialEq, Serialize)]
 pub(crate) struct Dated {
     pub(crate) at: Moment,
     pub(crate) text: String,
 }
 
-/// A line of debug output.
+/// A line of debug output from a student's program.
 #[derive(Serialize)]
 pub(crate) struct Printed {
     pub(crate) at: Moment,
@@ -451,6 +473,7 @@ pub(crate) struct Printed {
     pub(crate) text: String,
 }
 
+/// A `why` question that the page can offer.
 #[derive(Serialize)]
 pub(crate) struct Question {
     pub(crate) line: String,
@@ -459,6 +482,7 @@ pub(crate) struct Question {
     pub(crate) index: Option<Index>,
 }
 
+/// The timeline at the bottom of the page.
 #[derive(Clone, PartialEq, Default, Serialize)]
 pub(crate) struct Tape {
     pub(crate) title: Option<String>,
@@ -468,6 +492,7 @@ pub(crate) struct Tape {
     pub(crate) captions: Vec<Caption>,
 }
 
+/// A term on the tape. It lasts until the next term begins.
 #[derive(Clone, Copy, PartialEq, Serialize)]
 pub(crate) struct TermSpan {
     pub(crate) term: Term,
@@ -476,6 +501,7 @@ pub(crate) struct TermSpan {
     pub(crate) elected: Option<Moment>,
 }
 
+/// A line of the scenario on the tape. `acts` is false for lines such as `wait` and `expect`.
 #[derive(Clone, PartialEq, Serialize)]
 pub(crate) struct Order {
     pub(crate) at: Option<Moment>,
@@ -484,6 +510,7 @@ pub(crate) struct Order {
     pub(crate) typed: bool,
 }
 
+/// An event on the tape: a server goes down or comes up, a lock expires, or a property is violated.
 #[derive(Clone, PartialEq, Serialize)]
 pub(crate) struct Mark {
     pub(crate) at: Moment,
@@ -492,6 +519,7 @@ pub(crate) struct Mark {
     pub(crate) text: String,
 }
 
+/// One slide of a talk: a comment in the scenario, and the time that the lines below it take.
 #[derive(Clone, PartialEq, Default, Serialize)]
 pub(crate) struct Caption {
     pub(crate) text: String,
@@ -502,6 +530,7 @@ pub(crate) struct Caption {
     pub(crate) to: Moment,
 }
 
+/// The answer to a `why` question. `without` is the same run without the causes.
 #[derive(Default, Serialize)]
 pub(crate) struct Why {
     pub(crate) text: String,
@@ -529,6 +558,7 @@ impl From<jangada_why::Answer> for Why {
     }
 }
 
+/// An order that has caused what a `why` question asks about.
 #[derive(Serialize)]
 pub(crate) struct Cause {
     pub(crate) order: usize,
@@ -536,6 +566,7 @@ pub(crate) struct Cause {
     pub(crate) line: String,
 }
 
+/// A run as a scenario, and a moment in it. Opening the two gives the same frame again.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Script {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -544,6 +575,7 @@ pub(crate) struct Script {
     pub(crate) at: Moment,
 }
 
+/// The files that one server has applied.
 #[derive(Serialize)]
 pub(crate) struct Files {
     pub(crate) server: ServerId,
@@ -578,6 +610,7 @@ impl File {
     }
 }
 
+/// A student's attempt at a lesson.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Attempt {
@@ -588,6 +621,7 @@ pub(crate) struct Attempt {
     pub(crate) later: Option<Verdict>,
 }
 
+/// The result of checking an attempt.
 #[derive(Serialize)]
 pub(crate) struct Verdict {
     pub(crate) passed: bool,
@@ -595,6 +629,7 @@ pub(crate) struct Verdict {
     pub(crate) goals: Vec<Goal>,
 }
 
+/// A goal of a lesson. `unmet` says why it does not hold.
 #[derive(Serialize)]
 pub(crate) struct Goal {
     pub(crate) line: String,

@@ -14,7 +14,8 @@ use serde_json::json;
 use crate::protocol::{Engine, Limits};
 use crate::sandbox::{Rescue, SandboxEngine};
 
-/// The last words of an engine, and the first request to the next.
+/// The last output of an engine that has panicked. The page sends it to the next engine as its
+/// first request, so that the run is reopened.
 #[derive(Deserialize)]
 struct LastWords {
     rescue: Rescue,
@@ -44,6 +45,6 @@ extern "C" fn jangada_answer() {
 
 fn write(text: &str) {
     let mut out = io::stdout().lock();
-    // The host takes everything.
+    // The JavaScript host accepts all output, so the write cannot fail.
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }

@@ -1,6 +1,9 @@
-//! The status of a cluster says nothing about its past. A [`Chronicle`] gathers what the page shows
-//! of that, such as recent messages, votes and overwritten entries, from the trace and from the
-//! facts that servers report to the monitor.
+//! Collects the history that the laboratory page shows, such as recent messages, votes and
+//! overwritten entries. A cluster's status describes only the present.
+//!
+//! A [`Chronicle`] is fed with the lines of the trace, and with *facts*: the reports, such as log
+//! writes, that servers make to the invariant monitor. It produces *happenings*, which are the
+//! sentences of the page's narration, and a [`Track`], which is the data for the tape.
 
 mod narration;
 
@@ -21,7 +24,8 @@ const AFTERGLOW: Duration = Duration::from_millis(100);
 pub(crate) const MAX_MESSAGES: usize = 400;
 /// The most entries that are shown of a log.
 pub(crate) const MAX_ENTRIES: usize = 40;
-/// The most sent messages that are remembered for when they arrive.
+/// The most sent messages that are remembered, so that a delivery or loss can be matched to its
+/// message.
 const MAX_SENT: usize = 16_384;
 /// The most entries of a log whose terms are remembered, to tell whether they are overwritten.
 const MAX_TERMS: usize = 1024;
@@ -29,24 +33,31 @@ const MAX_TERMS: usize = 1024;
 const MAX_HAPPENINGS: usize = 200;
 /// The most terms, and the most marks, on a tape; the oldest are dropped.
 const MAX_MARKS: usize = 2000;
-/// The most moments that a step back can reach.
+/// The most moments that are remembered as targets for stepping backwards.
 const MAX_MOMENTS: usize = 1 << 18;
 
+/// The history of one run, up to the moment that the page shows.
 #[derive(Default)]
 pub(crate) struct Chronicle {
     pub(crate) track: Track,
     pub(crate) servers: BTreeMap<ServerId, Past>,
+    /// The latest messages that were sent, by their number in the trace.
     sent: BTreeMap<u64, Sent>,
     /// The latest messages that have arrived or were lost: when, and why if they were lost.
     ended: VecDeque<(Sent, Time, Option<String>)>,
+    /// The happenings that have not been sent to the page yet.
     happenings: VecDeque<Happening>,
+    /// The latest happening.
     pub(crate) latest: Option<Happening>,
+    /// The latest notable happening.
     pub(crate) headline: Option<Happening>,
     pub(crate) violations: Vec<Violated>,
-    /// The last entry that a server has known to be committed. A restart makes it forget that.
+    /// The highest commit index that any server has reached. Servers forget theirs when they
+    /// restart.
     pub(crate) committed: Index,
 }
 
+/// A violation of a safety property.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Violated {
     pub(crate) at: Moment,
@@ -54,7 +65,8 @@ pub(crate) struct Violated {
     pub(crate) text: String,
 }
 
-/// What the tape shows. It outlives a replay, so that the future stays on the tape.
+/// The data that the tape shows. It is kept when the run is rewound, so that the tape still shows
+/// the future.
 #[derive(Default)]
 pub(crate) struct Track {
     /// How many lines of the trace it covers, and the time of the last.
@@ -62,10 +74,13 @@ pub(crate) struct Track {
     pub(crate) end: Time,
     pub(crate) terms: VecDeque<TermSpan>,
     pub(crate) marks: VecDeque<Mark>,
+    /// The moments at which a message arrived.
     arrivals: VecDeque<Time>,
+    /// The moments of notable happenings.
     events: VecDeque<Time>,
 }
 
+/// Appends an item, and drops the oldest one if the queue already has `most` items.
 pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
     if queue.len() == most {
         queue.pop_front();
@@ -74,7 +89,7 @@ pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
 }
 
 impl Track {
-    /// Returns the moments at which a step stops, in order.
+    /// Returns the moments at which the page's step button stops, in order.
     pub(crate) fn stops(&self, stride: Stride) -> &VecDeque<Time> {
         match stride {
             Stride::Message => &self.arrivals,
@@ -82,9 +97,11 @@ impl Track {
         }
     }
 
+    /// Returns the last stop before `now`.
     pub(crate) fn stop_before(&self, stride: Stride, now: Time) -> Option<Time> {
         let stops = self.stops(stride);
-        stops.get(stops.partition_point(|at| *at < now).checked_sub(1)?).copied()
+        let earlier_count = stops.partition_point(|at| *at < now);
+        stops.get(earlier_count.checked_sub(1)?).copied()
     }
 
     fn add_stop(stops: &mut VecDeque<Time>, at: Time) {
@@ -115,6 +132,7 @@ impl Track {
 }
 
 impl Chronicle {
+    /// Records a line of the trace.
     pub(crate) fn add_line(&mut self, line: &TraceEvent) {
         if let TraceKind::Committed { index, .. } = line.kind {
             self.committed = self.committed.max(index);
@@ -171,7 +189,8 @@ impl Chronicle {
             TraceKind::Started { server, .. } => {
                 let past = self.past(server);
                 past.set_role(Some(RoleKind::Follower));
-                if std::mem::replace(&mut past.has_run, true) {
+                let is_restart = std::mem::replace(&mut past.has_run, true);
+                if is_restart {
                     self.track.mark(at, "up", Some(server), &line.kind);
                 }
             }
@@ -191,6 +210,7 @@ impl Chronicle {
         }
     }
 
+    /// Records a server's report about its log, which the trace does not contain.
     pub(crate) fn add_fact(&mut self, at: Time, fact: &Fact<'_>) {
         match *fact {
             Fact::WroteEntries { server, first, entries, .. } if !entries.is_empty() => {
@@ -218,7 +238,7 @@ impl Chronicle {
         }
     }
 
-    /// Adds what has changed between two looks at a cluster whose trace is not known.
+    /// Records the differences between two statuses of a real cluster, for which there is no trace.
     pub(crate) fn add_status(&mut self, before: &ClusterStatus, status: &ClusterStatus) {
         for server in &status.servers {
             let old = before.server(server.id);
@@ -239,6 +259,7 @@ impl Chronicle {
         self.servers.entry(server).or_default()
     }
 
+    /// Records that a server takes a role in a term, and resets its vote count to its own vote.
     fn enter(&mut self, at: Time, server: ServerId, role: RoleKind, term: Term) {
         let past = self.past(server);
         past.set_role(Some(role));
@@ -248,6 +269,7 @@ impl Chronicle {
         self.track.enter(at, server, role, term);
     }
 
+    /// Adds a happening to the narration.
     fn tell(&mut self, happening: Happening) {
         if happening.notable {
             Track::add_stop(&mut self.track.events, happening.at.0);
@@ -279,14 +301,17 @@ pub(crate) struct Past {
     pub(crate) role: Option<RoleKind>,
     pub(crate) term: Term,
     pub(crate) has_run: bool,
-    /// The answers in its latest campaign.
+    /// The votes and refusals that it has received in its latest election.
     pub(crate) votes: Votes,
     /// The term of the latest `AppendEntries` from each server.
     pub(crate) heard: BTreeMap<ServerId, Term>,
     /// Whether it leads, and has appended nothing yet.
     pub(crate) just_elected: bool,
+    /// Whether it has ever stopped being the leader.
     pub(crate) lost_leadership: bool,
+    /// Whether it has ever refused a vote.
     pub(crate) refused_vote: bool,
+    /// The terms of its latest entries.
     log: BTreeMap<Index, Term>,
     pub(crate) overwritten: VecDeque<Overwritten>,
 }
@@ -298,17 +323,18 @@ impl Past {
         self.role = role;
     }
 
-    /// Whether a message is an answer in its present campaign.
+    /// Whether a message is a vote reply for the server's current election, from a server that has
+    /// not replied yet.
     pub(crate) fn counts_vote(&self, sent: &Sent) -> bool {
         let Message::RequestVoteReply(reply) = sent.message else { return false };
-        let known =
-            self.votes.granted.contains(&sent.from) || self.votes.refused.contains(&sent.from);
-        !known
-            && match self.role {
-                Some(RoleKind::Candidate) => !reply.pre_vote && reply.term == self.term,
-                Some(RoleKind::PreCandidate) => reply.pre_vote,
-                _ => false,
-            }
+        if self.votes.granted.contains(&sent.from) || self.votes.refused.contains(&sent.from) {
+            return false;
+        }
+        match self.role {
+            Some(RoleKind::Candidate) => !reply.pre_vote && reply.term == self.term,
+            Some(RoleKind::PreCandidate) => reply.pre_vote,
+            _ => false,
+        }
     }
 
     fn receive(&mut self, sent: &Sent) {
@@ -324,7 +350,8 @@ impl Past {
         }
     }
 
-    /// Replaces its log from `first` on. Returns the first entry that is lost by that.
+    /// Replaces the server's log from index `first` on. Returns the first entry that is overwritten
+    /// or truncated, if any.
     fn replace(&mut self, at: Time, first: Index, entries: &[EntryDigest]) -> Option<Overwritten> {
         let old = self.log.split_off(&first);
         self.log.extend((first.0..).map(Index).zip(entries.iter().map(|entry| entry.term)));

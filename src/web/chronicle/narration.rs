@@ -1,5 +1,9 @@
-//! The page narrates a run as it plays. This module turns each step of a server into a sentence,
-//! and names the rule of the paper that the server follows.
+//! The laboratory page narrates a run as it plays. This module turns each step of a server into a
+//! *happening*: a sentence, with the rule of the Raft paper that the server follows. A happening is
+//! either *routine*, such as a heartbeat, or *notable*, such as an election.
+//!
+//! In an exercise, the servers run a student's program (`has_student_servers`). The sentences then
+//! do not claim that a server's step is justified.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,7 +20,7 @@ use crate::figures as rule;
 use crate::message::{self, Sent, entry_kind, role_name};
 use crate::protocol::{Happening, Moment, Overwritten, Transition};
 
-/// Returns a happening of the routine, at time zero.
+/// Returns a routine happening. Its time is zero until the caller sets it.
 fn routine(server: ServerId, rule: impl Into<Option<&'static str>>, text: String) -> Happening {
     let at = Moment::default();
     let server = Some(server);
@@ -24,6 +28,7 @@ fn routine(server: ServerId, rule: impl Into<Option<&'static str>>, text: String
     Happening { at, server, text, notable: false, rule, transition: None }
 }
 
+/// Returns a notable happening. Its time is zero until the caller sets it.
 fn notable(server: ServerId, rule: impl Into<Option<&'static str>>, text: String) -> Happening {
     Happening { notable: true, ..routine(server, rule, text) }
 }
@@ -38,7 +43,7 @@ pub(crate) fn of_line(
     let unknown = Past::default();
     let past = |server| servers.get(&server).unwrap_or(&unknown);
     let plain = || format!("{}.", line.kind);
-    let arrow =
+    let transition_to =
         |server, to| Some(Transition { from: past(server).role.map_or("down", role_name), to });
 
     let happening = match line.kind {
@@ -50,13 +55,13 @@ pub(crate) fn of_line(
             routine(from, None, format!("{from}'s {kind}{reply} does not reach {to}: {why}."))
         }
         TraceKind::Became { server, role, term, why, .. } => Happening {
-            transition: arrow(server, role_name(role)),
+            transition: transition_to(server, role_name(role)),
             ..became(server, role, term, why, past(server))
         },
         TraceKind::Follows { server, leader, term, .. } => {
             let Past { role, term: before, .. } = *past(server);
-            let transition = arrow(server, "follower");
-            let follows = Some(RoleKind::Follower);
+            let transition = transition_to(server, "follower");
+            let was_follower = role == Some(RoleKind::Follower);
             let rule = match role {
                 _ if term > before => rule::HIGHER_TERM,
                 Some(RoleKind::Candidate | RoleKind::PreCandidate) => rule::CANDIDATE_YIELD,
@@ -64,7 +69,7 @@ pub(crate) fn of_line(
             };
             let text =
                 format!("{server} hears from {leader}, the leader of term {term}, and follows it.");
-            Happening { transition, notable: role != follows, ..routine(server, rule, text) }
+            Happening { transition, notable: !was_follower, ..routine(server, rule, text) }
         }
         TraceKind::Committed { server, index, .. } => match past(server).role {
             Some(RoleKind::Leader) if has_student_servers() => {
@@ -87,7 +92,10 @@ pub(crate) fn of_line(
         }
         TraceKind::Started { server, .. } if past(server).has_run => {
             let text = format!("{server} starts again, as a follower, with what its disk holds.");
-            Happening { transition: arrow(server, "follower"), ..notable(server, None, text) }
+            Happening {
+                transition: transition_to(server, "follower"),
+                ..notable(server, None, text)
+            }
         }
         TraceKind::Started { server, .. } => {
             let text = if line.at == Time::default() {
@@ -95,15 +103,19 @@ pub(crate) fn of_line(
             } else {
                 format!("{server} starts as a follower, and waits to hear from a leader.")
             };
-            Happening { transition: arrow(server, "follower"), ..notable(server, None, text) }
+            Happening {
+                transition: transition_to(server, "follower"),
+                ..notable(server, None, text)
+            }
         }
         TraceKind::Crashed { server, .. } => {
             let text = format!("{server} crashes, and keeps only what is on its disk.");
-            Happening { transition: arrow(server, "down"), ..notable(server, None, text) }
+            Happening { transition: transition_to(server, "down"), ..notable(server, None, text) }
         }
-        TraceKind::Stopped { server, .. } | TraceKind::Failed { server, .. } => {
-            Happening { transition: arrow(server, "down"), ..notable(server, None, plain()) }
-        }
+        TraceKind::Stopped { server, .. } | TraceKind::Failed { server, .. } => Happening {
+            transition: transition_to(server, "down"),
+            ..notable(server, None, plain())
+        },
         TraceKind::Configured { server, .. } => Happening {
             notable: past(server).role == Some(RoleKind::Leader),
             ..routine(server, rule::MEMBERS, plain())
@@ -132,11 +144,12 @@ pub(crate) fn of_line(
     Some(Happening { at: Moment(line.at), ..happening })
 }
 
-/// Whether this describes an entry by which locks expire.
+/// Whether the description of a log entry is that of a lock expiry.
 pub(crate) fn is_expiry(command: &str) -> bool {
     command.starts_with("expire ")
 }
 
+/// Narrates a change of role.
 fn became(
     server: ServerId,
     role: RoleKind,
@@ -192,6 +205,7 @@ fn became(
     Happening { notable: !stays, ..routine(server, rule, text) }
 }
 
+/// Narrates the sending of a message. `past` is that of the sender.
 fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<Happening> {
     Some(match *message {
         Message::RequestVote(it) if it.pre_vote => {
@@ -267,7 +281,8 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
     })
 }
 
-/// Tells what a reply means to its receiver. What a request means shows in its answer.
+/// Narrates the arrival of a reply. A request's arrival is not narrated, because its reply shows
+/// the effect.
 fn delivered(sent: &Sent, past: &Past) -> Option<Happening> {
     let Sent { from, to, .. } = *sent;
     match sent.message {
@@ -294,7 +309,8 @@ fn delivered(sent: &Sent, past: &Past) -> Option<Happening> {
     }
 }
 
-/// Tells that a server has written entries, by which it has perhaps `lost` others.
+/// Narrates a write to a server's log. `lost` is the first entry that the write has overwritten, if
+/// any.
 pub(crate) fn of_write(
     at: Time,
     server: ServerId,
@@ -321,7 +337,7 @@ pub(crate) fn of_write(
     Happening { at: Moment(at), ..happening }
 }
 
-/// Tells how a server has changed since the look before, if it has.
+/// Narrates how a server's role, term or leader has changed since the previous poll, if at all.
 pub(crate) fn of_status(
     at: Time,
     before: Option<&ServerStatus>,

@@ -1,5 +1,6 @@
-//! No line of a trace says that a server has overwritten an entry. When black boxes are replayed,
-//! this module finds such entries by comparing each server's log with what it was a step before.
+//! A trace does not show when a server overwrites a log entry. While black boxes are replayed for
+//! the laboratory page, this module finds such entries by comparing each server's log before and
+//! after every step.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,34 +13,41 @@ use crate::protocol::{Moment, Overwritten};
 /// The most overwritten entries that are remembered; the oldest are dropped.
 const MAX_LOSSES: usize = 4096;
 
+/// The entries that servers have overwritten.
 #[derive(Default)]
 pub(super) struct Losses {
-    /// The first entries of each running server that it does not know to be committed.
-    open: BTreeMap<ServerId, Vec<Position>>,
+    /// The oldest uncommitted entries of each running server. Only uncommitted entries can be
+    /// overwritten.
+    uncommitted: BTreeMap<ServerId, Vec<Position>>,
     lost: VecDeque<(ServerId, Overwritten)>,
 }
 
 impl Losses {
-    /// Compares the core of a server with what it was a step before.
+    /// Compares the log of a Raft core with its state after the previous step, and records the
+    /// entries that are gone.
     pub(super) fn see(&mut self, at: Time, node: &Node) {
-        let open = self.open.entry(node.id()).or_default();
+        let uncommitted = self.uncommitted.entry(node.id()).or_default();
         let last = node.last_log().index;
-        for Position { index, term } in open.drain(..) {
+        for Position { index, term } in uncommitted.drain(..) {
             if index > last || node.term_at(index).is_some_and(|now| now != term) {
                 let lost = Overwritten { index, term, at: Moment(at) };
                 push_bounded(&mut self.lost, (node.id(), lost), MAX_LOSSES);
             }
         }
+
+        // Remember the uncommitted entries for the next step.
         let indexes = (node.commit_index().0 + 1..=last.0).take(MAX_ENTRIES).map(Index);
-        open.extend(indexes.filter_map(|index| Some(Position::new(node.term_at(index)?, index))));
+        uncommitted
+            .extend(indexes.filter_map(|index| Some(Position::new(node.term_at(index)?, index))));
     }
 
-    /// Forgets the log of a server that starts: what a crash has lost is not overwritten.
+    /// Forgets the log of a server that restarts, so that entries lost in a crash do not count as
+    /// overwritten.
     pub(super) fn forget(&mut self, server: ServerId) {
-        self.open.remove(&server);
+        self.uncommitted.remove(&server);
     }
 
-    /// Tells a chronicle what was overwritten up to this moment.
+    /// Sets each server's overwritten entries in the chronicle to those that were lost up to `now`.
     pub(super) fn tell(&self, chronicle: &mut Chronicle, now: Time) {
         for (id, past) in &mut chronicle.servers {
             past.overwritten.clear();

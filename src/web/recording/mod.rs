@@ -1,8 +1,12 @@
-//! This engine shows what the black boxes of a cluster's servers have recorded.
+//! This engine shows on the laboratory page what the black boxes of a cluster's servers have
+//! recorded.
 //!
-//! A recording can be far larger than memory, and its cores only run forwards. So a first replay
-//! builds the time axis, and only a window of steps around the current position stays in memory.
-//! Moving the window takes another replay.
+//! A *replay* feeds the recordings to new Raft cores, and yields a sequence of *items*. An item is
+//! a line of the trace, or the state of a core after one of its records.
+//!
+//! A recording can be far larger than memory, and a replay only runs forwards. So a first replay
+//! builds the tape, and only a *window* of items around the current moment stays in memory. Moving
+//! the window takes another replay.
 
 mod losses;
 mod why;
@@ -34,15 +38,15 @@ use crate::protocol::{
 };
 use losses::Losses;
 
-/// How many items are in memory.
+/// How many items the window holds.
 const WINDOW: usize = 100_000;
-/// The number of items between two whose time is remembered.
+/// The distance between the items whose times are indexed.
 const DISTANCE: usize = 100;
 
 const ONLY_LOOKS: &str = "a recording is read-only and contains no files: use `status`, `members`, `goto`, or `why` \
      with a question";
 
-/// What is known of the whole of some recordings.
+/// A summary of a cluster's recordings, from the first replay. All browser tabs share it.
 pub(crate) struct Incident {
     folders: Vec<PathBuf>,
     track: Track,
@@ -53,7 +57,7 @@ pub(crate) struct Incident {
     end: Time,
     losses: Losses,
     violation: Option<Violated>,
-    /// What `jangada replay` says about them.
+    /// The output of `jangada replay` for the recordings.
     report: String,
 }
 
@@ -64,7 +68,7 @@ enum Item<'a> {
     Core(&'a Node, Time),
 }
 
-/// A step in the window.
+/// An item as the window stores it.
 enum Kept {
     Line(TraceEvent),
     State(Time, Box<State>),
@@ -87,6 +91,7 @@ struct State {
 #[derive(Clone, Default)]
 struct States(BTreeMap<ServerId, State>);
 
+/// The consecutive items that are in memory.
 #[derive(Default)]
 struct Window {
     /// The moments that it can show.
@@ -96,6 +101,7 @@ struct Window {
     items: Vec<Kept>,
 }
 
+/// The engine of one browser tab.
 pub(crate) struct RecordingEngine {
     incident: Arc<Incident>,
     window: Window,
@@ -177,8 +183,8 @@ impl Incident {
     }
 }
 
-/// Whether a line is about a message or a commit, as nearly all are. Parsing them takes most of the
-/// time, and the tape has none of them.
+/// Whether a trace line is about a message or a commit, as nearly all are. The tape needs none of
+/// these lines, and parsing them would take most of the replay's time.
 fn is_routine(line: &str) -> bool {
     [" -> ", " <- ", " commit_index "].iter().any(|part| line.contains(part))
 }
@@ -202,7 +208,8 @@ fn replay(
     };
     let lines = |next: &mut dyn FnMut(Time, Item<'_>)| {
         let text = written.0.take();
-        // A message from before the sender's recording has no line that could be drawn.
+        // Skip messages that were sent before the sender's recording begins, because the page
+        // cannot draw them.
         for line in
             String::from_utf8_lossy(&text).lines().filter(|it| !it.contains("from the dark"))
         {
@@ -246,10 +253,12 @@ impl Kept {
 impl State {
     fn of(node: &Node, local: Time, at: Time) -> Self {
         let mut raft = node.status(local);
-        // A founder begins like a server that has lost its disk, but nothing is wrong with it.
+        // An initial member starts in recovery, like a server that has lost its disk. Do not show
+        // that as a fault.
         raft.recovering &= !node.may_bootstrap();
         let last = raft.last_log.index.0;
-        let shown = raft.log_base.0.max(last.saturating_sub(MAX_ENTRIES as u64)) + 1..=last;
+        let before_shown = raft.log_base.0.max(last.saturating_sub(MAX_ENTRIES as u64));
+        let shown = before_shown + 1..=last;
         Self {
             condition: Condition::Running,
             applied: node.applied(),
@@ -290,7 +299,8 @@ impl States {
     fn apply(&mut self, kept: &Kept) {
         let (server, condition) = match kept {
             Kept::State(_, state) => {
-                return drop(self.0.insert(state.raft.id, State::clone(state)));
+                self.0.insert(state.raft.id, State::clone(state));
+                return;
             }
             Kept::Line(line) => match line.kind {
                 TraceKind::Crashed { server, .. } => (server, Condition::Crashed),
@@ -308,12 +318,15 @@ impl RecordingEngine {
         Self { incident, window, now: Time::default(), played: 0, chronicle, states }
     }
 
+    /// Moves to a moment, and loads another window if necessary.
     fn goto(&mut self, time: Time) -> Result<(), String> {
         let time = time.min(self.incident.end);
         let moves_window = !self.window.covers.contains(&time);
         if moves_window {
             self.window = self.incident.window_at(time)?;
         }
+
+        // To go backwards, or in a new window, start over from the window's beginning.
         if moves_window || time < self.now {
             self.played = 0;
             self.states = self.window.before.clone();
@@ -325,6 +338,8 @@ impl RecordingEngine {
                 past.has_run = true;
             }
         }
+
+        // Play the items up to the moment.
         for kept in self.window.items[self.played..].iter().take_while(|it| it.at() <= time) {
             self.played += 1;
             self.states.apply(kept);
@@ -337,7 +352,8 @@ impl RecordingEngine {
         Ok(())
     }
 
-    /// Returns where a step leads: without a further stop, to that end of what is at hand.
+    /// Returns the moment that a step leads to. If there is no further stop, that is the edge of
+    /// the window when stepping by message, and the edge of the recording otherwise.
     fn stop(&self, stride: Stride, back: bool) -> Time {
         let Window { covers, items, .. } = &self.window;
         let arrival = |kept: &Kept| match kept {
@@ -346,6 +362,7 @@ impl RecordingEngine {
         };
         let (stops, first, last): (Vec<_>, _, _) = match stride {
             Stride::Message => {
+                // One microsecond before the window, so that going there moves the window.
                 let before = Time::from_nanos(covers.start.as_nanos().saturating_sub(1000));
                 (items.iter().filter_map(arrival).collect(), before, covers.end)
             }
@@ -366,6 +383,7 @@ impl RecordingEngine {
         ClusterStatus::new(self.now, self.states.0.values().next().map(|it| it.timing), servers)
     }
 
+    /// Moves to a moment, and responds with its frame and with the happenings on the way.
     fn show(&mut self, time: Time) -> Result<Answer, String> {
         self.goto(time)?;
         let entries =
@@ -380,6 +398,7 @@ impl RecordingEngine {
         Ok(Answer { frame: Some(Frame { end, lamps, ..frame }), happenings, ..Answer::default() })
     }
 
+    /// Like `show`, but omits the happenings.
     fn jump(&mut self, time: Time) -> Result<Answer, String> {
         Ok(Answer { happenings: Vec::new(), ..self.show(time)? })
     }
@@ -401,6 +420,7 @@ impl RecordingEngine {
         Answer { tape: Some(tape), ..answer }
     }
 
+    /// Executes a console line, which must be a read-only command.
     fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
@@ -434,8 +454,8 @@ impl Engine for RecordingEngine {
                 let transcript = Transcript::new(|| false);
                 transcript.add(LineKind::Result, &self.incident.report);
                 // By default, begin where all recordings have begun, so that no server is missing.
-                let whole = self.incident.begun.values().copied().max().unwrap_or_default();
-                let answer = self.jump(open.at.map_or(whole, |at| at.0))?;
+                let all_begun = self.incident.begun.values().copied().max().unwrap_or_default();
+                let answer = self.jump(open.at.map_or(all_begun, |at| at.0))?;
                 Ok(Answer { output: Output::take(&transcript), ..self.with_tape(answer) })
             }
             Request::Frame => self.jump(self.now).map(|answer| self.with_tape(answer)),
@@ -445,8 +465,10 @@ impl Engine for RecordingEngine {
                     .to_owned())
             }
             Request::Play { to } => self.show(to.0),
-            Request::Step { by, back: true } => self.jump(self.stop(by, true)),
-            Request::Step { by, back: false } => self.show(self.stop(by, false)),
+            Request::Step { by, back } => {
+                let time = self.stop(by, back);
+                if back { self.jump(time) } else { self.show(time) }
+            }
             Request::Run { line, columns, .. } => self.look(&line, columns),
             Request::Complete { .. } => {
                 Ok(Asked::Completion { start: 0, candidates: Vec::new() }.into())

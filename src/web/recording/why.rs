@@ -1,5 +1,6 @@
-//! This module answers `why` questions from black boxes. These record no orders, so an answer lists
-//! events but names no cause.
+//! This module answers the laboratory page's `why` questions from black box recordings. In a
+//! sandbox, an answer names the console commands that caused an event. A recording has no such
+//! commands, so an answer only lists the events that led to it.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use jangada_why::internal::{Observation, RunLog, Symptom, TraceItem};
 use super::{DISTANCE, Incident, Item, RecordingEngine, WINDOW, is_routine, replay};
 
 impl RecordingEngine {
+    /// Answers a question about the moment that it names, or else about the present moment.
     pub(super) fn explain(&mut self, inquiry: &AnyInquiry) -> Result<Answer, String> {
         let now = self.now;
         let end = self.incident.end;
@@ -21,12 +23,15 @@ impl RecordingEngine {
         if at > end {
             return Ok(Answer::not_true(format!("The recordings end at {end} s.")));
         }
+
+        // Visit that moment to get its status, and the voters that have no recording.
         self.goto(at)?;
         let status = self.status();
         let voters = self.states.0.values().flat_map(|it| it.raft.configuration.voters());
         let missing: BTreeSet<_> =
             voters.filter(|id| !self.incident.begun.contains_key(id)).collect();
         self.jump(now)?;
+
         if let AnyQuestion::LostLeadership(id) | AnyQuestion::RefusedVote(id) = inquiry.question
             && !self.incident.begun.contains_key(&id)
         {
@@ -46,6 +51,7 @@ impl RecordingEngine {
 }
 
 impl Incident {
+    /// Answers a question about the moment of `status`.
     fn explain(&self, question: AnyQuestion, status: ClusterStatus) -> Result<Answer, String> {
         let at = status.at;
         let timing = status.timing.unwrap_or_default();
@@ -54,8 +60,11 @@ impl Incident {
             observation.statuses.push(status);
         }
         let mut found = Symptom::find(question, at, &observation);
-        // The messages that count are those before the event, which may lie far back.
-        if let Some(then) = found.as_ref().ok().map(Symptom::at).filter(|then| *then < at) {
+
+        // The event may lie far back. If so, observe again, to get the messages just before it.
+        if let Some(then) = found.as_ref().ok().map(Symptom::at)
+            && then < at
+        {
             observation = self.observe(question, then)?;
             found = Symptom::find(question, then, &observation);
         }
@@ -66,13 +75,15 @@ impl Incident {
     /// [`WINDOW`] items.
     fn observe(&self, question: AnyQuestion, until: Time) -> Result<Observation, String> {
         let last = self.times.partition_point(|at| *at <= until) * DISTANCE;
-        let mut run_log = RunLog::new(true).watching(question.overwritten_index());
+        let thorough = true;
+        let mut run_log = RunLog::new(thorough).watching(question.overwritten_index());
         let mut down = BTreeSet::new();
         replay(&self.folders, |number, at, item| match item {
             _ if at > until => {}
             Item::Core(node, _) => run_log.record_core(at, node),
             Item::Line(line) => {
-                if (number + WINDOW >= last || !is_routine(line) || line.contains("Vote"))
+                let is_recent = number + WINDOW >= last;
+                if (is_recent || !is_routine(line) || line.contains("Vote"))
                     && let Ok(line) = line.parse()
                 {
                     run_log.record(TraceItem::Line(&line));
@@ -86,8 +97,8 @@ impl Incident {
     }
 }
 
-/// Keeps track of the servers that are `down`, and returns a line for the loss of a message to one
-/// of them, which no black box records.
+/// Tracks which servers are `down`. If the line sends a message to one of them, returns a trace
+/// line for the loss of that message, because no black box records a loss.
 fn loss_after(line: &TraceEvent, down: &mut BTreeSet<ServerId>) -> Option<TraceEvent> {
     match line.kind {
         TraceKind::Crashed { server, .. }

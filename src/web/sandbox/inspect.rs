@@ -1,5 +1,5 @@
-//! These methods answer the page's requests that only look at a sandbox: for its frame, its files,
-//! completions and `why`. None of them changes the run.
+//! These methods answer the laboratory page's read-only requests about a sandbox: for the frame to
+//! draw, a server's files, completions and `why` questions. None of them changes the run.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,10 +27,11 @@ use crate::protocol::{
     Verdict, Why,
 };
 
-/// The most characters of a call's line that a frame has.
+/// The most characters of a client's command that a frame shows.
 const MAX_CALL: usize = 200;
 
 impl Run {
+    /// Returns everything that the page draws for the present moment.
     pub(super) fn frame(&self) -> Result<Frame, String> {
         let debugger = self.debugger();
         let present = self.debugger().present();
@@ -58,7 +59,8 @@ impl Run {
         let flying = present.sandbox().messages().into_iter().take(MAX_MESSAGES).map(message);
         let messages = flying.chain(frame.messages).take(MAX_MESSAGES).collect();
 
-        // Ask the monitor for the violations, because the trace has only the first.
+        // Ask the invariant monitor for the violations, because the trace has only the first. Add
+        // the server panic ahead (the `wall`) once the run has reached the tick before it.
         let violations = present.sandbox().events().timed_violations().into_iter();
         let mut violations: Vec<_> = violations.map(violated).collect();
         violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));
@@ -85,6 +87,7 @@ impl Run {
         })
     }
 
+    /// Lists the files that a server has applied, each with the beginning of its text.
     pub(super) fn files(&self, server: ServerId) -> Result<Files, String> {
         let present = self.debugger().present();
         let status =
@@ -99,13 +102,16 @@ impl Run {
         let Some((applied, Answer::List { files, more })) = ask(list) else {
             return Ok(Files { server, applied: Index(0), files: Vec::new(), more: false });
         };
-        // Contents in a snapshot are read from the disk, and the server would learn of its faults.
-        let harmless = present.sandbox().disks() == DiskKind::Memory
+
+        // Contents in a snapshot are read from the disk. Skip them unless the disk is in memory,
+        // because the read could hit a disk fault, and so change the run.
+        let can_read = present.sandbox().disks() == DiskKind::Memory
             || status.sizes.snapshot.index == Index(0);
         let file = |info: FileInfo| {
             let fetch =
                 Query::Fetch { file: info.uuid.to_string(), offset: 0, limit: Files::MAX_TEXT };
-            let text = match harmless.then(|| ask(fetch)).flatten() {
+            let fetched = if can_read { ask(fetch) } else { None };
+            let text = match fetched {
                 Some((_, Answer::Fetched { bytes, .. })) => File::text(&bytes),
                 _ => None,
             };
@@ -138,8 +144,10 @@ impl Run {
         Ok(Why { without: self.without(&why.causes)?, ..why })
     }
 
-    /// Returns the run up to now without these orders, at the moment of the first.
+    /// Returns the run up to now without the orders in `causes`, positioned at the moment of the
+    /// first one.
     fn without(&self, causes: &[Cause]) -> Result<Option<Script>, String> {
+        /// A screen that discards all output.
         struct Unseen;
         impl Screen for Unseen {}
         let Some(at) = causes.iter().map(|cause| cause.at).min() else { return Ok(None) };
@@ -153,7 +161,7 @@ impl Run {
     }
 }
 
-/// Adds the latency that all links have to the rule of each.
+/// Adds the network-wide latency to the rule of each link.
 fn add_latency(status: &mut ClusterStatus, interventions: &[Intervention]) {
     let ids: Vec<_> = status.servers.iter().map(|server| server.id).collect();
     for intervention in interventions {

@@ -1,15 +1,19 @@
-//! The sandbox engine offers the lessons of the built-in course, and those that a teacher adds.
-//! This module keeps the added ones, and finds a lesson by its name or from a student's work.
+//! The laboratory's sandbox engine offers the lessons of the built-in course, and those that a
+//! teacher adds. This module keeps the added lessons, and finds a lesson by its name or from a
+//! student's saved work.
+//!
+//! Added lessons are stored in the thread-local notes of `rescue`, so that they survive a restart
+//! of the engine.
 
 use jangada_lab::internal::lesson::Lesson;
 
 use super::rescue;
 use crate::protocol::{LessonFile, ListedLesson};
 
-/// The most lessons of a teacher.
+/// The most lessons that a teacher can add.
 pub(crate) const MAX_OWN: usize = 64;
 
-/// Adds a lesson, in place of one that has its name.
+/// Checks a lesson and adds it. It replaces any lesson of the same name.
 pub(super) fn add(file: LessonFile) -> Result<Lesson, String> {
     let checked = Lesson::parse(&file.name, &file.text).and_then(|it| it.try_setup().map(|_| it));
     let lesson = checked.map_err(|why| format!("{}.lesson: {why}", file.name))?;
@@ -25,6 +29,7 @@ pub(super) fn add(file: LessonFile) -> Result<Lesson, String> {
     })
 }
 
+/// Lists all lessons. A teacher's lesson replaces a built-in one of the same name.
 pub(super) fn all() -> Vec<ListedLesson> {
     let of_course = |lesson| ListedLesson { lesson, file: None, exam: None };
     let mut all: Vec<_> = Lesson::all().into_iter().map(of_course).collect();
@@ -44,7 +49,7 @@ pub(super) fn named(name: &str) -> Result<Lesson, String> {
     found.map_or_else(|| Lesson::named(name), |it| Ok(it.lesson))
 }
 
-/// Returns the lesson that a scenario is the work on, if it is, and this engine has that lesson.
+/// If a scenario is a student's saved work on a lesson that this engine has, returns that lesson.
 pub(super) fn worked_on_in(text: &str) -> Option<Lesson> {
     let by_title = || all().into_iter().map(|it| it.lesson).rfind(|it| it.is_named_in(text));
     named(Lesson::named_in(text)?).ok().or_else(by_title)

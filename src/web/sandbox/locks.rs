@@ -1,5 +1,5 @@
-//! This module lists the locks for a frame of the page: who holds each according to the servers,
-//! and what its clients believe.
+//! This module lists a sandbox's locks for the laboratory page: who holds each lock according to
+//! the servers, and what each client that has asked for it believes.
 
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{ClusterStatus, Condition};
@@ -12,6 +12,7 @@ use crate::protocol::{Claim, Lock, Moment, milliseconds};
 
 /// Returns the locks that the clients of the run have asked for.
 pub(super) fn locks(present: &Replayer, status: &ClusterStatus) -> Vec<Lock> {
+    // The server that has applied the most entries says who holds a lock.
     let running = status.servers.iter().filter(|it| it.condition == Condition::Running);
     let newest = running.max_by_key(|it| it.applied_index);
     let lock = |claims: &[Standing]| {
@@ -27,13 +28,16 @@ pub(super) fn locks(present: &Replayer, status: &ClusterStatus) -> Vec<Lock> {
     present.standings().chunk_by(|a, b| a.claim.lock == b.claim.lock).map(lock).collect()
 }
 
+/// Describes one client's view of a lock.
 fn claim(it: &Standing) -> Claim {
     Claim {
         holder: it.claim.holder.clone(),
-        belief: match (it.waits, it.believes_it_holds()) {
-            (true, _) => "waits",
-            (false, true) => "holds",
-            (false, false) => "lost",
+        belief: if it.waits {
+            "waits"
+        } else if it.believes_it_holds() {
+            "holds"
+        } else {
+            "lost"
         },
         stalled: it.stalled,
         token: it.token.map(LockToken::index),

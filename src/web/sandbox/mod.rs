@@ -1,5 +1,5 @@
-//! This engine runs a sandbox in virtual time, in which the page can give orders and travel in
-//! time.
+//! This engine runs a sandbox in virtual time, in which the laboratory page can give orders and
+//! travel in time.
 //!
 //! Scenarios are untrusted, so the engine's thread is confined. It reads no files but the examples
 //! and those that the scenario of the command line names, and writes none. A run has [`Limits`],
@@ -36,7 +36,8 @@ use crate::protocol::{
     Answer, Asked, Engine, Hello, LessonFile, Limits, Moment, Open, Output, Request, Script,
 };
 
-/// What the user of `jangada web` has named: a scenario and the files that it reads, or lessons.
+/// What was named on the command line of `jangada web`: a scenario and the files that it reads, or
+/// lessons.
 #[derive(Clone, Default)]
 pub(crate) struct Given {
     pub(crate) name: String,
@@ -45,7 +46,7 @@ pub(crate) struct Given {
     pub(crate) lessons: Vec<LessonFile>,
 }
 
-/// The name of a lesson that comes as a text.
+/// The name for a lesson that the page opens as plain text, without a file name.
 const UNNAMED: &str = "lesson";
 
 pub(crate) struct SandboxEngine {
@@ -55,7 +56,8 @@ pub(crate) struct SandboxEngine {
 }
 
 impl SandboxEngine {
-    /// Creates an engine, and confines this thread for good.
+    /// Creates an engine, and permanently restricts the files that this thread's scenarios can
+    /// access.
     pub(crate) fn new(given: Option<Given>, limits: Limits) -> Self {
         let budget = Rc::new(Budget::new(limits));
         let mut files = examples::files();
@@ -121,6 +123,8 @@ impl SandboxEngine {
         }
     }
 
+    /// Begins a new run. Its source is the first that exists of: the request's text, example or
+    /// lesson, the file from the command line, and the default scenario.
     fn open(&mut self, Open { text, example, lesson, seed, at }: Open) -> Result<Answer, String> {
         let (title, text) = match (text, example, lesson, &self.given) {
             (Some(text), ..) if Lesson::is_in(&text) => {
@@ -144,18 +148,22 @@ impl SandboxEngine {
 
     fn open_lesson(&mut self, name: &str, at: Option<Moment>) -> Result<Answer, String> {
         let run = self.run.insert(Run::lesson(lessons::named(name)?, self.budget.clone())?);
-        at.map(|at| run.goto(at.0)).transpose()?;
+        if let Some(at) = at {
+            run.goto(at.0)?;
+        }
         run.show_all()
     }
 
-    /// Opens the run again that a request has broken, and says what was wrong with the request.
+    /// Reopens the run after a request has panicked or timed out, and responds with that request's
+    /// error.
     pub(crate) fn rescue(&mut self, rescue: Rescue) -> Answer {
         let Rescue { title, script, line, wall, error, lessons } = rescue;
         rescue::note(|it| it.lessons = lessons);
         self.run = None;
         self.budget.renew();
         let reopen = |script: Script| {
-            // A line that leads to the panic at once is left out, and then nothing is in the way.
+            // If the typed line causes the panic at the very moment it is given, drop the line.
+            // There is then no panic to stop before.
             let wall = wall.filter(|wall| line.is_none() || wall.at > script.at);
             let run = Run::open(title, &script, wall.clone(), self.budget.clone())?;
             let run = self.run.insert(run);

@@ -1,10 +1,11 @@
-//! A request may take too long, or make a server panic. This module aborts such a request, and
-//! keeps what is needed to open the run again.
+//! A request from the laboratory page may take too long, or make a simulated server panic. This
+//! module aborts such a request, and keeps what is needed to reopen the run.
 //!
 //! In a native process, aborting unwinds the stack, and the panic of a server is only a violation.
-//! WebAssembly cannot unwind, so either ends the engine there. Its last output is a [`Rescue`],
-//! which the page hands to a new engine. After a server's panic, the new engine opens the run a
-//! millisecond before the panic.
+//! WebAssembly cannot unwind, so there both a timeout and a panic end the engine. The engine's last
+//! output is a [`Rescue`], which the page hands to a new engine. After a server's panic, the new
+//! engine opens the run a millisecond before the panic. That panic is called the *wall*, because
+//! the run cannot advance past it.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::chronicle::{Chronicle, Violated};
 use crate::protocol::{LessonFile, Limits, Moment, Script};
 
-/// What a request may still use.
+/// The limits of a run, and the deadline of the current request.
 pub(super) struct Budget {
     pub(super) limits: Limits,
     deadline: Cell<RealTime>,
@@ -26,7 +27,7 @@ pub(super) struct Budget {
 #[expect(clippy::disallowed_types, reason = "only ends a run; what a run does never depends on it")]
 type RealTime = std::time::Instant;
 
-/// A run as it was before the engine broke.
+/// What is needed to reopen a run as it was before the engine failed.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Rescue {
     pub(super) title: Option<String>,
@@ -39,19 +40,23 @@ pub(crate) struct Rescue {
     pub(super) lessons: Vec<LessonFile>,
 }
 
-/// What a [`Rescue`] is made from. A panic hook can reach nothing but the thread's own variables.
+/// The data from which a [`Rescue`] is made. It is thread-local, because a panic hook can reach
+/// nothing else.
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) title: Option<String>,
     pub(super) script: Option<Script>,
+    /// The title and the scenario that the current request is opening, if any.
     pub(super) opening: Option<(Option<String>, Script)>,
+    /// The console line that the current request is executing, if any.
     pub(super) line: Option<String>,
     /// The lessons of a teacher.
     pub(super) lessons: Vec<LessonFile>,
-    /// Whether time passes in `live`, and in no other sandbox.
+    /// Whether the current request advances time in the `live` sandbox, and in no other.
     pub(super) moves: bool,
+    /// The clock and the chronicle of the sandbox that the page shows.
     live: Option<(Clock, Weak<RefCell<Chronicle>>)>,
-    /// Why the request is given up.
+    /// The reason why the current request is being aborted, if it is.
     spent: Option<String>,
 }
 
@@ -59,6 +64,7 @@ thread_local! {
     static NOTES: RefCell<Notes> = RefCell::default();
 }
 
+/// Reads or changes this thread's notes.
 pub(super) fn note<T>(change: impl FnOnce(&mut Notes) -> T) -> T {
     NOTES.with_borrow_mut(change)
 }
@@ -72,6 +78,7 @@ fn now() -> RealTime {
     RealTime::now()
 }
 
+/// Returns the command that runs a scenario without the page's limits.
 fn unlimited_command() -> &'static str {
     if has_student_servers() { "jangada exercise show --trace" } else { "jangada run" }
 }
@@ -81,13 +88,13 @@ impl Budget {
         Self { limits, deadline: Cell::new(now()) }
     }
 
-    /// Begins a request.
+    /// Sets the deadline for a new request.
     pub(super) fn renew(&self) {
         self.deadline.set(now() + self.limits.timeout);
         note(|it| it.spent = None);
     }
 
-    /// Says that a run has reached its limits.
+    /// Returns the error message for a run that has reached its limits.
     pub(super) fn at_limit(&self) -> String {
         let Limits { time, lines, .. } = self.limits;
         format!(
@@ -98,19 +105,23 @@ impl Budget {
         )
     }
 
-    /// Whether the request must be given up. A run is stopped at its limits between two moments;
-    /// this is for a moment that does not end.
+    /// Whether the request must be aborted. In WebAssembly, this panics instead of returning
+    /// `true`.
+    ///
+    /// A run normally stops at its limits between two moments of virtual time. This check catches a
+    /// single moment that never ends: it triggers at twice the limit on trace `lines`, or at the
+    /// deadline.
     pub(super) fn is_spent(&self, lines: Option<u64>) -> bool {
         let why = if lines.is_some_and(|lines| lines / 2 > self.limits.lines) {
             Some(self.at_limit())
+        } else if now() > self.deadline.get() {
+            let seconds = self.limits.timeout.as_secs();
+            Some(format!(
+                "the page gives up what takes more than {seconds} s; `{}` goes on",
+                unlimited_command()
+            ))
         } else {
-            (now() > self.deadline.get()).then(|| {
-                let seconds = self.limits.timeout.as_secs();
-                format!(
-                    "the page gives up what takes more than {seconds} s; `{}` goes on",
-                    unlimited_command()
-                )
-            })
+            None
         };
         let spent = note(|it| {
             it.spent = it.spent.take().or(why);
@@ -122,7 +133,7 @@ impl Budget {
 }
 
 impl Rescue {
-    /// Returns the run as it was before the request that has ended in this panic, or was given up.
+    /// Returns the run as it was before the request that has panicked or was aborted.
     pub(super) fn before(panic: &str) -> Self {
         note(|it| {
             let error = it.spent.clone().unwrap_or_else(|| {
@@ -141,15 +152,21 @@ impl Rescue {
         })
     }
 
-    /// Returns the run up to the present moment, in which there is this panic. Call it in the hook.
+    /// Returns the run up to the moment of this panic. The panic hook calls this.
     #[cfg_attr(unix, allow(dead_code, reason = "a process unwinds"))]
     pub(crate) fn up_to(panic: &str) -> Self {
         let before = Self::before(panic);
         note(|it| {
-            let live = it.live.as_ref().filter(|_| it.moves && it.spent.is_none());
-            let Some((clock, chronicle)) = live else { return before };
+            // The panic has a moment in the run only if the shown sandbox was advancing, and the
+            // request was not aborted.
+            if !it.moves || it.spent.is_some() {
+                return before;
+            }
+            let Some((clock, chronicle)) = &it.live else { return before };
             let at = Moment(clock.now());
-            // What the monitor has found in this moment says more than the assertion does.
+
+            // Prefer a violation that the invariant monitor found at this moment, because it says
+            // more than the panic message.
             let found = chronicle.upgrade().and_then(|chronicle| {
                 chronicle.try_borrow().ok()?.violations.iter().find(|it| it.at == at).cloned()
             });
@@ -172,7 +189,7 @@ impl Rescue {
     }
 }
 
-/// Says why time cannot pass.
+/// Returns the error message for a run that has reached a server's panic.
 pub(super) fn at_wall(Violated { at, property, text }: &Violated) -> String {
     format!(
         "{property} is violated at {} s: {text}\nA server panics in that moment, so the run stops \

@@ -1,5 +1,10 @@
-//! A [`Run`] is the scenario or lesson that is open on the page. It plays, steps and jumps through
-//! the run with a debugger, and executes typed lines, all within the page's limits.
+//! A [`Run`] is the scenario or lesson that is open on the laboratory page. It plays, steps and
+//! jumps through the run with a debugger, and executes typed lines, all within the page's limits.
+//!
+//! The debugger goes back in time by *replaying* the scenario from the start. Its *timeline* is the
+//! list of the scenario's lines, which it calls *steps*. A scenario can also be presented as a
+//! *talk*, whose slides are *stops* and which may have several *endings* (see `talk`). The *wall*
+//! is a server panic that the run must stop before (see `rescue`).
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -23,9 +28,9 @@ use super::{lessons, tick, tick_before};
 use crate::chronicle::{Chronicle, Track, Violated};
 use crate::protocol::{Answer, Caption, Moment, Output, Script, Stride, Tape};
 
-/// How much virtual time passes between two looks at the limits.
+/// How much virtual time passes between two checks of the limits.
 const SLICE: Duration = Duration::from_millis(250);
-/// How far ahead a step looks.
+/// How much virtual time the step button searches for the next message or event.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Run {
@@ -33,7 +38,8 @@ pub(super) struct Run {
     pub(super) transcript: Rc<Transcript>,
     /// The chronicle of the current replay.
     pub(super) chronicle: Rc<RefCell<Chronicle>>,
-    /// The track of an earlier replay, which has come further.
+    /// The tape data of the earlier replay that got furthest, so that the tape still shows the
+    /// future after a rewind.
     pub(super) ahead: Rc<RefCell<Track>>,
     pub(super) budget: Rc<Budget>,
     pub(super) title: Option<String>,
@@ -43,9 +49,11 @@ pub(super) struct Run {
     ending: String,
     /// Whether the timeline has been changed since it was made from `ending`.
     pub(super) changed: bool,
-    /// The whole timeline as a scenario, as of the last time that nothing lay ahead.
+    /// The whole timeline as a scenario, as of the last time that the run was at its end.
     text: String,
+    /// The server panic that the run must stop before, if one is known.
     pub(super) wall: Option<Violated>,
+    /// The tape that the page has, so that an unchanged tape is not sent again.
     sent_tape: Option<Tape>,
 }
 
@@ -65,6 +73,8 @@ impl Run {
                  `jangada run` instead"
             ));
         }
+
+        // Open an ordinary scenario, with the ending that its first stop belongs to.
         let text = script.text.clone();
         let Some(lesson) = lessons::worked_on_in(&text) else {
             let run = Self::at_ending(title, Talk::parse(&text), 0, budget)?;
@@ -74,6 +84,8 @@ impl Run {
             }
             return Ok(run);
         };
+
+        // The scenario is a student's saved work, so resume the attempt at its lesson.
         let text = jangada_console::internal::as_saved(&lesson, &text)?;
         let mut run = Self { wall, text, ..Self::empty(&lesson, budget)? };
         let attempt = Attempt::resume(lesson, &run.text, &mut run.session.debugger);
@@ -81,7 +93,7 @@ impl Run {
         run.play_through(0, script.at.0)
     }
 
-    /// Creates the run that has this stop of a talk.
+    /// Creates a run for the ending of a talk that contains this stop.
     fn at_ending(
         title: Option<String>,
         talk: Talk,
@@ -96,13 +108,14 @@ impl Run {
         Ok(Self { title, text: talk.source().to_owned(), talk, ending, ..run })
     }
 
-    /// Creates a run for an attempt at a lesson to fill.
+    /// Creates an empty run, to which an attempt at a lesson adds its steps.
     fn empty(lesson: &Lesson, budget: Rc<Budget>) -> Result<Self, String> {
         let run = Self::new(Timeline::new(&Scenario::default(), Path::new("")), budget)?;
         Ok(Self { title: Some(lesson.name.clone()), changed: true, ..run })
     }
 
-    /// Plays all steps, which are those of the ending with this stop, and then goes to a moment.
+    /// Plays the whole timeline, to find the times of the talk's stops, and then goes to the moment
+    /// `at`. The timeline must be that of the ending that contains `stop`.
     fn play_through(mut self, stop: usize, at: Time) -> Result<Self, String> {
         rescue::note(|it| it.moves = true);
         let last = self.last_moment();
@@ -111,7 +124,8 @@ impl Run {
             self.check_lines()?;
             let time = last.min(self.now() + SLICE);
             let until = Until { time, finished: true, seen: None };
-            // A violation is left for the lamps to show.
+            // Remember the first failure. A violation is not reported here, because the page's
+            // safety indicators show it.
             if let StopReason::Failed { step, failure } = self.session.debugger.go(until)
                 && !matches!(failure, Failure::Violated { .. })
             {
@@ -121,6 +135,7 @@ impl Run {
         if self.debugger().has_steps() && self.wall.is_none() {
             return Err(self.budget.at_limit());
         }
+
         let debugger = &self.session.debugger;
         self.talk.time(stop, debugger.timeline().steps(), debugger.now());
         self.jump(at)?;
@@ -131,7 +146,7 @@ impl Run {
         Ok(self)
     }
 
-    /// Sets a lesson up, and stays at the end of that.
+    /// Creates a run for a lesson, positioned at the end of the lesson's setup.
     pub(super) fn lesson(lesson: Lesson, budget: Rc<Budget>) -> Result<Self, String> {
         let mut run = Self::empty(&lesson, budget)?;
         run.session.attempt =
@@ -170,7 +185,7 @@ impl Run {
         Ok(run)
     }
 
-    /// Has every replay write the chronicle.
+    /// Makes every replay start a new chronicle, and record its trace in it.
     fn observe(&mut self) -> Result<(), String> {
         let chronicle = self.chronicle.clone();
         let ahead = self.ahead.clone();
@@ -197,10 +212,12 @@ impl Run {
         self.debugger().now()
     }
 
+    /// Returns the latest moment that the run may reach.
     fn last_moment(&self) -> Time {
         self.wall.as_ref().map_or(self.budget.limits.end(), |wall| tick_before(wall.at))
     }
 
+    /// Fails if the trace has exceeded its limit.
     fn check_lines(&self) -> Result<(), String> {
         if self.chronicle.borrow().track.lines > self.budget.limits.lines {
             Err(self.budget.at_limit())
@@ -209,27 +226,30 @@ impl Run {
         }
     }
 
-    /// Fails if time cannot pass.
-    fn check_room(&self) -> Result<(), String> {
+    /// Fails if the run cannot advance, because it has reached a limit or a server's panic.
+    fn check_can_advance(&self) -> Result<(), String> {
+        if self.now() < self.last_moment() {
+            return self.check_lines();
+        }
         match &self.wall {
-            _ if self.now() < self.last_moment() => self.check_lines(),
             Some(wall) => Err(rescue::at_wall(wall)),
             None => Err(self.budget.at_limit()),
         }
     }
 
-    /// Goes to a moment, or as near as the limits allow, and shows nothing of the way.
+    /// Like `travel`, but discards the narration of what happened on the way.
     fn jump(&mut self, time: Time) -> Result<(), String> {
         self.travel(time)?;
         self.chronicle.borrow_mut().take_happenings();
         Ok(())
     }
 
+    /// Goes to a moment, or as near to it as the limits allow.
     fn travel(&mut self, time: Time) -> Result<(), String> {
         let time = tick(time).min(self.last_moment());
         loop {
             let next = time.min(self.now() + SLICE);
-            // The failures of its lines are shown when they are played.
+            // Lines that fail on the way are not reported here, but only when the user plays them.
             self.session.debugger.goto(next).map_err(text)?;
             if next == time || self.check_lines().is_err() {
                 break;
@@ -239,8 +259,9 @@ impl Run {
         Ok(())
     }
 
-    /// Lets everything happen that belongs to the present moment, which a frame shows as a whole.
-    /// At time zero the debugger waits before the first line, where looking would change the run.
+    /// Runs everything that is due at the present moment, because a frame shows a moment as a
+    /// whole. This also matters at time zero, where the debugger waits before the first line, and
+    /// where inspecting the sandbox would change the run.
     fn complete_moment(&mut self) {
         let until = Until::time(self.now());
         while let StopReason::Failed { step, failure } = self.session.debugger.go(until) {
@@ -249,7 +270,8 @@ impl Run {
     }
 
     fn report(&self, step: usize, failure: Failure) {
-        // The page shows a student's mistake itself, and what fails after it is no news.
+        // In an exercise, the page already shows a student's mistake. Later failures are only its
+        // consequences.
         let is_mistake = |track: &Track| track.marks.iter().any(|mark| mark.kind == "violation");
         if has_student_servers()
             && (is_mistake(&self.chronicle.borrow().track) || is_mistake(&self.ahead.borrow()))
@@ -263,13 +285,17 @@ impl Run {
         self.keep_text();
         rescue::note(|it| it.moves = true);
         self.jump(time)?;
-        self.show(if self.now() < tick(time) { self.check_room() } else { Ok(()) })
+        let reached = if self.now() < tick(time) { self.check_can_advance() } else { Ok(()) };
+        self.show(reached)
     }
 
-    /// Goes to the beginning or the `end` of a stop, and holds back the lines of later ones. Orders
-    /// that were given meanwhile are dropped.
+    /// Goes to the beginning or the `end` of a talk's stop, and holds back the lines of later
+    /// stops. Orders that the user has typed since the talk was opened are dropped.
     pub(super) fn go_to_stop(&mut self, stop: usize, end: bool) -> Result<Answer, String> {
+        // Fail early if there is no such stop.
         self.talk.place(stop, &[])?;
+
+        // Rebuild the run if the user has changed it, or if the stop belongs to another ending.
         if self.changed || self.ending != self.talk.scenario_with(stop) {
             let title = self.title.clone();
             let talk = self.talk.clone();
@@ -280,6 +306,7 @@ impl Run {
                 self.text.clone_from(&self.ending);
             }
         }
+
         let (&Caption { from, to, .. }, steps) =
             self.talk.place(stop, self.debugger().timeline().steps())?;
         self.session.debugger.set_horizon(to.0, steps).map_err(text)?;
@@ -288,7 +315,8 @@ impl Run {
         self.show(Ok(()))
     }
 
-    /// Has the attempt at a lesson take the verdict of earlier work.
+    /// Restores the prediction or the solution from a student's earlier `work` into the current
+    /// attempt.
     pub(super) fn recall(&mut self, work: &str) -> Result<Answer, String> {
         self.session.attempt.as_mut().ok_or("no lesson is open")?.recall(work);
         self.show(Ok(()))
@@ -308,8 +336,8 @@ impl Run {
         self.show(played.map(drop))
     }
 
-    /// Lets time pass until this moment, a new violation, or until `is_there` says so. Returns
-    /// whether it has stopped early.
+    /// Advances until `time`, until a new violation, or until `is_there` returns true. Returns
+    /// whether one of the last two has stopped it.
     fn play_until(
         &mut self,
         time: Time,
@@ -324,7 +352,7 @@ impl Run {
             chronicle.violations.len() > known || is_there(&chronicle.track)
         };
         while self.now() < time && !seen() {
-            self.check_room()?;
+            self.check_can_advance()?;
             let next = time.min(self.now() + SLICE).min(self.last_moment());
             let until = Until { time: next, finished: false, seen: Some(&seen) };
             match self.session.debugger.go(until) {
@@ -337,6 +365,7 @@ impl Run {
         Ok(seen())
     }
 
+    /// Goes to the next or the previous message arrival or notable event.
     pub(super) fn step(&mut self, stride: Stride, back: bool) -> Result<Answer, String> {
         let now = self.now();
         if back {
@@ -349,12 +378,13 @@ impl Run {
                 Stride::Message => "no message has arrived",
                 Stride::Event => "nothing has happened",
             };
-            found.then_some(()).ok_or_else(|| format!("{what} for {} s", STEP_TIMEOUT.as_secs()))
+            if found { Ok(()) } else { Err(format!("{what} for {} s", STEP_TIMEOUT.as_secs())) }
         });
         self.show(stepped)
     }
 
-    /// Carries out a line of the prompt.
+    /// Executes a line that was typed at the prompt. If `waits` is set, time advances until the
+    /// line has finished.
     pub(super) fn carry_out(&mut self, line: &str, waits: bool) -> Result<Answer, String> {
         self.keep_text();
         if self.text.len() + line.len() > self.budget.limits.script_bytes {
@@ -400,7 +430,8 @@ impl Run {
         self.show(done.map(drop).map_err(text).and(stopped))
     }
 
-    /// Writes the timeline down while nothing lies ahead: a debugger knows only what it has played.
+    /// Saves a changed timeline in `text`, if the run is at its end. The debugger can only write
+    /// the lines that it has played.
     fn keep_text(&mut self) {
         if self.changed
             && !self.debugger().has_future()
@@ -418,12 +449,13 @@ impl Run {
     }
 
     pub(super) fn script(&mut self) -> Result<Script, String> {
-        if self.session.attempt.is_some() || self.changed && !self.debugger().has_future() {
+        if self.session.attempt.is_some() || (self.changed && !self.debugger().has_future()) {
             self.text = self.write_text().map_err(text)?;
         }
         let at = Moment(self.now());
         if !self.changed && self.debugger().has_horizon() {
-            // At this moment, the whole scenario would show the next stop's orders.
+            // Cut the scenario at this stop, because the whole scenario would already show the next
+            // stop's orders at this moment.
             let talk = Some(self.talk.source().to_owned());
             return Ok(Script { text: self.debugger().script().map_err(text)?, at, talk });
         }
@@ -436,12 +468,14 @@ impl Run {
         self.show(Ok(()))
     }
 
-    /// Answers with the present frame, and with the error if what led to it has failed.
+    /// Responds with the present frame, and with the error in `done`, if any.
     pub(super) fn show(&mut self, done: Result<(), String>) -> Result<Answer, String> {
         let frame = self.frame()?;
         let tape = Some(self.tape());
         let is_new = tape != self.sent_tape;
         self.sent_tape = tape;
+
+        // Save what is needed to reopen the run if a later request fails.
         rescue::note(|it| {
             it.title.clone_from(&self.title);
             let script = it.script.get_or_insert_default();
@@ -452,7 +486,7 @@ impl Run {
             error: done.err(),
             output: Output::take(&self.transcript),
             frame: Some(frame),
-            tape: self.sent_tape.as_ref().filter(|_| is_new).cloned(),
+            tape: if is_new { self.sent_tape.clone() } else { None },
             happenings: self.chronicle.borrow_mut().take_happenings(),
             ..Answer::default()
         })

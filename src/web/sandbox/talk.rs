@@ -1,12 +1,14 @@
-//! The page can present a scenario as a talk. Each comment is then the caption of a *stop* (a
-//! slide), which consists of the lines below it.
+//! The laboratory page can present a scenario as a talk. Each comment is then the caption of a
+//! *stop* (a slide), which consists of the lines below it.
 //!
-//! Three lines of a comment are not part of its caption: `title: TEXT`, `show: PANEL`, and `after:
-//! N`, by which a stop continues from stop N, and so begins an alternative ending.
+//! Three kinds of comment line are directives, and not part of the caption: `title: TEXT`, `show:
+//! PANEL` and `after: N`. With `after: N`, a stop continues from stop N instead of the previous
+//! stop, and so begins an alternative *ending*.
 //!
-//! A stop is a number of lines and a moment. The debugger holds later lines back until time passes
-//! beyond that moment. It then replays the run, because those lines would have begun before the
-//! rest of the moment.
+//! Several stops can share one moment of virtual time, so a stop is identified by a number of lines
+//! as well as a moment. The debugger holds later lines back until time passes beyond that moment.
+//! It then replays the run, because in a normal run those lines begin before the other events of
+//! that moment.
 
 use std::ops::Range;
 
@@ -30,11 +32,11 @@ jangada_engine::impl_debug!(Talk);
 #[derive(Clone, Default)]
 struct Stop {
     caption: Caption,
-    /// The numbers of its lines, with those of the comment.
+    /// Its line numbers, from 1, including those of the comment.
     lines: Range<usize>,
-    /// The stop from which it goes on, if that is not the one before it.
+    /// The index of the stop that it continues from, if that is not the previous stop.
     after: Option<usize>,
-    /// Says that a line of its caption may have been meant otherwise.
+    /// A warning about a line of its comment that looks like a mistyped directive.
     doubt: Option<String>,
 }
 
@@ -45,8 +47,13 @@ impl Talk {
             source.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         let lines: Vec<(usize, &str)> = (1..).zip(source.lines().map(str::trim)).collect();
         let mut stops: Vec<Stop> = Vec::new();
-        for block in lines.chunk_by(|one, other| one.1.starts_with('#') && other.1.starts_with('#'))
-        {
+
+        // A block is a run of comment lines, or a single other line. A block with a caption begins
+        // a new stop.
+        let are_comments = |one: &(usize, &str), other: &(usize, &str)| {
+            one.1.starts_with('#') && other.1.starts_with('#')
+        };
+        for block in lines.chunk_by(are_comments) {
             let (first, line) = block[0];
             let mut stop = Stop { lines: first..usize::MAX, ..Stop::default() };
             for text in block.iter().filter_map(|(_, line)| line.strip_prefix('#')) {
@@ -69,7 +76,7 @@ impl Talk {
         &self.source
     }
 
-    /// Returns a scenario for each ending that a run does not reach, because it stands behind
+    /// Returns a scenario for each ending that a normal run does not reach, because it comes after
     /// `quit`.
     pub fn other_endings(&self) -> impl Iterator<Item = String> {
         let quit = self.source.lines().position(|line| line.trim().eq_ignore_ascii_case("quit"));
@@ -89,15 +96,16 @@ impl Talk {
         self.stops.iter().map(|stop| stop.caption.clone()).collect()
     }
 
-    /// Returns the stops that lead to this one, itself, and those that follow up to the next
-    /// ending.
+    /// Returns the indexes of all stops in the ending that contains `stop`, last first: those that
+    /// follow it up to the next ending, the stop itself, and those that lead to it.
     fn path_through(&self, stop: usize) -> Vec<usize> {
         let rest = self.stops.iter().skip(stop + 1).take_while(|it| it.after.is_none());
         let last = Some(stop + rest.count()).filter(|last| *last < self.stops.len());
         std::iter::successors(last, |it| self.stops[*it].after.or(it.checked_sub(1))).collect()
     }
 
-    /// Returns the scenario that has this stop. The lines of other endings are empty in it.
+    /// Returns the scenario for the ending that contains this stop. The lines of other endings are
+    /// blanked, so that line numbers stay the same.
     pub(super) fn scenario_with(&self, stop: usize) -> String {
         let mut lines: Vec<&str> = self.source.split('\n').collect();
         let mut is_kept = vec![false; self.stops.len()];
@@ -111,7 +119,8 @@ impl Talk {
         lines.join("\n")
     }
 
-    /// Notes when the stops begin and end, from the run of the scenario that has this one.
+    /// Records when each stop begins and ends. `steps` are from a run of the ending that contains
+    /// `stop`. The stops of other endings get the time `end`.
     pub(super) fn time(&mut self, stop: usize, steps: &[Step], end: Time) {
         let moment = |line| steps.get(steps_before(line, steps)).and_then(|it| it.began);
         for Stop { caption, .. } in &mut self.stops {
@@ -133,23 +142,27 @@ impl Talk {
 }
 
 impl Stop {
-    /// Takes a line of the comment of the stop at this place.
+    /// Adds a comment line, as a directive or as caption text. `place` is this stop's index.
     fn add_comment(&mut self, line: &str, place: usize) {
         let lower = line.to_lowercase();
         let (key, value) = lower.split_once(':').unwrap_or_default();
         let panel = PANELS.into_iter().find(|it| *it == value.trim());
         let earlier = value.trim().parse::<usize>().ok().filter(|it| (1..=place).contains(it));
+
+        // Warn about a directive with an invalid value. Such a line stays in the caption.
         if key == "show" && panel.is_none() {
             self.doubt = Some(format!("`{line}` names no panel; there are {}", PANELS.join(", ")));
         } else if key == "after" && earlier.is_none() && value.trim().parse::<usize>().is_ok() {
             self.doubt = Some(format!("`{line}` names no stop before its own, {}", place + 1));
         }
+
         let text = &mut self.caption.text;
         match (key, panel, earlier) {
             ("title", ..) => {}
             ("show", Some(panel), _) => self.caption.panel = Some(panel),
             ("after", _, Some(earlier)) => {
-                self.after = Some(earlier - 1).filter(|_| earlier < place);
+                // `earlier` counts from 1, so it equals `place` if it names the previous stop.
+                self.after = if earlier < place { Some(earlier - 1) } else { None };
             }
             _ if text.is_empty() || text.ends_with('\n') => text.push_str(line),
             _ if line.is_empty() => text.push_str("\n\n"),
@@ -157,7 +170,7 @@ impl Stop {
         }
     }
 
-    /// Keeps the `expect` lines with which the stop ends.
+    /// Adds a line of the scenario. Only the `expect` lines at the end of the stop are kept.
     fn add_line(&mut self, line: &str) {
         match line.split_whitespace().next() {
             Some("expect") => self.caption.expects.push(line.to_owned()),
@@ -167,7 +180,7 @@ impl Stop {
     }
 }
 
-/// Counts the steps before a line. One that has no line belongs to the last stop.
+/// Counts the steps before a line. A step without a line number belongs to the last stop.
 fn steps_before(line: usize, steps: &[Step]) -> usize {
     steps.partition_point(|step| step.line.unwrap_or(usize::MAX - 1) < line)
 }

@@ -1,5 +1,5 @@
-//! The tape is the time axis on the page. This module builds it for a sandbox, from the terms of
-//! the run, its lines, and the comments of its scenario.
+//! The tape is the timeline on the laboratory page. This module builds it for a sandbox, from the
+//! Raft terms of the run, and the lines and comments of its scenario.
 
 use jangada_lab::internal::prelude::*;
 use jangada_lab::replay::Step;
@@ -15,6 +15,7 @@ impl Run {
     pub(super) fn tape(&self) -> Tape {
         let chronicle = self.chronicle.borrow();
         let ahead = self.ahead.borrow();
+        // After a rewind, an earlier replay knows more of the run than the current one.
         let track = if ahead.lines > chronicle.track.lines { &ahead } else { &chronicle.track };
         let steps = self.debugger().timeline().steps();
         let order = |step: &Step| Order {
@@ -33,9 +34,11 @@ impl Run {
     }
 }
 
+/// Whether a line of a scenario does something to the cluster, instead of only waiting or looking.
 fn acts(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
+        // These forms of `expect` run a command.
         ["expect", "refused" | "unknown", ..] => true,
         ["let", .., "leader" | "follower"] | [] => false,
         [first, ..] => !PASSIVE.contains(&first),

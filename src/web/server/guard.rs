@@ -1,26 +1,29 @@
-//! This check keeps other web sites, and other users of the host, away from the engine. A request
-//! is served only if its `Host` is this host, any `Origin` is the page, and its path begins with
-//! the secret that the command has printed.
+//! This check keeps other web sites, and other users of the host, away from the servers of `jangada
+//! web` and `jangada browse`. A request is served only if its `Host` is a loopback name, any
+//! `Origin` is the page's own, and its path begins with the secret that the command has printed.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HOST, ORIGIN};
 
 /// Returns the path after the secret, or why the request is refused.
 pub(super) fn check<'a>(request: &'a HttpRequest, secret: &str) -> Result<&'a str, &'static str> {
-    // A site can point its own name at this machine, but the browser still sends that name.
+    // Require exactly one `Host` header, with a loopback name. This defeats DNS rebinding: a site
+    // can point its own name at this machine, but the browser still sends that name.
     let mut hosts = request.headers().get_all(HOST).map(|host| host.to_str().unwrap_or_default());
     let host = hosts.next().filter(|host| is_loopback(host) && hosts.next().is_none());
     let host =
         host.ok_or("open this page at 127.0.0.1 or localhost; other host names are refused")?;
+
     let own = format!("http://{host}");
     if request.headers().get_all(ORIGIN).any(|origin| *origin != *own) {
         return Err(
             "cross-origin requests are refused: open the address that `jangada web` printed",
         );
     }
+
     let path = request.path().strip_prefix('/').unwrap_or_default();
     let (given, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
-    // Hashes are compared in constant time.
+    // Compare hashes, because that comparison takes constant time.
     if blake3::hash(given.as_bytes()) == blake3::hash(secret.as_bytes()) {
         Ok(rest)
     } else {
@@ -29,7 +32,8 @@ pub(super) fn check<'a>(request: &'a HttpRequest, secret: &str) -> Result<&'a st
     }
 }
 
-/// Whether a host is this machine. The port may be any, because a tunnel has one of its own.
+/// Whether a `Host` header names this machine. Any port is accepted, because a tunnel uses a
+/// different one.
 fn is_loopback(host: &str) -> bool {
     let is_port = |(_, port): &(&str, &str)| port.parse::<u16>().is_ok();
     let name = host.rsplit_once(':').filter(is_port).map_or(host, |(name, _)| name);

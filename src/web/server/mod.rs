@@ -22,11 +22,12 @@ use crate::protocol::Limits;
 
 const PAGE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
-/// The page loads only its own files, talks only to its engine, and is shown in no other page.
+/// The content security policy: the page loads only its own files, talks only to its engine, and
+/// cannot be embedded in another page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
                       img-src 'self' data: blob:; connect-src 'self'; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'";
-/// The longest request: JSON needs up to six bytes for one of a scenario.
+/// The maximum size of a request. JSON escaping can turn one byte of a scenario into six.
 const MAX_REQUEST: usize = 8 * Limits::DEFAULT.script_bytes;
 const MAX_CONNECTIONS: usize = 256;
 
@@ -37,6 +38,7 @@ pub struct Server {
     site: Site,
 }
 
+/// The state that all requests share.
 struct Site {
     /// The first segment of every path. Other users of the machine can reach the port, too.
     secret: String,
@@ -49,7 +51,7 @@ impl Server {
     /// Listens on this port, or on a free one if it is 0.
     ///
     /// # Errors
-    /// If the port cannot be had.
+    /// If the port cannot be bound.
     pub fn bind(subject: Subject, port: u16) -> io::Result<Self> {
         Self::with_listener(subject, TcpListener::bind((Ipv4Addr::LOCALHOST, port))?)
     }
@@ -117,7 +119,7 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
                 Err(why) => refuse(StatusCode::SERVICE_UNAVAILABLE, &why),
             }
         }
-        // The page's own addresses are relative.
+        // Redirect to the URL with a trailing slash, because the page uses relative URLs.
         (&Method::GET | &Method::HEAD, None) if path.is_empty() => HttpResponse::Found()
             .insert_header((header::LOCATION, format!("/{}/", site.secret)))
             .finish(),
@@ -132,8 +134,9 @@ fn refuse(status: StatusCode, why: &str) -> HttpResponse {
     HttpResponse::build(status).content_type("text/plain; charset=utf-8").body(format!("{why}\n"))
 }
 
-/// Responds with a file of a page. For work on the pages, a build for debugging reads it from the
-/// disk if `JANGADA_PAGE` names the laboratory's folder, to which `folder` is relative.
+/// Responds with one of the embedded files in `page`. For development, a debug build reads the file
+/// from disk instead if `JANGADA_PAGE` names the laboratory's directory. `folder` is relative to
+/// that directory.
 fn respond_with_file(page: &[(&str, &str)], folder: &str, name: &str) -> HttpResponse {
     let name = if name.is_empty() { "index.html" } else { name };
     let text = match std::env::var_os("JANGADA_PAGE").filter(|_| cfg!(debug_assertions)) {

@@ -1,5 +1,6 @@
 //! A [`Subject`] is what `jangada web` was asked to show: a scenario, lessons, a cluster or
-//! recordings. It is checked once at the start, and creates the engine of each tab.
+//! recordings. It is checked once at the start, and creates the engine (the page's back end) for
+//! each browser tab.
 
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
@@ -25,12 +26,13 @@ enum Kind {
     Scenario(Given),
     Cluster(Options),
     Recordings(Arc<Incident>),
+    /// A student's exercise. See `exercise_subject` for the function.
     Exercise(Arc<dyn Fn() -> (String, String) + Send + Sync + RefUnwindSafe>),
 }
 
 impl Subject {
-    /// A sandbox that begins with this scenario. The files that it names are read now, and no other
-    /// file ever is.
+    /// A sandbox that begins with this scenario. The files that the scenario names are read now;
+    /// the sandbox never reads any other file from disk.
     ///
     /// # Errors
     /// What is wrong with the scenario.
@@ -46,8 +48,9 @@ impl Subject {
         Ok(Self(Some(Kind::Scenario(Given { name, text, files, lessons: Vec::new() }))))
     }
 
-    /// A sandbox that has these lessons besides the course, and begins with the first. For an
-    /// `exam`, the page gets neither their solutions nor their hints, morals and comments.
+    /// A sandbox that has these lessons in addition to the built-in course, and begins with the
+    /// first of them. If `exam` is set, the lessons' solutions, hints, morals and comments are not
+    /// sent to the page.
     ///
     /// # Errors
     /// What is wrong with a lesson.
@@ -59,16 +62,18 @@ impl Subject {
             ));
         }
         for path in paths.iter().map(|path| jangada_text::expand_home(path)) {
-            let placed = |why: String| format!("{}: {why}", jangada_text::name(&path));
+            let with_path = |why: String| format!("{}: {why}", jangada_text::name(&path));
             let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
             let text = jangada_text::read(&path, Lesson::MAX_BYTES as u64);
-            let text = text.map_err(|error| placed(error.to_string()))?;
-            Lesson::parse(&name, &text).and_then(|lesson| lesson.try_setup()).map_err(placed)?;
+            let text = text.map_err(|error| with_path(error.to_string()))?;
+            Lesson::parse(&name, &text).and_then(|lesson| lesson.try_setup()).map_err(with_path)?;
             if lessons.iter().any(|other| other.name.eq_ignore_ascii_case(&name)) {
-                return Err(placed("another lesson has this name: rename one of them".to_owned()));
+                return Err(with_path(
+                    "another lesson has this name: rename one of them".to_owned(),
+                ));
             }
-            lessons
-                .push(LessonFile { name, text: if exam { Lesson::for_exam(&text) } else { text } });
+            let text = if exam { Lesson::for_exam(&text) } else { text };
+            lessons.push(LessonFile { name, text });
         }
         let name = lessons.first().map(|it| it.name.clone()).unwrap_or_default();
         Ok(Self(Some(Kind::Scenario(Given { name, lessons, ..Given::default() }))))
@@ -109,8 +114,9 @@ impl Subject {
     }
 }
 
-/// Returns the sandbox of an exercise. `prepare` runs on the thread of each tab: it gives that
-/// student servers, and returns the name and the text of the scenario.
+/// Returns the sandbox of an exercise. `prepare` runs on each tab's thread. It makes that thread's
+/// sandboxes run the student's program as their servers, and returns the name and the text of the
+/// scenario.
 pub fn exercise_subject(
     prepare: impl Fn() -> (String, String) + Send + Sync + RefUnwindSafe + 'static,
 ) -> Subject {

@@ -1,5 +1,5 @@
-//! Each tab of the browser gets its own engine, on its own thread. This module starts the engines,
-//! routes requests to them, and limits their number.
+//! Each browser tab of the laboratory page gets its own engine (the page's back end), on its own
+//! thread. This module starts the engines, routes requests to them, and limits their number.
 
 use std::io;
 use std::sync::Mutex;
@@ -10,14 +10,16 @@ use tokio::sync::oneshot;
 
 use super::Subject;
 
-/// The most engines. A further tab ends the one that was used least recently.
+/// The most engines. Opening a further tab evicts the least recently used engine.
 const MAX_TABS: usize = 8;
 /// The most requests that wait for an engine. The page sends one at a time.
 const MAX_WAITING: usize = 4;
+/// The maximum length of a tab's ID, in bytes.
 const MAX_NAME: usize = 64;
 /// An engine's stack is as large as the main thread's, because scenarios nest their futures deeply.
 const STACK_BYTES: usize = 8 << 20;
 
+/// The queue of an engine: each request comes with the channel for its response.
 type Requests = SyncSender<(Bytes, oneshot::Sender<String>)>;
 
 pub(super) struct Tabs {
@@ -48,6 +50,8 @@ impl Tabs {
         Ok(answer.await.map_err(|_| gone)?)
     }
 
+    /// Returns the queue of a tab's engine, which is started if necessary, and marks the engine as
+    /// most recently used.
     fn engine(&self, tab: &str) -> io::Result<Requests> {
         let mut engines = self.engines.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let engine = match engines.iter().position(|(name, _)| name == tab) {

@@ -40,8 +40,10 @@ const ROUTES: [&str; 12] = [
     "upload", "uploads",
 ];
 
-/// The largest body, in bytes: the largest file has 10,000 such parts. And how many are in memory.
+/// The maximum size of a request body, in bytes. The largest file is uploaded in 10,000 parts of
+/// this size.
 const MAX_BODY: usize = 128 << 20;
+/// The most request bodies that are in memory at a time.
 const MAX_BODIES: usize = 6;
 
 /// A port on the loopback interface, at which the page of a store will be served.
@@ -51,14 +53,17 @@ pub struct StorePage {
     site: Site,
 }
 
+/// The state that all requests share.
 struct Site {
     client: Client,
+    /// The archive, if there is one.
     past: Option<Past>,
     /// The first segment of every path.
     secret: String,
-    /// Stands in for the secret once.
+    /// A one-time substitute for the secret.
     ticket: String,
     is_ticket_used: AtomicBool,
+    /// Limits the number of request bodies in memory.
     bodies: Semaphore,
 }
 
@@ -69,7 +74,9 @@ impl StorePage {
         archive: Option<Archive>,
         listener: TcpListener,
     ) -> io::Result<Self> {
-        let [secret, ticket] = [(); 2].map(|()| Uuid::new_v4().simple().to_string());
+        let random_token = || Uuid::new_v4().simple().to_string();
+        let secret = random_token();
+        let ticket = random_token();
         let site = Site {
             client,
             past: archive.map(Past::new),
@@ -86,7 +93,7 @@ impl StorePage {
         format!("http://{}/{}/browse/", self.address, self.site.secret)
     }
 
-    /// Returns an address that leads to the page once. It is for the command line of a browser,
+    /// Returns a URL that redirects to the page only once. Use it on a browser's command line,
     /// which other users of the machine can read.
     pub fn url_for_one_visit(&self) -> String {
         format!("http://{}/{}/", self.address, self.site.ticket)
@@ -142,6 +149,7 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
     answer.unwrap_or_else(|error| problem(&error))
 }
 
+/// Forwards a request to the cluster's HTTP API, with the operator's token.
 async fn forward(
     site: &Site,
     request: &HttpRequest,

@@ -21,15 +21,18 @@ use tokio::time::Instant;
 
 use super::streams::{Pieces, attachment, parse};
 
-/// The page asks every two seconds, but each request to an object store may cost money.
+/// How long the list of restore points is cached. The page polls every two seconds, but each
+/// request to an object store may cost money.
 const POINTS_LIFETIME: Duration = Duration::from_secs(10);
+/// The number of entries in one page of a listing.
 const PAGE: usize = 100;
 
-/// An archive, and what was last read of it.
+/// An archive, with caches of what was last read from it.
 pub(super) struct Past {
     archive: Archive,
+    /// The list of restore points, and when it was read.
     points: Mutex<Option<(Instant, Arc<Points>)>>,
-    /// Only one point is in memory.
+    /// The ID and the files of the restore point that was opened last. Only one is kept in memory.
     open: Mutex<Option<(String, Arc<Files>)>>,
 }
 
@@ -58,6 +61,7 @@ impl Past {
         match (method, route) {
             (&Method::GET, "points") => {
                 let points = self.points().await?;
+                // Omit the restore points of custom state machines, which have no files.
                 let of_files = points.iter().filter(|it| it.machine().is_none());
                 Ok(HttpResponse::Ok().json(Vec::from_iter(of_files.map(|it| &it.summary))))
             }
@@ -67,25 +71,26 @@ impl Past {
             (&Method::GET, "content") => content(&*self.files(point).await?, &name),
             (&Method::POST, "restore") => {
                 let is_folder = name.is_empty() || name.ends_with('/');
-                let files = self
-                    .files(point)
-                    .await?
-                    .only(&|it| it == name || is_folder && it.starts_with(&name));
+                let is_selected = |it: &str| it == name || (is_folder && it.starts_with(&name));
+                let files = self.files(point).await?.only(&is_selected);
                 Ok(restore(client.clone(), files, replace))
             }
             _ => Err(Error::InvalidRequest("the archive API has no such route".to_owned())),
         }
     }
 
+    /// Returns the restore points, from the cache if it is fresh.
     async fn points(&self) -> Result<Arc<Points>, Error> {
         let mut known = self.points.lock().await;
         if let Some((_, points)) = known.as_ref().filter(|it| it.0.elapsed() < POINTS_LIFETIME) {
             return Ok(points.clone());
         }
         let points = Arc::new(self.archive.points().await?);
-        Ok(known.insert((Instant::now(), points)).1.clone())
+        *known = Some((Instant::now(), points.clone()));
+        Ok(points)
     }
 
+    /// Returns the files of a restore point, from the cache if it is the one that was opened last.
     async fn files(&self, id: String) -> Result<Arc<Files>, Error> {
         let mut open = self.open.lock().await;
         open.take_if(|(other, _)| *other != id);
@@ -100,12 +105,14 @@ impl Past {
             ))
         })?;
         let files = Arc::new(point.files("", &|_| {}).await?);
-        Ok(open.insert((id, files)).1.clone())
+        *open = Some((id, files.clone()));
+        Ok(files)
     }
 }
 
 /// Returns one page of the files and folders that are directly in a folder.
 fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -> Value {
+    // Describe the data loss in the restore point, or else that in this folder.
     let mut lost = lost.iter().filter(|(name, _)| name.starts_with(folder));
     let loss = loss.clone().or_else(|| {
         let (name, why) = lost.next()?;
@@ -113,8 +120,8 @@ fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -
     });
 
     // The files are sorted by name, so those in a subfolder are adjacent and become one entry.
-    let mut rest =
-        &files[files.partition_point(|it| it.details.info.name.as_str() <= folder.max(after))..];
+    let start = files.partition_point(|it| it.details.info.name.as_str() <= folder.max(after));
+    let mut rest = &files[start..];
     let mut entries: Vec<Value> = Vec::new();
     while let Some(first) = rest.first().map(|it| &it.details)
         && let Some(inner) = first.info.name.as_str().strip_prefix(folder)
@@ -135,13 +142,16 @@ fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -
         let mode = first.attributes.metadata.get("mode").filter(|_| !is_folder);
         let entry = json!({ "name": name, "size": size, "modified": modified, "mode": mode });
         // The subfolder that ended the previous page sorts before its files, and so comes up again.
-        entries.extend((name != after).then_some(entry));
+        if name != after {
+            entries.push(entry);
+        }
         rest = &rest[count..];
     }
 
     json!({ "entries": entries, "loss": loss })
 }
 
+/// Streams a file of a restore point as a download.
 fn content(files: &Files, name: &str) -> Result<HttpResponse, Error> {
     let file = files.named(name).ok_or_else(|| {
         Error::InvalidRequest(
@@ -153,14 +163,18 @@ fn content(files: &Files, name: &str) -> Result<HttpResponse, Error> {
     let extents = file.extents.clone();
     actix_rt::spawn(async move {
         let mut stream = chunks.stream(&extents);
-        while let Some(batch) = stream.next().await
-            && sender.send(batch.map(|it| it.concat().into())).await.is_ok()
-        {}
+        while let Some(batch) = stream.next().await {
+            let piece = batch.map(|it| it.concat().into());
+            if sender.send(piece).await.is_err() {
+                break;
+            }
+        }
     });
     Ok(attachment(name, "", Pieces(BodySize::Sized(file.details.info.size), pieces)))
 }
 
-/// Answers with lines of JSON: the progress, and then the report. It stops if the page goes away.
+/// Restores files into the cluster. The response is a stream of JSON lines: the progress, and then
+/// the report. The restore stops if the page disconnects.
 fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
     let (sender, pieces) = mpsc::channel(1);
     actix_rt::spawn(async move {

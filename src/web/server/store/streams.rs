@@ -16,9 +16,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-/// The pictures that are shown. The stored type of a file is never sent, since it may be a page.
+/// The image subtypes that the page may display. A file's stored content type is never sent,
+/// because it could be HTML, which would run in the page's origin.
 const PICTURES: [&str; 7] = ["avif", "bmp", "gif", "jpeg", "png", "svg+xml", "webp"];
-/// An SVG that is opened by itself is of no origin, runs no script, and loads nothing.
+/// The content security policy of a download. An SVG that is opened directly then has no origin,
+/// runs no script, and loads nothing.
 const SANDBOX: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'";
 
 /// The shortest time between two events.
@@ -33,9 +35,11 @@ struct Parameters {
     prefix: String,
 }
 
-/// A body that a task produces, one piece ahead. An error breaks the connection.
+/// A response body that a task produces, at most one piece ahead of the client. An error aborts the
+/// connection.
 pub(super) struct Pieces(pub(super) BodySize, pub(super) mpsc::Receiver<Result<Bytes, Error>>);
 
+/// Streams a file from the cluster as a download.
 pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse, Error> {
     let Parameters { name, picture, first, .. } = parse(query)?;
     let options = ReadOptions { range: first.map(|bytes| 0..bytes), ..ReadOptions::default() };
@@ -43,7 +47,8 @@ pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse
     let (sender, pieces) = mpsc::channel(1);
     let size = BodySize::Sized(download.length());
     actix_rt::spawn(async move {
-        // Each piece waits for the next, so a content with a wrong hash never arrives whole.
+        // Hold each piece back until the next has arrived. The hash is checked at the end, so the
+        // browser never receives the whole of a corrupted file.
         let mut held = Bytes::new();
         let last = loop {
             match download.next().await {
@@ -74,7 +79,8 @@ pub(super) fn attachment(name: &str, picture: &str, content: Pieces) -> HttpResp
     response.insert_header((CONTENT_SECURITY_POLICY, SANDBOX)).body(content)
 }
 
-/// Sends an event at once, and then after changes. The stream ends if changes were missed.
+/// Sends a server-sent event at once, and another whenever files under the prefix have changed. The
+/// stream ends if changes were missed.
 pub(super) async fn changes(client: &Client, query: &str) -> Result<HttpResponse, Error> {
     let mut watch = client.watch(None, &parse::<Parameters>(query)?.prefix).await?;
     let (sender, pieces) = mpsc::channel(1);
@@ -86,7 +92,7 @@ pub(super) async fn changes(client: &Client, query: &str) -> Result<HttpResponse
             }
         };
         let tell = async {
-            // Writing a comment finds out whether the page is still there.
+            // Without news, send an SSE comment, which detects whether the page is still connected.
             let next = || Bytes::from(if has_news.take() { "data: changed\n\n" } else { ":\n" });
             while sender.send(Ok(next())).await.is_ok() {
                 tokio::time::sleep(EVENT_INTERVAL).await;
