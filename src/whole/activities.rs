@@ -1,6 +1,9 @@
-//! This table lists everything that a step of a plan can do. A new row goes at the end of
-//! [`EXTRA_USES`]. In another table, it changes the plan that each seed generates, and
-//! `scripts/museum` has to search again for the seed that shows each bug.
+//! These tables list the *activities* of the whole-server simulation. A seed generates a *plan*,
+//! and each step of the plan starts one activity: a workload, a fault or an operator's task.
+//!
+//! Add a new activity at the end of [`EXTRA_USES`]. A new row in any other table changes the plan
+//! of every seed, and `scripts/museum` must then search again for the seed that exposes each
+//! planted bug.
 
 use jangada_host::internal::LocalFuture;
 
@@ -12,6 +15,7 @@ use crate::random::Rng;
 use crate::violation::Check;
 use crate::{archive, corruption, faults, nodes, tools, users};
 
+/// A row of a table. `T` is the activity's result.
 pub(crate) struct Activity<T = ()> {
     pub(crate) name: &'static str,
     /// How often it is drawn, compared with the others of its table.
@@ -19,13 +23,14 @@ pub(crate) struct Activity<T = ()> {
     pub(crate) run: for<'a> fn(&'a Cluster, &'a mut Rng) -> LocalFuture<'a, Check<T>>,
 }
 
+/// Builds a table from rows of the form `name, weight, function;`.
 macro_rules! table {
     ($($name:literal, $weight:literal, $run:path;)*) => {
         &[$(Activity { name: $name, weight: $weight, run: |it, rng| Box::pin($run(it, rng)) }),*]
     };
 }
 
-/// What people and programs do with the store.
+/// The workloads: what people and programs do with the store.
 pub(crate) const USES: &[Activity] = table! {
     "backup", 3, tools::backup;
     "restore", 3, tools::restore;
@@ -48,8 +53,8 @@ pub(crate) const USES: &[Activity] = table! {
     "nodes", 1, nodes::service;
 };
 
-/// Uses that are appended to a finished plan. The weight is the percentage of plans that get one,
-/// and the other plans stay as they are.
+/// Workloads that are appended after a plan has been generated. Here the weight is the percentage
+/// of plans that get the activity. All other plans are unchanged.
 pub(crate) const EXTRA_USES: &[Activity] = table! {
     "tenant", 15, users::tenant::tenant;
     "corrupt-all-copies", 12, corruption::any_case;
@@ -89,7 +94,8 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
     "delete-data", 1, members::delete_data;
 };
 
-/// What ends the first era. Each returns the cluster of the second.
+/// The disasters. A disaster ends the first *era* (the life of one cluster), and returns the
+/// cluster of the second era.
 pub(crate) const DISASTERS: &[Activity<Cluster>] = table! {
     "restore-anew", 1, disasters::restore_anew;
     "salvage", 2, salvage::salvage;

@@ -1,5 +1,6 @@
-//! Servers and clients reach the operating system through traits. This module implements those with
-//! the simulated network, the virtual clock and the seed, and turns threads into tasks.
+//! Servers and clients reach the operating system through traits. For the whole-server simulation,
+//! this module implements those traits with the simulated network, the virtual clock and seeded
+//! random numbers, and turns threads into tasks.
 
 use std::future::poll_fn;
 use std::io;
@@ -31,7 +32,7 @@ use crate::random::Rng;
 
 type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// What one process has of its computer, besides the drive and the clock.
+/// The network interface, random numbers and threads of one simulated process.
 pub(crate) struct Computer {
     interface: Interface,
     rng: Mutex<Rng>,
@@ -42,7 +43,8 @@ struct HttpAcceptor {
     listeners: Vec<Listener>,
 }
 
-/// Returns a wall clock that goes on from `now`, and is ahead by `skew` milliseconds.
+/// Returns a wall clock that starts at `now`, follows virtual time, and is ahead by `skew`
+/// milliseconds.
 pub(crate) fn skewed_clock(now: Duration, skew: Arc<AtomicI64>) -> WallClock {
     let began = Instant::now();
     Arc::new(move || {
@@ -104,7 +106,8 @@ impl client::Socket for Socket {
 }
 
 impl ClientSocket for Socket {
-    /// The limit is the kernel's affair. The server has a timeout of its own, too.
+    /// Does nothing, because this limit is a kernel feature. The server also has a timeout of its
+    /// own.
     fn limit_unacknowledged(&self, _: Duration) -> io::Result<()> {
         Ok(())
     }
@@ -131,9 +134,15 @@ impl Threads for Computer {
     ) -> io::Result<Trigger> {
         let (trigger, mut triggered) = mpsc::channel(1);
         spawn_local(async move {
-            job(false);
-            while let woken @ (Ok(Some(())) | Err(_)) = timeout(interval, triggered.recv()).await {
-                job(woken.is_ok());
+            let mut is_triggered = false;
+            loop {
+                job(is_triggered);
+                is_triggered = match timeout(interval, triggered.recv()).await {
+                    Ok(Some(())) => true,
+                    // The trigger has been dropped.
+                    Ok(None) => break,
+                    Err(_elapsed) => false,
+                };
             }
         });
         Ok(Box::new(move || _ = trigger.try_send(())))
@@ -227,8 +236,8 @@ impl Acceptor for HttpAcceptor {
     }
 }
 
-/// Gives the connections of a listener to the workers in turn, as actix-server does. When it is
-/// stopped, it waits for those that are open.
+/// Distributes a listener's connections to the workers round-robin, as actix-server does. After
+/// `stop`, waits for the open connections to end.
 async fn serve_port(mut listener: Listener, workers: Rc<Workers>, stop: CancellationToken) {
     let stopping = stop.clone();
     let signal: StopSignal = Rc::new(move || Box::pin(stopping.clone().cancelled_owned()));
@@ -237,8 +246,10 @@ async fn serve_port(mut listener: Listener, workers: Rc<Workers>, stop: Cancella
         let service = (workers.service)(listener.address, signal.clone()).new_service(()).await;
         services.push(service.expect("invariant: building the service cannot fail"));
     }
-    // actix-http caches the real time at first, and the virtual time once its own task has run.
+    // actix-http first caches the real time. Wait until its own task has replaced that with virtual
+    // time, so that the run is deterministic.
     sleep(Duration::from_millis(2)).await;
+
     let mut open = JoinSet::new();
     for service in services.iter().cycle() {
         // A task that has ended keeps its memory until it is joined.

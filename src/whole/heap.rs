@@ -1,20 +1,23 @@
-//! Tracks heap usage per thread. The memory of a simulated process is measured as the amount freed
-//! when the process is dropped. The binary's allocator reports to this module only if it is built
-//! with the feature `museum`, so that a real server does not pay for the counting.
+//! Tracks heap usage per thread, for the whole-server simulation. The memory of a simulated process
+//! is measured as the amount freed when the process is dropped. The binary's allocator reports to
+//! this module only if it is built with the feature `museum`, so that a real server does not pay
+//! for the counting.
 
 use std::alloc::Layout;
 use std::cell::Cell;
 
-/// tokio aligns each task and each channel to a cache line, and little else is so aligned.
+/// tokio aligns each task and each channel to a cache line. Little else has this alignment, so it
+/// identifies them.
 const TASK_ALIGNMENT: usize = 128;
 const SMALL: i64 = 64 << 10;
 
 thread_local!(static IN_USE: Cell<Heap> = const { Cell::new(Heap { bytes: 0, small_bytes: 0, tasks: 0 }) });
 
+/// An amount of heap memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Heap {
     pub(crate) bytes: i64,
-    /// The part of them in blocks below [`SMALL`], which leaves out contents and buffers.
+    /// The bytes in blocks smaller than [`SMALL`], which excludes file contents and buffers.
     pub(crate) small_bytes: i64,
     /// The number of tasks and channels.
     pub(crate) tasks: i64,

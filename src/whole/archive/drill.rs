@@ -1,6 +1,6 @@
-//! In a drill, the operator starts copies of all disks on another network, and forgets to switch
-//! their archive off. Both clusters then have one identity, but neither may corrupt the other's
-//! restore points.
+//! Simulates a recovery drill, as one of the disasters of the whole-server simulation. The operator
+//! starts copies of all disks on another network, and forgets to switch their archiving off. Both
+//! clusters then have the same identity, but neither may corrupt the other's restore points.
 //!
 //! The original learns of the copy only from a listing, so the object store returns consistent
 //! listings from here on.
@@ -16,7 +16,7 @@ use crate::operator::disasters::{restore_anew, switch_off, write_a_file};
 use crate::random::Rng;
 use crate::violation::Check;
 
-/// Runs a drill. The original cluster continues as the cluster of the second era.
+/// Runs a drill. Returns the original cluster, which continues for the rest of the run.
 pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     if !original.setup.has_archive {
         return restore_anew(original, rng).await;
@@ -40,6 +40,7 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     audit.store.list_exactly();
     audit.store.disturb(0.0, rng.millis(0..4000));
 
+    // Let both clusters write and archive concurrently.
     let own = &mut rng.fork();
     let of_copy = async {
         heal(&copy, own).await?;
@@ -59,6 +60,7 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     Ok(original.clone())
 }
 
+/// Writes some files, and takes a restore point after each.
 async fn work(cluster: &Cluster, rng: &mut Rng) -> Check {
     for _ in 0..rng.range(4..12) {
         write_a_file(cluster, rng).await?;

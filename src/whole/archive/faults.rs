@@ -1,5 +1,5 @@
-//! These activities disturb the archive: its object store fails or corrupts an object, or one
-//! server has a wrong clock or wrong retention settings.
+//! These activities of the whole-server simulation disturb the archive: its object store fails or
+//! corrupts an object, or one server has a wrong clock or wrong retention settings.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -20,15 +20,18 @@ use crate::setup;
 use crate::setup::ARCHIVE_SETTINGS;
 use crate::violation::{Check, ensure};
 
-/// How far the date of a point may be from the truth, by the resolution of reported dates.
+/// How far a restore point's date may be from the true time, because servers report their dates
+/// with limited resolution.
 const DATE_TOLERANCE: Duration = Duration::from_secs(3);
 
-/// Whether a server of this era has had the wrong retention. Two of three would be a majority.
+/// Whether a server of this cluster has already been given the wrong retention. That happens only
+/// once, because two of three servers would be a majority.
 #[derive(Default)]
 struct HasMistyped(Cell<bool>);
 
-/// Makes the store slow, and lets some or all of its requests fail, for a while. Or its proxy loses
-/// a route, perhaps just when the leader changes.
+/// Disturbs the object store for a while, in one of two ways. Either a proxy loses a route and
+/// responds with 404 for some objects, possibly during a leader change. Or the store is slow, and
+/// fails some or all requests.
 pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
     let failures = *rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]);
     let time = duration(rng) + KEPT;
@@ -46,7 +49,8 @@ pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Corrupts one object of the archive for the rest of the run. Points must go on.
+/// Corrupts one object of the archive for the rest of the run. The cluster must still be able to
+/// take restore points.
 pub(crate) async fn corrupt_object(cluster: &Cluster, rng: &mut Rng) -> Check {
     let audit = cluster.lasting::<Audit>();
     if !cluster.setup.has_archive || audit.has_corrupted.replace(true) {
@@ -69,23 +73,31 @@ pub(crate) async fn mistype_retention(cluster: &Cluster, rng: &mut Rng) -> Check
         return Ok(());
     }
     let read = machine.drive.files().read_text(Path::new(setup::SETTINGS), u64::MAX);
-    let Ok(right) = read else { return Ok(()) };
+    let Ok(correct) = read else { return Ok(()) };
+
+    // Restart the server with the wrong retention.
     cluster.note(format_args!("{machine} is set to keep nothing"));
     cluster.count("retention mistyped");
-    machine.drive.write_text(setup::SETTINGS, &right.replace(ARCHIVE_SETTINGS[1].1, "all for 1ms"));
+    let (_, retention) = ARCHIVE_SETTINGS[1];
+    machine.drive.write_text(setup::SETTINGS, &correct.replace(retention, "all for 1ms"));
     drop(machine.stop(Signal::Terminate).await);
+
+    // Make the server the leader, and let it take restore points.
     for _ in 0..4 {
         sleep(rng.millis(100..800)).await;
         _ = cluster.client(rng).transfer(Some(machine.id.0)).await;
         save(cluster, rng.bytes(10), rng).await?;
         _ = take_point(cluster, rng).await;
     }
-    machine.drive.write_text(setup::SETTINGS, &right);
+
+    // Restart the server with the correct settings.
+    machine.drive.write_text(setup::SETTINGS, &correct);
     drop(machine.stop(Signal::Terminate).await);
     Ok(())
 }
 
-/// Sets the leader's clock back, and checks that a point is not dated before a change that it has.
+/// Sets the leader's clock back, and checks that a restore point is not dated earlier than a change
+/// that it contains.
 pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = leader_among_three(cluster).await else { return Ok(()) };
     let shifts = cluster.shared::<ClockShifts>();
@@ -97,6 +109,9 @@ pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
     save(cluster, rng.bytes(10), rng).await?;
     let point = take_point(cluster, rng).await;
     machine.skew.store(0, Relaxed);
+
+    // The date can be checked only if the point has a new change, and no other activity has shifted
+    // a clock.
     if let Ok(Some(point)) = point
         && point.index > index
         && shifts.0.get() == 1

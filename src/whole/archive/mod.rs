@@ -1,6 +1,10 @@
-//! Checks the archive. Each retained restore point must restore the state at its index. Once
-//! reported, a restore point must exist for as long as the retention policy says, and its packs for
-//! the grace period after that.
+//! Checks the archive in the whole-server simulation. Each retained restore point must restore the
+//! state at its index. Once reported, a restore point must exist for as long as the retention
+//! policy says, and its packs for the grace period after that.
+//!
+//! An [`Audit`] runs these checks periodically against the simulated object store. It takes the
+//! expected states from a cluster's `History`. A run can have several clusters, one after another,
+//! and the life of each is an *era*.
 
 pub(crate) mod drill;
 pub(crate) mod faults;
@@ -27,33 +31,38 @@ use crate::random::Rng;
 use crate::setup::KEY;
 use crate::violation::{Check, Violation, ensure};
 
+/// How long the simulated servers are configured to retain every restore point.
 const KEPT: Duration = Duration::from_secs(2);
+/// How long they are configured to keep the packs of a restore point that is no longer retained.
 const GRACE: Duration = Duration::from_secs(1);
 const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
 
+// The names of the properties that are checked.
 const RESTORES: &str = "kept_point_restores";
 const STAYS: &str = "reported_point_stays";
 
-/// What is known of the archive, through all eras.
+/// The object store, and what the checks know about it. All eras of a run share one audit.
 #[derive(Default)]
 struct Audit {
     store: ObjectStore,
-    /// The history of each cluster that writes to it, followed by those of its copies.
+    /// For each cluster that writes to the archive: its history, followed by those of its copies
+    /// from a drill.
     histories: RefCell<Vec<Vec<History>>>,
+    /// The object store's number of changes at the last check.
     changes: Cell<u64>,
     /// The points that were restored, by their names and times.
     restored: RefCell<BTreeMap<(String, i64), Sighting>>,
     /// Whether an object has been corrupted. That happens once, because all metadata has two copies.
     has_corrupted: Cell<bool>,
-    /// The points that `archive now` has reported, each with a time at which it was not yet
-    /// replaced.
+    /// The points that `archive now` has reported, each with a time at which no later point had
+    /// replaced it yet.
     reported: RefCell<Vec<(ArchivePoint, Duration)>>,
 }
 
-/// The packs of a point, and when a catalogue was last seen to name them.
+/// The packs of a restore point, and when the audit last saw the point in a catalogue.
 type Sighting = (Vec<String>, Duration);
 
-/// The place of an era's history in the [`Audit`].
+/// The index of a cluster in `Audit::histories`.
 #[derive(Default)]
 struct Number(std::cell::OnceCell<usize>);
 
@@ -80,8 +89,11 @@ async fn keep_auditing(cluster: Cluster) {
 
 /// Runs `jangada archive now` from time to time, and may keep editing a large file.
 pub(crate) async fn take_points(cluster: &Cluster, rng: &mut Rng) -> Check {
+    if !cluster.setup.has_archive {
+        return Ok(());
+    }
     let mut document = None;
-    for round in (0..20).filter(|_| cluster.setup.has_archive) {
+    for round in 0..20 {
         sleep(rng.millis(0..800)).await;
         if round == 0 && rng.chance(0.5) {
             document = Some(rng.bytes(400 << 10));
@@ -105,6 +117,7 @@ fn edited(document: &[u8], rng: &mut Rng) -> Bytes {
     [&document[..at], &rng.bytes(added), rest].concat().into()
 }
 
+/// Writes the file `document`, and records the call in the history.
 async fn save(cluster: &Cluster, content: Bytes, rng: &mut Rng) -> Check {
     let name = "document";
     let client = cluster.client(rng);
@@ -119,9 +132,10 @@ async fn save(cluster: &Cluster, content: Bytes, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Asks for a point, which must have a state from the time of the call.
+/// Runs `archive now`, and checks that the restore point has a state that existed during the call.
 async fn take_point(cluster: &Cluster, rng: &mut Rng) -> Result<Option<ArchivePoint>, Error> {
     let history = &cluster.history;
+    // The commit index and the time at the beginning of the call.
     let began = (cluster.history.committed(), cluster.now());
     let point = cluster.client(rng).archive_now(|_, _| {}).await?;
     let versions = |state: &State| {
@@ -146,8 +160,8 @@ pub(crate) async fn catch_up(cluster: &Cluster, rng: &mut Rng) -> Check<Option<A
     cluster.lasting::<Audit>().check(cluster).await.map(|()| point)
 }
 
-/// Checks that an idle cluster ends up with one point, and only the packs of that, which hold no
-/// deleted data.
+/// Checks that the archive of an idle cluster ends up with only the packs of its last restore
+/// point, and that these packs hold no deleted data.
 pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
     if catch_up(cluster, rng).await?.is_none() {
         return Ok(());
@@ -164,6 +178,8 @@ pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
             .iter()
             .rfind(|it| last.id.starts_with(it.series()))
             .ok_or("its series is gone")?;
+
+        // Look for a pack, or the second copy of its metadata, that the last point does not need.
         let needed = own.packs();
         let folder = format!("packs/{}", own.series());
         let spare = copy
@@ -177,6 +193,7 @@ pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
     .await
 }
 
+/// Lists the restore points in a bucket.
 pub(crate) async fn points_in(bucket: Arc<dyn Bucket>) -> Check<Points> {
     let archive = Archive::new(bucket, KEY.parse().expect("invariant: it is long enough"));
     archive.points().await.map_err(|it| Violation::new(RESTORES, it.to_string()))
@@ -191,7 +208,8 @@ impl Audit {
             "nothing_is_overwritten",
             "{overwritten:?} has got another content"
         );
-        if self.changes.replace(changes) == changes {
+        let previous_changes = self.changes.replace(changes);
+        if previous_changes == changes {
             return Ok(());
         }
 
@@ -209,13 +227,12 @@ impl Audit {
             ensure!(lost.is_none(), RESTORES, "{summary:?} lacks {lost:?}");
             let key = (summary.id.clone(), summary.time_ms);
             let sighting = (point.packs(), cluster.now());
-            // A point is restored again whenever compaction has given it other packs.
-            if self
-                .restored
-                .borrow_mut()
-                .insert(key, sighting)
-                .is_none_or(|it| it.0 != point.packs())
-            {
+
+            // Restore a point when it is new, and again whenever compaction has given it other
+            // packs.
+            let previous = self.restored.borrow_mut().insert(key, sighting);
+            let has_new_packs = previous.is_none_or(|(packs, _)| packs != point.packs());
+            if has_new_packs {
                 cluster.count("points restored");
                 let writers = self.histories.borrow()[self.store.owner_of(point.series())].clone();
                 let mut differences = Vec::new();
@@ -240,12 +257,17 @@ impl Audit {
             );
         }
 
-        // A reported point may disappear only once a later one has replaced it, and the retention
-        // period has passed.
+        self.check_reported_points(cluster, &points)
+    }
+
+    /// Checks that a reported point has disappeared only if a later one has replaced it, and the
+    /// retention period has passed.
+    fn check_reported_points(&self, cluster: &Cluster, points: &Points) -> Check {
         for (reported, current_at) in &*self.reported.borrow() {
             if points.named(&reported.id).is_some_and(|it| it.summary == *reported) {
                 continue;
             }
+            // A point's ID is its series, a dot, and its number.
             let number = |id: &str| id.split_once('.').and_then(|it| it.1.parse::<u64>().ok());
             let is_replaced = points.iter().any(|it| {
                 reported.id.starts_with(it.series())
@@ -257,10 +279,12 @@ impl Audit {
         Ok(())
     }
 
-    /// Checks that a corrupted object costs a point only contents, and that their files are named.
+    /// Checks that a corrupted object destroys only file contents: the restore point must still
+    /// have all its settings, and name all its files.
     async fn check_despite_corruption(&self, intact: &Point) -> Check {
         let Some(bucket) = self.store.corrupted_copy() else { return Ok(()) };
-        // The point may be only in a catalogue whose second copy is still to come.
+        // The point may be missing, if the corrupted object is a catalogue whose second copy has
+        // not been written yet.
         let points = points_in(bucket).await?;
         let Some(point) = points.iter().find(|it| it.summary == intact.summary) else {
             return Ok(());
@@ -285,7 +309,7 @@ impl Audit {
     }
 }
 
-/// Restores a point, and says how it differs from the state at its index.
+/// Restores a point, and returns how it differs from the history's state at its index, if it does.
 async fn difference(point: &Point, history: &History) -> Result<Option<String>, Error> {
     let state = history.state_at(point.summary.index);
     let found = point.files("", &|_| {}).await?;
@@ -302,8 +326,9 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
 
         let content = found.chunks.stream(&file.extents).try_concat().await?.concat();
         let is_same = state.file(name).is_some_and(|it| {
-            (&it.attributes, &it.parts, &it.content[..])
-                == (&file.details.attributes, &file.layout, &content[..])
+            it.attributes == file.details.attributes
+                && it.parts == file.layout
+                && it.content[..] == content[..]
         });
         if !is_same || !expected.remove(name) {
             return Ok(Some(format!("it has another `{name}`")));
@@ -312,10 +337,11 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
 
     // Restoring only one file, or its first folder, uses the hints in the packs to skip chunks. It
     // must give the same files as the full restore.
-    let name = found.files.get(point.summary.index as usize % found.files.len().max(1));
-    let name = name.map_or("absent", |it| it.details.info.name.as_str());
-    for name in name.split_inclusive('/').take(1).chain([name]) {
-        let is_in = |it: &str| it == name || name.ends_with('/') && it.starts_with(name);
+    let sample = found.files.get(point.summary.index as usize % found.files.len().max(1));
+    let sample = sample.map_or("absent", |it| it.details.info.name.as_str());
+    let first_component = sample.split_inclusive('/').take(1);
+    for name in first_component.chain([sample]) {
+        let is_in = |it: &str| it == name || (name.ends_with('/') && it.starts_with(name));
         let alone = point.files(name, &|_| {}).await?;
         let among_all = found.only(&is_in);
         let described =

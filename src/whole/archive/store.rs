@@ -1,5 +1,6 @@
-//! A simulated object store with seeded failures, delays and stale listings. A write that failed,
-//! or whose sender is gone, may still take effect seconds later.
+//! The object store of the whole-server simulation, with seeded failures, delays and stale
+//! listings. A write that has failed, or whose sender has crashed, may still take effect seconds
+//! later.
 //!
 //! In some runs, listings are consistent, but a proxy sometimes reports existing objects as
 //! missing. The two faults are never combined, because no archive can work if both listings and
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::random::Rng;
 
-/// The longest time by which a change is late, or a listing behind.
+/// The longest time by which a change is delayed, or a listing is stale.
 pub(super) const MOST_DELAY: Duration = Duration::from_secs(4);
 
 /// The one bucket that all clusters of a run share.
@@ -36,21 +37,25 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    /// The puts and deletes on their way, by the time at which they arrive.
+    /// The changes in flight, by arrival time: an object's name, with its bytes for a put, or
+    /// `None` for a delete.
     pending: BTreeMap<Instant, Vec<(String, Option<Bytes>)>>,
-    /// When names have appeared or gone, within [`MOST_DELAY`].
+    /// The objects that were created or deleted within [`MOST_DELAY`], which a stale listing may
+    /// miss.
     recent: Vec<(Instant, String)>,
     /// The number of changes that have arrived.
     changes: u64,
     /// The cluster that has first written to each series.
     owners: BTreeMap<String, usize>,
-    /// How often requests fail, and until when.
+    /// The probability that a request fails, and until when it applies.
     trouble: Option<(f64, Instant)>,
-    /// Whether there is a proxy, which is drawn at the first connection.
+    /// Whether there is a proxy. This is chosen at random at the first connection.
     has_proxy: Option<bool>,
+    /// Whether listings are never stale.
     lists_exactly: bool,
-    /// The beginning of the names that the proxy denies, and until when.
+    /// The name prefix for which the proxy responds with 404, and until when.
     denied: Option<(&'static str, Instant)>,
+    /// An object that was overwritten with different bytes, which the archive must never do.
     overwritten: Option<String>,
     is_write_once: bool,
     corrupted: Option<(String, Corruption)>,
@@ -65,8 +70,13 @@ enum Corruption {
     Replaced(Bytes),
 }
 
-/// The connection of one process, whose cluster has a number.
-struct Connection(Arc<Inner>, usize, Mutex<Rng>);
+/// The connection of one process.
+struct Connection {
+    store: Arc<Inner>,
+    /// The number of the process's cluster.
+    cluster: usize,
+    rng: Mutex<Rng>,
+}
 
 impl ObjectStore {
     pub(crate) fn connect(&self, cluster: usize, mut rng: Rng) -> Arc<dyn Bucket> {
@@ -75,19 +85,22 @@ impl ObjectStore {
             state.has_proxy = Some(rng.chance(0.3));
             state.is_write_once = rng.chance(0.3);
         }
-        Arc::new(Connection(self.0.clone(), cluster, Mutex::new(rng)))
+        Arc::new(Connection { store: self.0.clone(), cluster, rng: Mutex::new(rng) })
     }
 
+    /// For the given time, makes some requests slow, and makes each fail with the probability
+    /// `failures`.
     pub(super) fn disturb(&self, failures: f64, time: Duration) {
         lock(&self.0.state).trouble = Some((failures, Instant::now() + time));
     }
 
+    /// Stops listings from being stale.
     pub(super) fn list_exactly(&self) {
         lock(&self.0.state).lists_exactly = true;
     }
 
-    /// Has the proxy answer 404 to all reads and some changes of the names that begin so. Returns
-    /// whether there is a proxy.
+    /// For the given time, makes the proxy respond with 404 to all reads and some changes of
+    /// objects with the prefix `names`. Returns whether there is a proxy.
     pub(super) fn deny(&self, names: &'static str, time: Duration) -> bool {
         let mut state = lock(&self.0.state);
         state.denied = (state.has_proxy == Some(true)).then(|| (names, Instant::now() + time));
@@ -113,6 +126,7 @@ impl ObjectStore {
             2 => ("is cut short", Corruption::Replaced(bytes.slice(..place))),
             _ => ("has a flipped bit", Corruption::Replaced(flipped.into())),
         };
+        // A missing object is not combined with stale listings.
         state.lists_exactly |= matches!(corruption, Corruption::Missing);
         state.corrupted = Some(((*name).clone(), corruption));
         Some(format!("{name} {what}"))
@@ -134,7 +148,8 @@ impl ObjectStore {
         Some(copy)
     }
 
-    /// Returns the number of changes so far, and an object that one of them has altered.
+    /// Returns the number of changes so far, and an object that was overwritten with different
+    /// bytes, if any.
     pub(super) fn changes(&self) -> (u64, Option<String>) {
         let state = self.0.settled();
         (state.changes, state.overwritten.clone())
@@ -148,14 +163,12 @@ impl ObjectStore {
         Arc::new(copy)
     }
 
+    /// Returns the number of the cluster that first wrote to a series.
     pub(super) fn owner_of(&self, series: &str) -> usize {
         let state = lock(&self.0.state);
-        *state
-            .owners
-            .iter()
-            .find(|it| it.0.starts_with(series))
-            .expect("invariant: it was written")
-            .1
+        let owner = state.owners.iter().find(|(name, _)| name.starts_with(series));
+        let (_, cluster) = owner.expect("invariant: it was written");
+        *cluster
     }
 }
 
@@ -170,7 +183,7 @@ impl State {
 }
 
 impl Inner {
-    /// Carries out the changes that have arrived.
+    /// Applies the pending changes that are due, and returns the locked state.
     fn settled(&self) -> std::sync::MutexGuard<'_, State> {
         let mut state = lock(&self.state);
         let mut objects = self.objects.objects();
@@ -194,11 +207,12 @@ impl Inner {
 }
 
 impl Connection {
-    /// Sends a request, which may carry a change, and waits for its answer.
+    /// Simulates a request, and waits for its response. A `change` is an object's name, with its
+    /// bytes for a put, or `None` for a delete.
     async fn request(&self, change: Option<(&str, Option<Bytes>)>) -> Result<(), Error> {
         let (answered, fails) = {
-            let mut state = self.0.settled();
-            let mut rng = lock(&self.2);
+            let mut state = self.store.settled();
+            let mut rng = lock(&self.rng);
             let now = Instant::now();
             let trouble = state.trouble.filter(|it| it.1 > now).map(|it| it.0);
             let longest = if trouble.is_some() && rng.chance(0.1) { 1500 } else { 8 };
@@ -206,10 +220,14 @@ impl Connection {
             let fails = trouble.is_some_and(|it| rng.chance(it));
             let is_denied =
                 change.as_ref().is_some_and(|(name, _)| state.denies(name)) && rng.chance(0.5);
-            let change = change.filter(|_| !is_denied && (!fails || rng.chance(0.5)));
-            if let Some((name, bytes)) = change {
+
+            // Half of the changes that fail still take effect, possibly much later.
+            if let Some((name, bytes)) = change
+                && !is_denied
+                && (!fails || rng.chance(0.5))
+            {
                 let series = name.split('/').nth(1).unwrap_or_default();
-                state.owners.entry(series.to_owned()).or_insert(self.1);
+                state.owners.entry(series.to_owned()).or_insert(self.cluster);
                 let arrives = if fails {
                     now + rng.millis(0..MOST_DELAY.as_millis() as u64)
                 } else {
@@ -220,7 +238,7 @@ impl Connection {
             (answered, fails || is_denied)
         };
         sleep_until(answered).await;
-        drop(self.0.settled());
+        drop(self.store.settled());
         if fails { Err(Error::Unavailable("the store fails".to_owned())) } else { Ok(()) }
     }
 }
@@ -229,12 +247,13 @@ impl Bucket for Connection {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
         Box::pin(async move {
             let is_locked = {
-                let state = self.0.settled();
+                let state = self.store.settled();
                 let is_missing = matches!(state.corruption_of(name), Some(Corruption::Missing));
-                // Other bytes go through, so that the audit sees the attempt to overwrite.
+                // A write-once store refuses to write an object again. A put of different bytes is
+                // let through, so that the audit sees the attempt to overwrite.
                 state.is_write_once
                     && !is_missing
-                    && self.0.objects.objects().get(name) == Some(&bytes)
+                    && self.store.objects.objects().get(name) == Some(&bytes)
             };
             self.request((!is_locked).then_some((name, Some(bytes)))).await?;
             if is_locked {
@@ -249,19 +268,19 @@ impl Bucket for Connection {
         Box::pin(async move {
             self.request(None).await?;
             let (is_denied, corruption) = {
-                let state = lock(&self.0.state);
+                let state = lock(&self.store.state);
                 (state.denies(name), state.corruption_of(name))
             };
             match corruption {
                 _ if is_denied => Ok(None),
-                None => self.0.objects.get(name, range).await,
+                None => self.store.objects.get(name, range).await,
                 Some(Corruption::Missing) => Ok(None),
                 Some(Corruption::Unreadable) => {
                     Err(Error::Damaged(format!("{name} is unreadable")))
                 }
                 Some(Corruption::Replaced(bytes)) => {
-                    let [start, end] =
-                        [range.start, range.end].map(|it| bytes.len().min(it as usize));
+                    let start = bytes.len().min(range.start as usize);
+                    let end = bytes.len().min(range.end as usize);
                     Ok(Some(bytes.slice(start..end)))
                 }
             }
@@ -271,17 +290,25 @@ impl Bucket for Connection {
     fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         Box::pin(async move {
             self.request(None).await?;
-            let mut names = self.0.objects.list(folder).await?;
-            let state = lock(&self.0.state);
+            let mut names = self.store.objects.list(folder).await?;
+            let state = lock(&self.store.state);
+
+            // Make the listing stale: undo each recent change with the probability `missed`. A new
+            // object disappears, and a deleted one reappears.
             let is_exact = state.lists_exactly || state.has_proxy == Some(true);
-            let missed = if is_exact { 0.0 } else { *lock(&self.2).pick(&[0.0, 0.5, 1.0]) };
-            for (_, name) in state.recent.iter().filter(|_| lock(&self.2).chance(missed)) {
+            let missed = if is_exact { 0.0 } else { *lock(&self.rng).pick(&[0.0, 0.5, 1.0]) };
+            for (_, name) in &state.recent {
+                if !lock(&self.rng).chance(missed) {
+                    continue;
+                }
                 if let Some(name) = name.strip_prefix(&format!("{folder}/"))
                     && names.remove(name).is_none()
                 {
                     names.insert(name.to_owned(), 0);
                 }
             }
+
+            // List a corrupted object with its new size, or not at all if it is missing.
             names.retain(|name, size| match state.corruption_of(&format!("{folder}/{name}")) {
                 Some(Corruption::Replaced(bytes)) => {
                     *size = bytes.len() as u64;

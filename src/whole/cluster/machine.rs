@@ -1,6 +1,9 @@
-//! A [`Machine`] is a simulated host. It has a drive, a clock, and at most one server process,
-//! which it restarts as systemd would. All tasks of a process belong to one `LocalSet`, so dropping
-//! the set kills the process. The tasks of `Peers` belong to the runtime, and end with their owner.
+//! A [`Machine`] is a host in the whole-server simulation. It has a drive, a clock, and at most one
+//! server process, which it restarts as systemd would.
+//!
+//! All tasks of a process belong to one `LocalSet`, so dropping the set kills the process. The
+//! exception is the tasks of `Peers`, the server's connections to other servers. They run directly
+//! on the runtime, and end when their owner is dropped.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -41,26 +44,30 @@ const RESTART: Duration = Duration::from_millis(200);
 pub(crate) struct Machine {
     pub(crate) id: ServerId,
     pub(crate) drive: Drive,
+    /// The path of the data directory.
     pub(crate) data: &'static Path,
     /// How many milliseconds its wall clock is ahead.
     pub(crate) skew: Arc<AtomicI64>,
-    /// Whether stored bytes have rotted. The server may then fail, and has to join again.
+    /// Whether bytes on its drive have been corrupted. The server may then fail, and has to join
+    /// again.
     pub(crate) is_corrupted: Cell<bool>,
-    /// Whether it may be out of service for that reason. This lasts until the cluster has healed.
+    /// Whether the server may be out of service because of corruption. This lasts until the cluster
+    /// has healed.
     pub(crate) is_unreliable: Cell<bool>,
     /// Whether the drive is short of space. The server may then fail to start.
     pub(crate) is_full: Cell<bool>,
     /// Whether the data directory was deleted under the running server, which then has to fail.
     pub(crate) is_deleted: Cell<bool>,
-    /// What its last process held when it ended.
+    /// The memory that its last process held when it ended.
     pub(crate) last_heap: Cell<Heap>,
+    /// How many processes have been started.
     starts: Cell<u64>,
     is_retired: Cell<bool>,
     is_paused: Cell<bool>,
     leads: Cell<bool>,
-    /// No process is started while this has other owners.
+    /// No process is started while a clone of this pointer exists. See `Downtime`.
     downtime: Rc<()>,
-    /// Takes signals to the process, and is closed when that has ended.
+    /// Sends signals to the process. The channel is closed while there is no process.
     signals: RefCell<mpsc::UnboundedSender<Signal>>,
 }
 
@@ -69,11 +76,11 @@ pub(crate) struct Machine {
 pub(crate) enum Signal {
     /// It is asked to shut down.
     Terminate,
-    /// It ends at once. The system still writes what it has been given.
+    /// It ends at once. Its unsynced writes stay in the page cache.
     Kill,
     /// It ends at once, and the drive loses what was not synced.
     PowerOff,
-    /// It does not run for so long. The system still accepts connections for it.
+    /// It does not run for this long. The kernel still accepts connections for it.
     Pause(Duration),
 }
 
@@ -139,7 +146,8 @@ impl Machine {
         self.is_retired.get()
     }
 
-    /// Returns a number that tells the running process from the earlier ones.
+    /// Returns the number of the running process, which changes with each restart, or `None` if
+    /// there is no process.
     pub(crate) fn process(&self) -> Option<u64> {
         (!self.signals.borrow().is_closed()).then(|| self.starts.get())
     }
@@ -153,7 +161,8 @@ impl Machine {
         self.downtime.clone()
     }
 
-    /// Ends the process with a signal, and waits until it is gone.
+    /// Ends the process with a signal, and waits until it is gone. The machine restarts it once the
+    /// result is dropped.
     pub(crate) async fn stop(&self, signal: Signal) -> Downtime {
         let downtime = self.prevent_starts();
         let signals = self.signals.borrow().clone();
@@ -162,7 +171,7 @@ impl Machine {
         downtime
     }
 
-    /// Ends the process for good.
+    /// Ends the process, and never restarts it.
     pub(crate) async fn retire(&self, signal: Signal) {
         self.is_retired.set(true);
         self.stop(signal).await;
@@ -180,12 +189,13 @@ impl Machine {
         }
     }
 
+    /// Restarts the server until the machine is retired. Fails if the server exits with an error
+    /// that no injected fault explains.
     async fn keep_running(self: Rc<Self>, cluster: &Cluster, mut rng: Rng) -> Check {
         sleep(rng.millis(0..300)).await;
         while !self.is_retired() {
-            if Rc::strong_count(&self.downtime) == 1
-                && let Some(error) = self.run_process(cluster, &mut rng).await?
-            {
+            let may_start = Rc::strong_count(&self.downtime) == 1;
+            if may_start && let Some(error) = self.run_process(cluster, &mut rng).await? {
                 cluster.note(format_args!("{self} fails: {error}"));
                 let is_explained = self.is_corrupted.get()
                     || self.is_full.get()
@@ -193,9 +203,11 @@ impl Machine {
                     || matches!(error, ServerError::Archive { .. });
                 let is_bug = matches!(error, ServerError::Assertion(_) | ServerError::Config(_));
                 ensure!(is_explained && !is_bug, "server_runs", "{self} has failed: {error}");
+
+                // Exit code 3 means that the data directory needs an operator.
                 if self.is_corrupted.get() && error.exit_code() == 3 {
                     cluster.count("rejoined after damage");
-                    // If this fails, so does the next start, and it is tried again.
+                    // If rejoining fails, the next start fails too, and leads to another attempt.
                     let joined = self.drive.rejoin(self.data, &self.identity(cluster));
                     cluster.note(format_args!("{self} runs `join --damaged`: {joined:?}"));
                     self.is_corrupted.set(joined.is_err());
@@ -269,7 +281,7 @@ impl Machine {
         Ok(ended.err().filter(|_| has_power))
     }
 
-    /// Does what `jangada serve --config FILE` does, and on one machine `--check` before.
+    /// Does what `jangada serve --config FILE` does. Server 2 first runs `--check`.
     async fn serve(
         self: Rc<Self>,
         cluster: Cluster,
@@ -291,7 +303,8 @@ impl Machine {
             }
         };
         let store = file_store_from(empty_store);
-        // The others are not checked first, so that the server itself has to find what is wrong.
+        // The other servers skip the check, so that starting the server is what has to find a
+        // problem.
         if id == ServerId(2) {
             config.check(&environment, &store)?;
         }

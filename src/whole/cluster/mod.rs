@@ -1,5 +1,9 @@
-//! A [`Cluster`] is what an activity works on: the hosts of one era, their network, and the history
-//! of their file store.
+//! A [`Cluster`] is what the activities of the whole-server simulation work on: the simulated
+//! hosts, their network, and the history of their file store.
+//!
+//! An *activity* is a workload, a fault or an operator's task. A run may lose its cluster in a
+//! disaster and create another; the life of each cluster is an *era*. A cluster has *healed* when
+//! the faults are over and all its servers are healthy.
 
 pub(crate) mod machine;
 pub(crate) mod waiting;
@@ -34,7 +38,7 @@ use machine::Machine;
 #[derive(Clone)]
 pub(crate) struct Cluster(Rc<Era>);
 
-/// The life of a cluster, from its bootstrap or salvage on.
+/// The life of one cluster, beginning with its bootstrap or salvage.
 pub(crate) struct Era {
     pub(crate) setup: Setup,
     pub(crate) network: Network,
@@ -43,8 +47,11 @@ pub(crate) struct Era {
     pub(crate) healed: Cell<bool>,
     /// When a server last became the leader.
     pub(crate) last_election: Cell<Duration>,
+    /// The trace and the event counts of the run.
     journal: Rc<Journal>,
+    /// The values that the activities of this era share.
     shared: ValuesByType,
+    /// The values that all eras share.
     lasting: Rc<ValuesByType>,
     open_archive: OpenArchive,
 }
@@ -52,6 +59,7 @@ pub(crate) struct Era {
 /// Connects a server that starts to the simulated object store.
 type OpenArchive = fn(&Cluster, &mut Rng) -> Arc<dyn Bucket>;
 
+/// Holds at most one value of each type, which is created on first use.
 #[derive(Default)]
 struct ValuesByType(RefCell<Vec<Rc<dyn Any>>>);
 
@@ -90,7 +98,8 @@ impl Cluster {
         Self::new(setup, Network::new(rng.fork()), self.journal.clone(), open_archive)
     }
 
-    /// Begins an era with the same past on another network, without machines.
+    /// Begins an era on another network, without machines, that starts with a copy of this era's
+    /// history.
     pub(crate) fn copy(&self, rng: &mut Rng) -> Self {
         let setup = self.setup.clone();
         let network = Network::new(rng.fork());
@@ -138,15 +147,16 @@ impl Cluster {
         EPOCH + self.now()
     }
 
-    /// Whether all faults and chores are over, the limits are the usual ones, and all servers have
-    /// been ready since.
+    /// Whether all faults and operator tasks are over, the store's limits are restored, and all
+    /// servers have since been ready.
     pub(crate) fn is_healed(&self) -> bool {
         self.healed.get()
     }
 
-    /// Takes note of a call that began in a healed cluster and has failed all the same. Only
-    /// corruption that was hidden can explain that, or a client that knows only removed servers, or
-    /// a change of leader, as priorities cause.
+    /// Reports a violation for a call that has failed although it began in a healed cluster, unless
+    /// there is an excuse. The excuses are: corruption that was not noticed earlier, a client that
+    /// knows only removed servers, and a leader change around that time, which priorities can
+    /// cause.
     pub(crate) fn doubt_outage(&self, what: String) {
         const AROUND: Duration = Duration::from_secs(1);
         if self.machines.borrow().iter().any(|it| it.is_unreliable.get() || it.is_retired()) {
@@ -155,6 +165,7 @@ impl Cluster {
         let cluster = self.clone();
         let failed_at = self.now();
         spawn_local(async move {
+            // Wait, because the election that explains the failure may not have ended yet.
             sleep(AROUND).await;
             if cluster.last_election.get() + AROUND < failed_at {
                 cluster.report(Err(Violation::new("healed_cluster_answers", what)));
@@ -197,7 +208,7 @@ impl Cluster {
         self.machines.borrow().iter().filter(|it| !it.is_retired()).cloned().collect()
     }
 
-    /// Draws a machine. The leader's is the most likely, because its faults matter most.
+    /// Picks a random machine. The leader's is the most likely, because its faults matter most.
     pub(crate) fn any_machine(&self, rng: &mut Rng) -> Rc<Machine> {
         let machines = self.machines();
         let wants_leader = rng.chance(0.3);

@@ -1,5 +1,5 @@
-//! Asks a cluster for its status, and waits until it is healthy. All activities use these
-//! functions.
+//! Asks a simulated cluster for its status, and waits until it is healthy. All activities of the
+//! whole-server simulation use these functions. An *era* is the life of one cluster in a run.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -13,7 +13,8 @@ use crate::cluster::machine::Machine;
 use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
-/// How long the operator waits for what has to happen. All faults of an era end well before.
+/// How long to wait for something that must eventually happen. All faults of an era end well within
+/// this time.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,7 +23,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(crate) struct Expendable(pub(crate) OnceCell<Rc<Machine>>);
 
-/// Repeats an attempt until it succeeds. Otherwise its last error violates the property.
+/// Repeats an attempt until it succeeds. After `TIMEOUT`, returns its last error as a violation of
+/// `property`.
 pub(crate) async fn eventually<T>(
     property: &'static str,
     mut attempt: impl AsyncFnMut() -> Result<T, String>,
@@ -39,10 +41,10 @@ pub(crate) async fn eventually<T>(
 
 /// Waits until the cluster is healthy, which it must become once nothing disturbs it.
 pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let sound: Vec<_> =
+    let uncorrupted: Vec<_> =
         cluster.machines().into_iter().filter(|it| !it.is_corrupted.get()).collect();
     eventually("heals", async || health(cluster).await).await?;
-    for machine in &sound {
+    for machine in &uncorrupted {
         machine.is_unreliable.set(false);
     }
     restore_limits(cluster, rng).await?;
@@ -96,8 +98,9 @@ pub(crate) async fn has_three_voters(cluster: &Cluster) -> bool {
     false
 }
 
-/// Returns the machine that may lose data, unless the cluster could not survive that now. It is the
-/// same for a whole era, because corruption can lie hidden until another machine has lost its copy.
+/// Returns the one machine that may lose data, or `None` if the cluster could not survive that now.
+/// The machine stays the same for a whole era, because its corruption may go unnoticed, and a
+/// second machine could meanwhile lose the other copy.
 pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Machine>> {
     if !has_three_voters(cluster).await {
         return None;
@@ -110,23 +113,24 @@ pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Ma
 #[derive(Default)]
 pub(crate) struct UsualLimits(pub(crate) OnceCell<StoreLimits>);
 
-/// Returns the operator's client, which soon gives up.
+/// Returns the operator's client, which has a short timeout.
 pub(crate) fn admin_client(cluster: &Cluster, rng: &mut Rng) -> Client {
     cluster.client(rng).with_timeout(Duration::from_secs(4))
 }
 
-/// Makes sure that no lowered limit is left.
+/// Restores the store's limits, if an activity has lowered them.
 pub(super) async fn restore_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(usual) = cluster.shared::<UsualLimits>().0.get().copied() else { return Ok(()) };
     let client = admin_client(cluster, rng);
     eventually("heals", async || match client.set_limits(&as_new(usual)).await {
-        // Below the level of limits, none can have been lowered.
+        // The cluster's feature level does not support limits, so none can have been lowered.
         Err(Error::Refused(refusal)) if refusal.code == "needs_upgrade" => Ok(()),
         set => set.map(drop).map_err(|error| error.to_string()),
     })
     .await
 }
 
+/// Converts limits into a request that sets them.
 pub(crate) fn as_new(StoreLimits { file_bytes, store_bytes, files, .. }: StoreLimits) -> NewLimits {
     let mut new = NewLimits::default();
     new.file_bytes = Some(file_bytes);

@@ -1,4 +1,9 @@
-//! A [`Case`] says what is corrupted, in which kind of cluster, and how it is repaired.
+//! A [`Case`] describes one corruption trial of the whole-server simulation: what is corrupted, in
+//! which kind of cluster, and how it is repaired. Its methods predict what the servers can recover
+//! by themselves.
+//!
+//! A [`Block`] here is any kind of stored data. A *block of the snapshot* is the chunk that holds
+//! the records of several files, including their names and small contents.
 
 use crate::random::Rng;
 
@@ -12,11 +17,11 @@ pub(super) struct Case {
     /// Whether later writes have retired the log segment in which the block was written.
     pub(super) is_old: bool,
     pub(super) cure: Cure,
-    /// The kind of block of another file that is hit at the same time.
+    /// The kind of block of a second file that is corrupted at the same time, if any.
     pub(super) second: Option<Block>,
 }
 
-/// The kind of stored data that is hit.
+/// The kind of stored data that is corrupted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Block {
     /// One of the chunks of a large file.
@@ -27,7 +32,7 @@ pub(super) enum Block {
     Part,
     /// A file so small that its content is inside a block of the snapshot.
     SmallFile,
-    /// The bytes that were appended to a large file, which are in such a block, too.
+    /// The bytes that were appended to a large file, which are also inside a block of the snapshot.
     Tail,
     /// The name of a file.
     Metadata,
@@ -46,16 +51,18 @@ pub(super) enum Moment {
     Running,
     /// They run, and have taken no snapshot of the block yet.
     BeforeSnapshot,
-    /// They start from the corrupted disks.
+    /// They are stopped, and then start from the corrupted disks.
     Stopped,
     /// One of them is down for a while, and keeps its intact copy.
     OneIsAbsent,
-    /// The same, but for so long that it needs a snapshot.
+    /// One of them is down for so long that it needs a snapshot, and keeps its intact copy.
     OneIsFarBehind,
-    /// One of them has yet to apply an append, which the others have applied to the intact bytes.
+    /// One of them has not yet applied an append, which the others applied while the bytes were
+    /// intact.
     OneLags,
 }
 
+/// The state of the cluster's archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Archive {
     Off,
@@ -79,6 +86,7 @@ pub(super) enum Cure {
 const BLOCKS: [Block; 6] =
     [Block::Piece, Block::OnlyPiece, Block::Part, Block::SmallFile, Block::Tail, Block::Metadata];
 
+/// The kinds of cluster: the number of servers, and what they are doing.
 const CLUSTERS: [(u64, Moment); 7] = [
     (1, Moment::Running),
     (1, Moment::BeforeSnapshot),
@@ -112,8 +120,8 @@ impl Case {
                             *rng.pick(&[Cure::Upload, Cure::Restore, Cure::Sync, Cure::Delete]);
                         let second =
                             *rng.pick(&[None, Some(Block::SmallFile), Some(Block::OnlyPiece)]);
-                        let second =
-                            second.filter(|_| matches!(moment, Moment::Running | Moment::OneLags));
+                        let allows_second = matches!(moment, Moment::Running | Moment::OneLags);
+                        let second = if allows_second { second } else { None };
                         cases.push(Self {
                             block,
                             corruption,
@@ -133,25 +141,26 @@ impl Case {
         cases
     }
 
-    /// Whether a start cannot tell which files exist, because it finds a block of the snapshot
-    /// that nothing can repair. `records.rs` covers that.
+    /// Whether a starting server cannot tell which files exist, because a block of its snapshot is
+    /// beyond repair. `records.rs` covers those cases.
     fn needs_salvage(&self) -> bool {
         self.moment == Moment::Stopped && self.must_be_noticed()
     }
 
-    /// Whether the servers can restart only after they have noticed the corruption, and have taken
-    /// another snapshot. A start needs all blocks of its snapshot.
+    /// Whether the servers can restart only after they have noticed the corruption and taken a new
+    /// snapshot. Starting requires all blocks of the snapshot.
     pub(super) fn must_be_noticed(&self) -> bool {
         self.loses_block() || self.of_second_file().is_some_and(|second| second.loses_block())
     }
 
-    /// Whether the file is in a block of the snapshot that does not come back.
+    /// Whether the corruption is in a block of the snapshot that cannot be recovered.
     fn loses_block(&self) -> bool {
         let is_archive_useless = self.archive == Archive::Outdated && !self.is_correctable();
         self.is_in_snapshot_block() && (self.is_beyond_repair() || is_archive_useless)
     }
 
-    /// Whether a checksum can correct the block. The second file may be in the same one.
+    /// Whether the checksum can correct the block, which takes a single flipped bit. The second
+    /// file may add another error to the same block.
     fn is_correctable(&self) -> bool {
         let may_be_hit_twice = self.of_second_file().is_some_and(|it| it.is_in_snapshot_block());
         self.is_in_snapshot_block()
@@ -168,7 +177,7 @@ impl Case {
             && is_only_block
     }
 
-    /// Returns the case as it is for the second file.
+    /// Returns this case from the second file's point of view.
     pub(super) fn of_second_file(&self) -> Option<Self> {
         Some(Self { block: self.second?, second: Some(self.block), ..*self })
     }
@@ -177,8 +186,8 @@ impl Case {
         matches!(self.archive, Archive::On | Archive::Outdated)
     }
 
-    /// Whether the archive decides the case, or makes it equal to another: a restore point takes a
-    /// snapshot.
+    /// Whether the case is pointless, because its archive either decides the outcome alone or makes
+    /// the case equal to another. For example, taking a restore point also takes a snapshot.
     fn is_redundant(&self) -> bool {
         match self.moment {
             Moment::Running => self.archive == Archive::Outdated && !self.is_in_snapshot_block(),
@@ -210,7 +219,7 @@ impl Case {
 }
 
 impl Corruption {
-    /// Returns what becomes of some bytes.
+    /// Returns a corrupted copy of the bytes.
     pub(super) fn apply(self, intact: &[u8], rng: &mut Rng) -> Vec<u8> {
         let mut changed = intact.to_vec();
         match self {

@@ -1,5 +1,8 @@
-//! Runs the commands that read, copy, append, back up or restore on a corrupted cluster, and
-//! compares each outcome with the model.
+//! Runs the commands that read, copy, append, back up or restore on a corrupted cluster in the
+//! whole-server simulation, and compares each outcome with the `Model`.
+//!
+//! The *victim* and its *twin* are the files whose data is corrupted; see `model.rs`. A file is *at
+//! risk* if the corruption may have made it unreadable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,12 +30,13 @@ use crate::violation::{Check, ensure};
 
 const CONTAINED: &str = "corruption_is_contained";
 const REPORTED: &str = "corruption_is_reported";
-/// A server that has noticed corruption has saved a snapshot without it after this time.
+/// The time within which a server that has noticed corruption saves a new, intact snapshot.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
-/// The parts of an upload count as old bytes after a pause of this length.
+/// After a pause of this length, the servers no longer treat an upload's parts as recently written.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 
-/// Any of these may be the first to meet the corruption.
+/// A command to run on the corrupted cluster. Any of them may be the first to encounter the
+/// corruption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Command {
     Read,
@@ -60,6 +64,7 @@ impl Command {
     ];
 }
 
+/// One case that is being run on a cluster.
 pub(super) struct Trial<'a> {
     cluster: &'a Cluster,
     case: Case,
@@ -108,7 +113,7 @@ impl<'a> Trial<'a> {
         succeeds(client.rename_folder(OTHER, folder).await).map(drop)
     }
 
-    /// Copies the victim or uploads it again, while its bytes are in memory and in the log alone.
+    /// Copies the victim or uploads it again, while its bytes are only in memory and in the log.
     pub(super) async fn build_on_recent_file(&mut self, rng: &mut Rng) -> Check {
         let client = self.cluster.client(rng);
         if rng.chance(0.5) {
@@ -130,7 +135,8 @@ impl<'a> Trial<'a> {
                 sleep(UPLOAD_PAUSE).await;
                 self.model.complete_upload(&client).await
             }
-            // It repairs most kinds of block, so it would leave little to do for the others.
+            // Usually skip this command. It repairs most kinds of block, so later commands would
+            // seldom encounter any corruption.
             Command::UploadDuplicate if rng.chance(0.7) => Ok(()),
             Command::UploadDuplicate => self.model.put_duplicate(&client, self.case.block).await,
             Command::Backup => self.back_up(&client).await,
@@ -145,7 +151,7 @@ impl<'a> Trial<'a> {
         self.cluster.note(format_args!("the cure is {:?}", self.case.cure));
         let client = self.cluster.client(rng);
 
-        // No saved copy has what was appended to this file.
+        // Overwrite the twin, because no saved copy has the bytes that were appended to it.
         self.model.put(&client, TWIN, rng.bytes(10)).await?;
         if let Some((second, _)) = self.model.second {
             self.model.put(&client, second, self.saved[second].clone()).await?;
@@ -192,7 +198,8 @@ impl<'a> Trial<'a> {
                 let is_missing = failed.contains(name.as_str())
                     && !is_listed
                     && self.model.read(&client, name, 0..content.len()).await != Ok(true);
-                if is_missing || is_listed && !self.model.at_risk.contains(name) {
+                let is_listed_wrongly = is_listed && !self.model.at_risk.contains(name);
+                if is_missing || is_listed_wrongly {
                     return Err(format!(
                         "the reads of {failed:?} fail, but doctor finds {findings:?}"
                     ));
@@ -221,6 +228,7 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
+    /// Appends to the twin, and to the second corrupted file if there is one.
     pub(super) async fn append(&mut self, client: &Client, rng: &mut Rng) -> Check {
         self.append_to(TWIN, client, rng).await?;
         match self.model.second {
@@ -229,7 +237,8 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// The bytes of an acknowledged append must be readable, whatever became of those before them.
+    /// Appends to a file. The bytes of an acknowledged append must be readable, even if earlier
+    /// bytes of the file are corrupted.
     async fn append_to(&mut self, name: &str, client: &Client, rng: &mut Rng) -> Check {
         let size = *rng.pick(&[10, 100_000]);
         let added = rng.bytes(size);
@@ -283,15 +292,18 @@ impl<'a> Trial<'a> {
             }
             let is_right = match restored {
                 Some(parts) => parts.concat() == *content,
-                None => self.model.at_risk.contains(name) && self.archive_names(name).await,
+                None => {
+                    self.model.at_risk.contains(name) && self.is_reported_by_archive(name).await
+                }
             };
             ensure!(is_right, CONTAINED, "{:?} does not restore `{name}`", latest.summary);
         }
         Ok(())
     }
 
-    /// Whether the status of the leader's archive says that the last point lacks a file.
-    async fn archive_names(&self, name: &str) -> bool {
+    /// Whether the leader's archive status lists this file as corrupted, and so missing from the
+    /// last restore point.
+    async fn is_reported_by_archive(&self, name: &str) -> bool {
         let Some(leader) = self.cluster.machines().into_iter().find(|it| it.leads()) else {
             return false;
         };
@@ -307,20 +319,21 @@ impl<'a> Trial<'a> {
             succeeds(client.delete(second, Precondition::Always).await)?;
         }
         let source = succeeds(BackupSource::read(self.backup.clone()).await)?;
-        let report = succeeds(client.restore_from(&source, false, |_, _| {}).await)?;
+        let replace = false;
+        let report = succeeds(client.restore_from(&source, replace, |_, _| {}).await)?;
         ensure!(report.failed.is_empty(), CONTAINED, "the restore fails: {report:?}");
         self.model.files.extend(self.saved.clone());
         Ok(())
     }
 
-    /// Stops a single server as soon as a read has noticed the corruption of the only block that was
-    /// hit. The stop must replace the snapshot that needs this block.
+    /// Stops the only server as soon as a read has noticed the corrupted block. While it shuts
+    /// down, the server must replace the snapshot that needs this block.
     pub(super) async fn stop_after_first_read(&self, rng: &mut Rng) -> Check {
         let Some(name) = self.model.at_risk.first() else { return Ok(()) };
         let client = self.cluster.client(rng);
         let machine = &self.cluster.machines()[0];
 
-        // A fast disk would have the next snapshot before the stop.
+        // Slow the disk down, or the server would finish its next snapshot before it is stopped.
         machine.drive.set_latency(Duration::from_millis(200));
         if !self.model.read(&client, name, 0..self.model.files[name].len()).await? {
             drop(machine.stop(Signal::Terminate).await);
@@ -330,6 +343,7 @@ impl<'a> Trial<'a> {
         heal(self.cluster, rng).await
     }
 
+    /// Restarts all servers at once.
     async fn restart(&mut self, rng: &mut Rng) -> Check {
         // Reads may be answered from memory, so only the scrub is sure to notice.
         if self.case.must_be_noticed() {

@@ -1,4 +1,6 @@
-//! Copies a file whose verification takes longer than any timeout of the server or the client.
+//! A test on the whole-server simulation. Before a server copies a file, it verifies the stored
+//! bytes. This test makes that verification take longer than any timeout of the server or the
+//! client, and checks that the copy still has the right outcome.
 
 use std::time::Duration;
 
@@ -18,7 +20,8 @@ use crate::setup::Setup;
 use crate::violation::{Check, ensure};
 
 const FILE_BYTES: usize = 36 << 20;
-/// Each step of a verification at a follower takes a round trip to the leader.
+/// The delay of the slow link. Each step of a verification at a follower takes a round trip to the
+/// leader.
 const DELAY: Duration = Duration::from_millis(500);
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(8);
 

@@ -1,9 +1,13 @@
-//! Corrupts every copy of one block in a cluster of its own, and checks that this costs only the
-//! files in that block. No server may exit, every command must either work or name a corrupted
-//! file, and good bytes must repair it.
+//! This activity of the whole-server simulation starts a separate cluster, corrupts every copy of
+//! one block of data in it, and checks that only the files in that block are lost. No server may
+//! exit, every command must either work or name a corrupted file, and writing the correct bytes
+//! again must repair the file.
 //!
-//! A plan runs one [`Case`], or one of the cases in `records.rs`. The tests of this module run them
-//! all.
+//! The bytes to corrupt are identified by a *sample*: a short byte string that is searched for on
+//! each disk.
+//!
+//! A simulation run picks one [`Case`], or one of the cases in `records.rs`. The tests of this
+//! module run them all.
 
 mod case;
 mod commands;
@@ -43,6 +47,7 @@ const MAX_IDLE_WRITES: u64 = 300;
 #[derive(Default)]
 struct ObjectStore(Arc<MemoryBucket>);
 
+/// Runs a random case.
 pub(crate) async fn any_case(cluster: &Cluster, rng: &mut Rng) -> Check {
     let cases = if !rng.chance(0.25) {
         Case::all(rng)
@@ -99,7 +104,8 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     }
     // The model has already checked all changes, so claim every transition. The history still
     // checks that the servers agree on the log.
-    cluster.history.begin(String::new()).since(0).may_change_many(true, |_, _, _| true);
+    let is_done = true;
+    cluster.history.begin(String::new()).since(0).may_change_many(is_done, |_, _, _| true);
     cluster.history.check()
 }
 
@@ -127,7 +133,7 @@ fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 
 /// Corrupts all copies of the samples on all disks.
 async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) -> Check {
-    if case.moment == Moment::Running || case.moment == Moment::Stopped && case.is_old {
+    if case.moment == Moment::Running || (case.moment == Moment::Stopped && case.is_old) {
         take_snapshots(cluster, rng).await;
     }
     let mut downtimes = Vec::new();
@@ -160,8 +166,9 @@ async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) ->
     heal(cluster, rng).await
 }
 
-/// Appends to a file while one server is cut off, and then changes all copies of the sample. That
-/// server must get the same result as the others, although it cannot read what they have read.
+/// Appends to a file while one server is cut off, and then corrupts all copies of the samples. The
+/// lagging server must get the same result from the append as the others, although it can no longer
+/// read the bytes that they read.
 async fn corrupt_after_append(
     cluster: &Cluster,
     case: Case,
@@ -190,8 +197,8 @@ async fn corrupt_after_append(
     heal(cluster, rng).await
 }
 
-/// Checks that the servers do not keep asking each other for a chunk, which an append may have
-/// made garbage.
+/// Checks that the servers do not keep asking each other for a corrupted chunk, which may no longer
+/// be needed after an append.
 async fn check_quiet(cluster: &Cluster) -> Check {
     let mut fewest = u64::MAX;
     // A repair may still be under way in any one second.
@@ -205,7 +212,8 @@ async fn check_quiet(cluster: &Cluster) -> Check {
 }
 
 /// Corrupts all copies of the sample while the last server is down, and lets the others notice. The
-/// absent server's block of the snapshot has the file together with different neighbours.
+/// absent server's snapshot is older, so its block holds the file together with different
+/// neighbouring files.
 async fn corrupt_all_but_one(
     cluster: &Cluster,
     case: Case,
@@ -253,7 +261,7 @@ async fn corrupt_all_but_one(
     Ok(())
 }
 
-/// Checks that a server has saved the end of a file for the operator, and that this has the sample.
+/// Checks that a server has saved the sample for the operator, in one of its `rescued-` files.
 fn has_rescued(machine: &Machine, sample: &[u8]) -> Result<(), String> {
     let mut rescued = machine.drive.read_files(machine.data);
     rescued.retain(|name, _| name.starts_with("rescued-"));
@@ -263,6 +271,7 @@ fn has_rescued(machine: &Machine, sample: &[u8]) -> Result<(), String> {
     Err(format!("{machine} had the only intact copy, and has saved only {:?}", rescued.keys()))
 }
 
+/// Replaces every copy of `sample` on a machine's disk with `changed`. There must be at least one.
 fn corrupt_disk(cluster: &Cluster, machine: &Machine, changed: &[u8], sample: &[u8]) -> Check {
     let copies = machine.drive.change_copies(machine.data, sample, changed);
     ensure!(copies > 0, "corruption_happens", "{machine} has no copy to corrupt");

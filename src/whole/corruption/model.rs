@@ -1,4 +1,8 @@
-//! The [`Model`] knows what each file must contain, and which files the corruption has hit.
+//! In the corruption trials of the whole-server simulation, the [`Model`] stores the test files. It
+//! knows what each file must contain, and which files the corruption may make unreadable.
+//!
+//! The bytes to corrupt are identified by a *sample*: a short byte string that is searched for on
+//! each disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -14,8 +18,8 @@ use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
 pub(super) const FOLDER: &str = "kept/";
-/// The file that is copied and repaired, and the one that is appended to. They share their pieces,
-/// so both are hit, but each has its own bytes in a block of the snapshot.
+/// The *victim* is copied and repaired, and its *twin* is appended to. The two share their pieces,
+/// so a corrupted piece affects both, but each has its own bytes in a block of the snapshot.
 pub(super) const VICTIM: &str = "kept/victim";
 pub(super) const TWIN: &str = "kept/twin";
 const SMALL: &str = "kept/small";
@@ -24,7 +28,7 @@ const MEDIUM: &str = "kept/medium";
 const DUPLICATE: &str = "kept/duplicate";
 /// The file of an upload that is completed only after the corruption.
 const COMPLETED: &str = "kept/completed";
-/// The file whose name is hit.
+/// The file whose name is corrupted.
 const NAMED: &str = "kept/a-name-that-only-this-file-has";
 
 const SAMPLE_BYTES: usize = 16;
@@ -41,9 +45,9 @@ pub(super) struct Model {
     pub(super) at_risk: BTreeSet<String>,
     /// The stored bytes that are to be corrupted.
     sample: Bytes,
-    /// The file that is hit at the same time, and those of its bytes that are.
+    /// The second file that is corrupted at the same time, and its sample.
     pub(super) second: Option<(&'static str, Bytes)>,
-    /// An upload whose only part is the first one of the victim, until it is completed.
+    /// An upload that has not been completed yet. Its only part equals the victim's first part.
     unfinished: Option<(Upload, Part)>,
 }
 
@@ -99,6 +103,7 @@ impl Model {
 
     /// Decides which bytes are corrupted, and which files that may cost.
     fn choose_sample(&mut self, case: Case, rng: &mut Rng) {
+        // Find the files that are affected, and the bytes from which the sample is taken.
         let (hit, around) = match case.block {
             Block::Metadata => (Vec::new(), Bytes::from_static(NAMED.as_bytes())),
             Block::SmallFile | Block::Tail => {
@@ -170,7 +175,7 @@ impl Model {
         Ok(())
     }
 
-    /// Returns whether a file exists, and can be read. It must not have other bytes.
+    /// Returns whether a file exists and can be read. Wrong content is a violation.
     pub(super) async fn is_intact(&self, client: &Client, name: &str) -> Check<bool> {
         let found = match download(client, name, ReadOptions::default()).await {
             Err(error) if matches!(error.code(), "no_such_file" | "damaged") => return Ok(false),
@@ -184,7 +189,7 @@ impl Model {
         Ok(true)
     }
 
-    /// Reads a range of a file, and returns whether that has worked. It must not return other bytes.
+    /// Reads a range of a file, and returns whether that has worked. Wrong content is a violation.
     pub(super) async fn read(
         &self,
         client: &Client,
@@ -204,7 +209,9 @@ impl Model {
         Ok(true)
     }
 
-    /// Accepts the failure of a command if it says that a file is corrupted which was indeed hit.
+    /// Checks the result of a command on the file `name`. Returns `None` if the command has failed
+    /// because the file is corrupted, and the file is indeed at risk. Any other failure is a
+    /// violation.
     pub(super) fn excuse<T>(&self, name: &str, result: Result<T, Error>) -> Check<Option<T>> {
         let error = match result {
             Ok(done) => return Ok(Some(done)),
@@ -249,6 +256,7 @@ async fn download(client: &Client, name: &str, options: ReadOptions) -> Result<V
     Ok(content)
 }
 
+/// Turns the error of a command that must succeed into a violation.
 pub(super) fn succeeds<T>(result: Result<T, impl Display>) -> Check<T> {
     let failed =
         |error| Violation::new("corruption_is_contained", format!("a command fails: {error}"));

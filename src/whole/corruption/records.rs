@@ -1,8 +1,9 @@
-//! Crashes a cluster, and corrupts one kind of record on all of its disks. These are the records that
-//! a start reads, so no server can repair them while it runs.
+//! These cases of the whole-server simulation crash a cluster, and corrupt one kind of log record
+//! on all of its disks. A server needs these records to start, so it cannot repair them from its
+//! peers while it runs.
 //!
-//! A flipped bit must cost nothing. After a larger error, a salvage must keep the files that the
-//! record did not hold, and account for all others.
+//! A flipped bit must cause no loss. After a larger error, a salvage must keep the files that the
+//! record did not hold, and report all others.
 
 use std::ops::Range;
 use std::path::Path;
@@ -34,7 +35,7 @@ const OLD: &str = "kept/only-in-the-snapshot";
 const RECENT: &str = "kept/only-in-the-log";
 /// A snapshot has lists of chunks from about this many files on.
 const MANY_FILES: usize = 1040;
-/// After this time, the log shows that the last write was durable.
+/// After this time, the log has a sync mark that shows that the last write was durable.
 const MARK_TIME: Duration = Duration::from_millis(500);
 /// How many bytes a larger error changes.
 const ZEROED_BYTES: usize = 16;
@@ -59,7 +60,7 @@ pub(super) struct RecordCase {
     servers: u64,
 }
 
-/// The record that is hit.
+/// The record that is corrupted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Target {
     Header,
@@ -177,10 +178,12 @@ async fn copy_many_times(client: &Client, model: &mut Model) -> Check {
     Ok(())
 }
 
+/// Corrupts the case's record on one machine.
 fn corrupt(cluster: &Cluster, machine: &Machine, case: RecordCase, rng: &mut Rng) -> Check {
     let mut places = records_of(machine);
     places.retain(|place| place.is(case.target));
-    // The last list has the block with the cluster's settings, which no salvage can do without.
+    // Take the first list: the last one has the block with the cluster's settings, without which no
+    // salvage is possible.
     let place = if case.target == Target::List { places.first() } else { places.last() };
     let place = succeeds(place.ok_or("the disk has no such record"))?;
 
@@ -208,6 +211,8 @@ fn records_of(machine: &Machine) -> Vec<Place> {
     places
 }
 
+/// Returns the record at the start of `bytes`, with its padding, or `None` at the end of the
+/// records.
 fn first_record(bytes: &[u8]) -> Option<&[u8]> {
     let head = bytes.get(..HEAD_BYTES).filter(|head| head[KIND_FIELD] != 0)?;
     let length = u32::from_le_bytes(head[LENGTH_FIELD].try_into().ok()?);
@@ -217,18 +222,20 @@ fn first_record(bytes: &[u8]) -> Option<&[u8]> {
 impl Place {
     fn is(&self, target: Target) -> bool {
         let kind = self.bytes[KIND_FIELD];
-        let names = |name: &str| self.bytes.windows(name.len()).any(|it| it == name.as_bytes());
+        let mentions = |name: &str| self.bytes.windows(name.len()).any(|it| it == name.as_bytes());
         match target {
             Target::Header => kind == HEADER,
             Target::Vote => kind == VOTE,
             Target::Snapshot => SNAPSHOTS.contains(&kind),
-            Target::RecentEntry => kind == ENTRIES && names(RECENT),
-            Target::Block => kind == CHUNK && names(OLD),
+            Target::RecentEntry => kind == ENTRIES && mentions(RECENT),
+            Target::Block => kind == CHUNK && mentions(OLD),
             Target::List => kind == LIST,
         }
     }
 }
 
+/// Salvages one server's data into a new cluster, and checks that the losses are limited and
+/// reported.
 async fn salvage(cluster: &Cluster, case: RecordCase, model: &Model, rng: &mut Rng) -> Check {
     let survivor = cluster.any_machine(rng);
     switch_off(cluster).await;
@@ -262,7 +269,7 @@ fn accounts_for(report: &Report, lost: &[&str]) -> bool {
     unnamed <= report.missing_files + report.lost_entries
 }
 
-/// Returns the files that are missing or corrupted. No file may have other bytes.
+/// Returns the files that are missing or corrupted. Wrong content is a violation.
 async fn unreadable_files<'a>(client: &Client, model: &'a Model) -> Check<Vec<&'a str>> {
     let mut unreadable = Vec::new();
     for name in model.files.keys() {

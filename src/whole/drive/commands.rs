@@ -1,5 +1,6 @@
-//! An operator runs these commands on the data directory of a server that is stopped. Each calls
-//! the code of the `jangada` subcommand with its name, and returns the error that it would print.
+//! The simulated operator runs these commands on the data directory of a stopped server. Each calls
+//! the code of the `jangada` subcommand of the same name, and returns the error that the subcommand
+//! would print.
 
 use std::path::Path;
 
@@ -41,7 +42,7 @@ impl Drive {
         Ok(())
     }
 
-    /// Runs `jangada log verify`, which a running server does not mind.
+    /// Runs `jangada log verify`, which also works while the server is running.
     pub(crate) fn verify(&self, data: &Path) -> Result<(), String> {
         let inspection = printed(self.locate(data).inspect(|_| {}))?;
         printed(inspection.damage.map_or(Ok(()), Err))
@@ -50,7 +51,8 @@ impl Drive {
     /// Returns what `jangada log verify` expects a salvage to find.
     pub(crate) fn find_corruption(&self, data: &Path) -> Result<Corruption, String> {
         let data = self.locate(data);
-        printed(inspect_corruption(&data, &printed(data.inspect(|_| {}))?))
+        let inspection = printed(data.inspect(|_| {}))?;
+        printed(inspect_corruption(&data, &inspection))
     }
 
     pub(crate) fn salvage(
@@ -64,6 +66,7 @@ impl Drive {
     }
 }
 
+/// Converts an error into the text that the command would print.
 fn printed<T>(result: Result<T, impl ToString>) -> Result<T, String> {
     result.map_err(|error| error.to_string())
 }

@@ -1,5 +1,6 @@
-//! A [`File`] keeps its bytes in pages, and stores no page of zeros, so that preallocated space
-//! costs nothing. Until it is fsynced, it also keeps the previous contents of changed pages.
+//! A [`File`] on a simulated drive keeps its bytes in pages. It stores no page of zeros, so that
+//! preallocated space costs no memory. Until it is fsynced, it also keeps the previous contents of
+//! changed pages, which a simulated power failure may bring back.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +18,7 @@ pub(super) struct File {
     durable_size: usize,
     /// What a process reads, by the numbers of the pages.
     pages: BTreeMap<usize, Vec<u8>>,
-    /// What the disk has in place of the pages that are not synced; `None` for zeros.
+    /// The durable contents of the pages that were changed since the last sync; `None` for zeros.
     overwritten: BTreeMap<usize, Option<Vec<u8>>>,
 }
 
@@ -46,6 +47,7 @@ impl File {
         self.size = self.size.max(at + bytes.len());
         while !bytes.is_empty() {
             let (part, rest) = bytes.split_at(bytes.len().min(PAGE - at % PAGE));
+            // Writing zeros to a page that is not stored changes nothing.
             if self.pages.contains_key(&(at / PAGE)) || *part != ZEROS[..part.len()] {
                 self.change(at / PAGE)[at % PAGE..][..part.len()].copy_from_slice(part);
             }
@@ -67,8 +69,8 @@ impl File {
         self.durable_size = self.size;
     }
 
-    /// Loses all of the sectors that are not synced, none, or any of them, and perhaps the new
-    /// size.
+    /// Simulates a power failure: each unsynced sector may revert to its old contents, and so may
+    /// the file's size.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         let loss = *rng.pick(&[0.0, 0.1, 0.5, 1.0]);
         for (number, old) in std::mem::take(&mut self.overwritten) {
@@ -84,7 +86,7 @@ impl File {
         self.sync();
     }
 
-    /// Returns the offsets of the sectors that hold more than zeros.
+    /// Returns the byte ranges of the sectors that are not all zeros.
     pub(super) fn written_sectors(&self) -> impl Iterator<Item = Range<usize>> {
         self.pages.iter().flat_map(|(number, page)| {
             let sectors = (number * PAGE..).step_by(SECTOR).zip(page.chunks(SECTOR));
@@ -93,7 +95,7 @@ impl File {
         })
     }
 
-    /// Returns a page that is about to be changed.
+    /// Returns a page for writing, after saving its durable contents.
     fn change(&mut self, number: usize) -> &mut [u8] {
         self.overwritten.entry(number).or_insert_with(|| self.pages.get(&number).cloned());
         self.pages.entry(number).or_insert_with(|| vec![0; PAGE])

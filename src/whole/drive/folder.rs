@@ -1,6 +1,6 @@
-//! The files of a drive form a tree of [`Folder`]s. As in POSIX, a name is durable only when its
-//! directory has been fsynced: until then, a power failure may undo each change, independently of
-//! the others. A rename is atomic.
+//! The files of a simulated drive form a tree of [`Folder`]s. As in POSIX, a name is durable only
+//! when its directory has been fsynced: until then, a power failure may undo each change,
+//! independently of the others. A rename is atomic.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -25,16 +25,17 @@ type Names = BTreeMap<OsString, Node>;
 #[derive(Default)]
 pub(super) struct Folder {
     names: Names,
-    /// The names when the folder was last synced, and the changes since.
+    /// The names as of the last sync.
     durable: Names,
+    /// The changes since the last sync, in order.
     changes: Vec<NameChange>,
 }
 
-/// Gives a node this name and no other, or takes its name away.
+/// Makes this the node's only name in the folder, or removes the node if the name is `None`.
 struct NameChange(Node, Option<OsString>);
 
 impl Node {
-    /// Follows an absolute path, of which this is the root.
+    /// Looks up an absolute path, with this node as the root.
     pub(super) fn find(&self, path: &Path) -> io::Result<Self> {
         path.iter().skip(1).try_fold(self.clone(), |node, name| lock(node.folder()?).get(name))
     }
@@ -90,7 +91,7 @@ impl Node {
         }
     }
 
-    /// Loses any of what is not synced, here and below.
+    /// Simulates a power failure, which may undo any unsynced change in this node and below it.
     pub(super) fn crash(&self, rng: &mut Rng) {
         match self {
             Self::File(file) => lock(file).crash(rng),
@@ -126,13 +127,18 @@ impl Folder {
 
     pub(super) fn rename(&mut self, from: &OsStr, to: &OsStr) -> io::Result<()> {
         if let Some(replaced) = self.names.get(to) {
+            // Only a file can be replaced.
             replaced.file()?;
         }
-        self.get(from).map(|node| self.change(NameChange(node, Some(to.to_owned()))))
+        let node = self.get(from)?;
+        self.change(NameChange(node, Some(to.to_owned())));
+        Ok(())
     }
 
     pub(super) fn remove(&mut self, name: &OsStr) -> io::Result<()> {
-        self.get(name).map(|node| self.change(NameChange(node, None)))
+        let node = self.get(name)?;
+        self.change(NameChange(node, None));
+        Ok(())
     }
 
     pub(super) fn sync(&mut self) {
@@ -160,6 +166,8 @@ impl NameChange {
     fn apply(&self, names: &mut Names) {
         let Self(node, name) = self;
         names.retain(|_, other| other.inode() != node.inode());
-        names.extend(name.clone().map(|name| (name, node.clone())));
+        if let Some(name) = name {
+            names.insert(name.clone(), node.clone());
+        }
     }
 }

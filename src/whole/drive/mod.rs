@@ -1,6 +1,6 @@
-//! A [`Drive`] is the disk of one host: a file system in memory, on which the production code of
-//! the data directory runs. It can be slow or full, lose its power at any system call, and corrupt
-//! data silently.
+//! A [`Drive`] is the disk of one host in the whole-server simulation: an in-memory file system, on
+//! which the production code of the data directory runs. It can be slow or full, lose its power at
+//! any system call, and corrupt data silently.
 //!
 //! - `file.rs` and `folder.rs` hold what is stored, and know what a power failure leaves of it.
 //! - `mount/` serves the system calls of one process and of its black box.
@@ -30,10 +30,12 @@ use mount::Mount;
 
 use crate::random::Rng;
 
-/// The sizes that the segments of a drive's logs may have. They are small, so that a short run
-/// fills, reuses and removes many. With less than 128 KiB, a server would take smaller writes for
-/// large ones than the manual says. The reserve is as small, and may not hold a chunk: a cluster
-/// with such disks can stay full until they are enlarged.
+/// The log segment sizes from which each drive picks one. They are small, so that a short run
+/// fills, reuses and removes many segments. Below 128 KiB, a server's threshold for large writes
+/// would be lower than the manual says.
+///
+/// A server's reserve of free space is equally small, and may not hold one chunk. A cluster with
+/// such disks can therefore stay full until they are enlarged.
 const SEGMENT_BYTES: [u64; 3] = [128 << 10, 256 << 10, 1 << 20];
 
 /// A handle to a simulated disk.
@@ -43,17 +45,18 @@ pub(crate) struct Drive(Arc<Mutex<State>>);
 struct State {
     rng: Rng,
     root: Node,
-    /// The operator's files and their versions. No fault touches them, and they take no space.
+    /// The operator's files, such as settings, each with a version number. No fault affects them,
+    /// and they take no space.
     texts: BTreeMap<PathBuf, (String, u64)>,
     capacity: u64,
     segment_bytes: u64,
     latency: Duration,
     power: Power,
-    /// The number of the only process that may write.
+    /// The number of the current process. Earlier processes can no longer write.
     process: u64,
-    /// The data directories that it has locked. A lock is held while its pointer is alive.
+    /// The data directories that the process has locked. A lock is held while its pointer is alive.
     locks: BTreeMap<PathBuf, Weak<()>>,
-    /// The batch of its log that is on the way to the disk.
+    /// The batch of log writes that is in flight, if any.
     batch: Option<DiskJob>,
     /// The real folder for a state machine's database, which no fault touches.
     database: Option<PathBuf>,
@@ -62,7 +65,7 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Power {
     On,
-    /// So many more changes succeed.
+    /// The power fails after this many more system calls that change something.
     FailsAfter(u64),
     Off,
 }
@@ -70,7 +73,7 @@ enum Power {
 impl Drive {
     /// How long a batch of the log takes, unless a fault slows it down.
     pub(crate) const LATENCY: Duration = Duration::from_millis(1);
-    /// The file whose text stands for the program that runs from the drive.
+    /// The file whose text stands in for the executable, which is identified by its hash.
     pub(crate) const PROGRAM: &str = "/usr/bin/program";
 
     pub(crate) fn new(mut rng: Rng, capacity: u64) -> Self {
@@ -102,7 +105,8 @@ impl Drive {
         copy
     }
 
-    /// Returns the files of a process, which can write until the next `kill` or `crash`.
+    /// Returns the file system as the current process sees it. The handle can write until the next
+    /// `kill` or `crash`.
     pub(crate) fn files(&self) -> Arc<dyn FileSystem> {
         Arc::new(Mount::new(self))
     }
@@ -119,8 +123,9 @@ impl Drive {
     /// Durably writes a file of the operator, which only its owner may read.
     pub(crate) fn write_text(&self, path: &str, text: &str) {
         let mut state = self.state();
-        let file = state.texts.entry(path.into()).or_default();
-        *file = (text.to_owned(), file.1 + 1);
+        let (content, version) = state.texts.entry(path.into()).or_default();
+        text.clone_into(content);
+        *version += 1;
     }
 
     /// Ends the process. What it has written stays in the page cache, unless the power has failed.
@@ -136,8 +141,8 @@ impl Drive {
         state.power = Power::On;
     }
 
-    /// Has the power fail after so many more system calls that change something. All later ones
-    /// return an error.
+    /// Makes the power fail after this many more system calls that change something. All later such
+    /// calls return an error.
     pub(crate) fn fail_after(&self, operations: u64) {
         if !self.has_failed() {
             self.state().power = Power::FailsAfter(operations);
@@ -189,7 +194,8 @@ impl Drive {
         bytes(data) - bytes(&data.join(blackbox::FOLDER))
     }
 
-    /// Lets the batch in flight get as far as any of its system calls, and shuts the process out.
+    /// Ends the current process. The batch in flight stops after a random number of its system
+    /// calls, and the process can write nothing afterwards.
     fn end_process(&self) {
         let power = self.state().power;
         // Most batches are a write and a sync. One that creates a file takes a dozen calls.
@@ -197,6 +203,8 @@ impl Drive {
             let rng = &mut self.state().rng;
             if rng.chance(0.5) { 1 } else { rng.below(12) }
         };
+
+        // Interrupt the batch with a simulated power failure, and then restore the power state.
         self.fail_after(calls);
         self.finish_batch();
         let mut state = self.state();
@@ -208,7 +216,9 @@ impl Drive {
     /// Completes the batch in flight now, if there is one.
     pub(crate) fn finish_batch(&self) {
         let mut state = self.state();
-        let (Some(batch), latency) = (state.batch.take(), state.latency) else { return };
+        let Some(batch) = state.batch.take() else { return };
+        let latency = state.latency;
+        // The batch locks the state again for each system call.
         drop(state);
         batch(latency);
     }
@@ -220,11 +230,13 @@ impl Drive {
 
 impl State {
     fn free(&self) -> u64 {
-        // A power failure may bring removed files back.
+        // The stored bytes can exceed the capacity, because a power failure may bring removed files
+        // back.
         self.capacity.saturating_sub(self.root.bytes())
     }
 
-    /// Counts a system call by which this process changes something, and fails if it cannot.
+    /// Counts a system call that changes something. Fails if the calling process has ended, or the
+    /// power is off.
     fn admit_change(&mut self, process: u64) -> io::Result<()> {
         if process != self.process {
             return Err(io::Error::other("the process has ended"));

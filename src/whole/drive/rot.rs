@@ -1,6 +1,9 @@
-//! Simulates bit rot: a drive changes a sector of a log or pack without reporting an error. The log
-//! after its last sync mark is spared, because corruption there is indistinguishable from a torn
-//! write.
+//! Simulates bit rot: a simulated drive changes a sector of a log segment or pack file without
+//! reporting an error.
+//!
+//! Only *exposed* sectors can rot: those of packs, and those of the log up to its last *sync mark*,
+//! the record that shows that everything before it is durable. Corruption after that mark would be
+//! indistinguishable from a torn write.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,15 +24,20 @@ struct Exposed {
 }
 
 impl Drive {
-    /// Corrupts one sector in a data directory, if any is exposed, and says how and where.
+    /// Corrupts one exposed sector in a data directory, if there is one. Returns a description of
+    /// the corruption.
     pub(crate) fn corruption(&self, rng: &mut Rng, data: &Path) -> Option<String> {
         let files = self.exposed(data)?;
-        // Contents fill most sectors, so the structure around them would seldom be hit by chance.
-        let first = *rng.pick(&[1, 16, usize::MAX, usize::MAX, usize::MAX]);
+        // File contents fill most sectors, so the structure at a file's start would seldom be hit
+        // by chance. Sometimes consider only the first sectors of each file.
+        let per_file = *rng.pick(&[1, 16, usize::MAX, usize::MAX, usize::MAX]);
         let sectors =
-            files.iter().flat_map(|it| it.sectors.iter().take(first).map(move |at| (it, at)));
+            files.iter().flat_map(|it| it.sectors.iter().take(per_file).map(move |at| (it, at)));
         let sectors: Vec<_> = sectors.collect();
-        let (file, sector) = (!sectors.is_empty()).then(|| rng.pick(&sectors))?;
+        if sectors.is_empty() {
+            return None;
+        }
+        let (file, sector) = rng.pick(&sectors);
         Some(file.rot(sector, rng))
     }
 
@@ -38,10 +46,14 @@ impl Drive {
         let pack = self.exposed(data)?.into_iter().rfind(|it| it.name.ends_with(".pack"))?;
         let used = pack.sectors.iter().filter(|at| pack.read(at).iter().any(|byte| *byte != 0));
         let last: Vec<_> = used.rev().take(4).cloned().collect();
-        (!last.is_empty()).then(|| pack.rot(rng.pick(&last), rng))
+        if last.is_empty() {
+            return None;
+        }
+        Some(pack.rot(rng.pick(&last), rng))
     }
 
-    /// Corrupts many of the large contents in a data directory, and little else.
+    /// Corrupts the contents of many large files in a data directory, but seldom the records around
+    /// them.
     pub(crate) fn corrupt_contents(&self, rng: &mut Rng, data: &Path) -> Vec<String> {
         let mut corruptions = Vec::new();
         let probability = *rng.pick(&[0.05, 0.3, 0.6]);
@@ -49,6 +61,7 @@ impl Drive {
             // Contents are random bytes, whereas the records around them have many zeros.
             let is_random =
                 |at: &Range<usize>| file.read(at).iter().filter(|it| **it == 0).count() < 8;
+            // Corrupt the middle of eight such sectors in a row.
             for run in file.sectors.chunks_exact(8) {
                 if rng.chance(probability) && run.iter().all(is_random) {
                     corruptions.push(file.rot(&run[4], rng));
@@ -118,7 +131,10 @@ impl Drive {
         Some(files)
     }
 
+    /// Returns the files of the log directory with their exposed sectors. Returns `None` if the log
+    /// cannot be inspected, or has unsynced writes.
     fn exposed(&self, data: &Path) -> Option<Vec<Exposed>> {
+        // Find the file and the offset of the last sync mark.
         let mut mark = (String::new(), 0);
         let inspected = self.locate(data).inspect(|line| {
             if line.kind == "mark" {
@@ -126,6 +142,7 @@ impl Drive {
             }
         });
         inspected.ok()?;
+
         let mut exposed = Vec::new();
         for (name, file) in self.log_files(data)? {
             // A killed process may have left a mark that is not durable.
@@ -133,8 +150,8 @@ impl Drive {
                 return None;
             }
             let is_exposed = |sector: &Range<usize>| {
-                name.ends_with(".pack")
-                    || name.ends_with(".log") && (&name, sector.end) <= (&mark.0, mark.1)
+                let is_before_mark = (&name, sector.end) <= (&mark.0, mark.1);
+                name.ends_with(".pack") || (name.ends_with(".log") && is_before_mark)
             };
             let sectors = lock(&file).written_sectors().filter(is_exposed).collect();
             exposed.push(Exposed { name, file, sectors });
@@ -143,6 +160,7 @@ impl Drive {
     }
 }
 
+/// Returns a file's bytes without the sectors of zeros at its end.
 fn written_bytes(file: &File) -> Vec<u8> {
     let end = file.written_sectors().last().map_or(0, |sector| sector.end);
     let mut bytes = Vec::new();
@@ -157,6 +175,7 @@ impl Exposed {
         bytes
     }
 
+    /// Corrupts a sector in a random way, and returns a description.
     fn rot(&self, sector: &Range<usize>, rng: &mut Rng) -> String {
         let mut bytes = self.read(sector);
         let how = match rng.below(4) {

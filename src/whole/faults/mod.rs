@@ -1,5 +1,5 @@
-//! These activities disturb the network, the processes, the clocks and the disks. Each fault ends
-//! by itself after some seconds.
+//! These activities of the whole-server simulation disturb the network, the processes, the clocks
+//! and the disks. Each fault ends by itself after some seconds.
 
 pub(crate) mod disk;
 
@@ -32,11 +32,14 @@ pub(crate) async fn reset_connections(cluster: &Cluster, rng: &mut Rng) -> Check
     disturb_links(cluster, rng, Effect::Reset(probability)).await
 }
 
+/// Applies an effect to the links between two random groups of hosts for a while, in one direction
+/// or both.
 async fn disturb_links(cluster: &Cluster, rng: &mut Rng, effect: Effect) -> Check {
     let servers: Hosts = cluster.machines().iter().map(|it| it.host()).collect();
     let one = cluster.any_machine(rng).host();
     let clients = Hosts::only(CLIENTS);
-    let some = Hosts(servers.0 & rng.seed() | one.0);
+    // `Hosts` is a bit set, so this is a random subset of the servers that includes `one`.
+    let some = Hosts((servers.0 & rng.seed()) | one.0);
     let (mut from, mut to) = *rng.pick(&[
         (one, servers.without(one)),
         (one, some.without(one)),
@@ -49,6 +52,7 @@ async fn disturb_links(cluster: &Cluster, rng: &mut Rng, effect: Effect) -> Chec
     }
     let time = duration(rng);
     let network = &cluster.network;
+    // Each effect lasts until its guard is dropped.
     let _forth = network.one_way(from, to, effect);
     let back = rng.chance(0.6).then(|| network.one_way(to, from, effect));
     let arrow = if back.is_some() { "<->" } else { "->" };
@@ -57,12 +61,14 @@ async fn disturb_links(cluster: &Cluster, rng: &mut Rng, effect: Effect) -> Chec
     Ok(())
 }
 
+/// Kills one server, and keeps it down for a while.
 pub(crate) async fn kill(cluster: &Cluster, rng: &mut Rng) -> Check {
     let _downtime = cluster.any_machine(rng).stop(Signal::Kill).await;
     sleep(duration(rng)).await;
     Ok(())
 }
 
+/// Suspends one server for a while.
 pub(crate) async fn pause(cluster: &Cluster, rng: &mut Rng) -> Check {
     let time = duration(rng);
     cluster.any_machine(rng).signal(Signal::Pause(time));
@@ -70,7 +76,8 @@ pub(crate) async fn pause(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Takes the power from one machine, or from all at once. A machine that is off answers nothing.
+/// Cuts the power of one machine, or of all at once. A machine that is off does not respond on the
+/// network at all.
 pub(crate) async fn power_failure(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machines =
         if rng.chance(0.25) { cluster.machines() } else { vec![cluster.any_machine(rng)] };
@@ -84,13 +91,14 @@ pub(crate) async fn power_failure(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Takes the power from a machine between two operations on its files, often while it starts.
+/// Cuts the power of a machine between two file operations, often while its server starts.
 pub(crate) async fn interrupt_write(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machine = cluster.any_machine(rng);
     if rng.chance(0.5) {
         machine.stop(Signal::Kill).await;
     }
     machine.drive.fail_after(rng.below(30));
+    // Wait up to a second for the drive to reach that operation.
     for _ in 0..200 {
         if !machine.drive.has_failed() {
             sleep(Duration::from_millis(5)).await;
@@ -101,7 +109,7 @@ pub(crate) async fn interrupt_write(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// How often a clock has been set wrongly in this era.
+/// How many times a clock of this cluster has been set to a wrong time.
 #[derive(Default)]
 pub(crate) struct ClockShifts(pub(crate) Cell<u64>);
 

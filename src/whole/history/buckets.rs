@@ -1,5 +1,5 @@
-//! Models bucket settings, and checks that every state transition respects them, whatever caused
-//! it.
+//! This part of the simulation's history checker models bucket settings. It checks that every state
+//! transition respects their quotas and expiry rules, whatever caused the transition.
 
 use jangada_files::{BucketSettings, ExpiryRule, FeatureLevel};
 
@@ -7,26 +7,27 @@ use super::{State, Transition};
 use crate::violation::{Check, ensure};
 
 impl State {
-    /// Whether its feature level has tags, ACLs and the settings of buckets.
+    /// Whether the state's feature level supports tags, ACLs and bucket settings.
     pub(crate) fn has_settings(&self) -> bool {
         self.level >= FeatureLevel::BUCKET_SETTINGS
     }
 
-    /// Returns the settings of a bucket, without the words in which an S3 client has put them.
+    /// Returns the settings of a bucket, without the original wording that an S3 client used for
+    /// them.
     pub(crate) fn settings(&self, bucket: &str) -> BucketSettings {
         let mut settings = self.buckets.get(bucket).cloned().unwrap_or_default();
         settings.s3_wording.clear();
         settings
     }
 
-    /// Whether so many more bytes would exceed the quota of the bucket that a path begins with.
+    /// Whether `added` more bytes would exceed the quota of the bucket that contains `path`.
     pub(crate) fn exceeds_quota(&self, path: &str, added: u64) -> bool {
         let bucket = path.split('/').next().unwrap_or(path);
         let quota = self.buckets.get(bucket).map_or(0, |it| it.quota);
         quota > 0 && added > quota.saturating_sub(self.bytes_in(bucket))
     }
 
-    /// Returns the bytes of the files and of the uploads in parts in a folder.
+    /// Returns the total size of the files and the unfinished multipart uploads in a folder.
     pub(crate) fn bytes_in(&self, folder: &str) -> u64 {
         let prefix = format!("{folder}/");
         let uploads = self.uploads.values().map(|it| &it.upload);
@@ -36,7 +37,7 @@ impl State {
 }
 
 impl Transition {
-    /// Whether it has made this change to the settings of a bucket, and changed no file.
+    /// Whether the transition has made this change to a bucket's settings, and has changed no file.
     pub(crate) fn configures(&self, bucket: &str, change: impl Fn(&mut BucketSettings)) -> bool {
         let mut expected = self.before.settings(bucket);
         change(&mut expected);
@@ -45,7 +46,8 @@ impl Transition {
             && self.after.settings(bucket) == expected
     }
 
-    /// Checks that no bucket has grown beyond its quota, and that only what is due has expired.
+    /// Checks that no bucket has grown beyond its quota, and that an expiry rule selects every file
+    /// that has expired.
     pub(super) fn check_buckets(&self) -> Check {
         let Self { before, after, names } = self;
         for bucket in before.buckets.keys() {
@@ -53,11 +55,12 @@ impl Transition {
             let fits = !before.exceeds_quota(bucket, added);
             ensure!(fits, "quota_holds", "`{bucket}` grows beyond its quota in {self}");
         }
+
         let Some(now) = after.expired_by else { return Ok(()) };
         for name in names {
             let (bucket, key) = name.split_once('/').unwrap_or_default();
             let file = before.file(name).filter(|it| it.lock.is_none());
-            // The users make only rules with a date, a prefix and at most one tag.
+            // The simulated clients create only rules with a date, a prefix and at most one tag.
             let selects = |rule: &ExpiryRule| {
                 rule.date.is_some_and(|date| date <= now.seconds())
                     && key.starts_with(&rule.prefix)

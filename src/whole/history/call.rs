@@ -1,8 +1,10 @@
-//! A user's call, from its first attempt to its last response, and the checks that match it to the
-//! history.
+//! A [`Call`] is one operation of a simulated client, from its first attempt to its last response.
+//! Its methods check the outcome against the `History`.
 //!
-//! The *window* of a call consists of the state at its beginning and every state since. A call is
-//! judged as soon as it has ended. A call that claims no transition must have had no effect.
+//! The *window* of a call consists of the store's state at its beginning and every state since. A
+//! *transition* is the change that one log entry makes, and a call *claims* the transitions that it
+//! may have caused. A call is judged as soon as it has ended. A call that claims no transition must
+//! have had no effect.
 
 use std::fmt::{Debug, Write as _};
 use std::rc::Rc;
@@ -17,13 +19,14 @@ const SHOWN: usize = 8;
 /// A call that has [begun](History::begin).
 pub(crate) struct Call<'a> {
     pub(super) history: &'a History,
+    /// A description of the call, for messages.
     pub(crate) what: String,
     /// The last index that was committed when it began.
     pub(crate) began: u64,
 }
 
 impl Call<'_> {
-    /// Extends the window back to this index, as a stale read may.
+    /// Extends the window back to this index, for example for a stale read.
     pub(crate) fn since(self, began: u64) -> Self {
         Self { began, ..self }
     }
@@ -41,7 +44,8 @@ impl Call<'_> {
         Err(self.violation("answer_matches_a_state", &answer))
     }
 
-    /// Claims exactly one transition in the window for an acknowledged change.
+    /// Claims exactly one transition in the window, for a change that was acknowledged. `is_meant`
+    /// recognizes the transitions that the call intended.
     pub(crate) fn changed(
         &self,
         answer: impl Debug,
@@ -57,21 +61,24 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Claims at most one transition, at any time after the call began: its outcome is unknown.
+    /// Claims at most one transition at any time after the call began, for a change whose outcome
+    /// is unknown.
     pub(crate) fn may_change(&self, is_meant: impl Fn(&Transition) -> bool + 'static) {
         let began = self.began;
         let fits = move |it: &Transition| it.after.index > began && is_meant(it);
         self.history.claim(Claim::AtMostOne(Box::new(fits)));
     }
 
-    /// Claims any number of transitions for a tool. `is_allowed` gets each changed name, with its
-    /// file before and after. Unless the tool `is_done`, they may also come after the window.
+    /// Claims any number of transitions, for a tool such as `sync` that changes many files.
+    /// `is_allowed` gets each changed name, with its file before and after. Unless the tool
+    /// `is_done`, the transitions may also come after the window.
     pub(crate) fn may_change_many(
         &self,
         is_done: bool,
         is_allowed: impl Fn(&str, Option<&File>, Option<&File>) -> bool + 'static,
     ) {
-        let window = self.began + 1..=if is_done { self.history.committed() } else { u64::MAX };
+        let last = if is_done { self.history.committed() } else { u64::MAX };
+        let window = self.began + 1..=last;
         let fits = move |Transition { before, after, names }: &Transition| {
             window.contains(&after.index)
                 && names.iter().all(|name| is_allowed(name, before.file(name), after.file(name)))
@@ -80,7 +87,7 @@ impl Call<'_> {
     }
 
     fn violation(&self, property: &'static str, answer: &dyn Debug) -> Violation {
-        // Whatever is wrong with the log itself is the cause of what follows from it.
+        // If the servers disagree on the log, report that instead, because it is the root cause.
         if let Err(cause) = self.history.check_log() {
             return cause;
         }

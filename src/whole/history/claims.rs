@@ -1,4 +1,6 @@
-//! Matches the calls of an era with the transitions that they claim.
+//! This part of the simulation's history checker matches the clients' calls with the *transitions*,
+//! the changes that log entries have made to the store. Each call has left a [`Claim`] on the
+//! transitions that it may have caused.
 //!
 //! Equal calls may fit the same transitions, so this is a bipartite matching. It must cover every
 //! acknowledged call and every change of a file. If each of the two sets is covered by some
@@ -10,19 +12,20 @@ use std::rc::Rc;
 use super::Transition;
 use crate::violation::{Check, Violation};
 
+/// Returns whether a call may have caused a transition.
 type Fits = Box<dyn Fn(&Transition) -> bool>;
 
 /// The transitions that a call may have caused.
 pub(super) enum Claim {
-    /// An acknowledged call has caused exactly one of those at these indexes.
-    One {
-        call: String,
-        indexes: Vec<u64>,
-    },
+    /// An acknowledged call has caused exactly one of the transitions at these indexes.
+    One { call: String, indexes: Vec<u64> },
+    /// A call with an unknown outcome has caused at most one of the transitions that fit.
     AtMostOne(Fits),
+    /// A tool has caused any number of the transitions that fit.
     Any(Fits),
 }
 
+/// Checks that every acknowledged call has its own transition, and that every change has a call.
 pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
     // Each acknowledged call needs a transition of its own.
     let mut calls = Matching::default();
@@ -57,9 +60,11 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
     Ok(())
 }
 
+/// Whether only a call can have caused a transition. Files also expire by themselves.
 fn needs_call(Transition { before, after, names }: &Transition) -> bool {
     let is_expiry = after.is_expiry || after.expired_by.is_some();
-    !names.is_empty() && !is_expiry || before.buckets != after.buckets
+    let changes_files = !names.is_empty() && !is_expiry;
+    changes_files || before.buckets != after.buckets
 }
 
 impl Claim {
@@ -87,6 +92,8 @@ impl Matching {
         self.augment(self.neighbours.len() - 1, &mut BTreeSet::new())
     }
 
+    /// Tries to match `left`, moving earlier vertices to other partners if necessary. `visited`
+    /// holds the vertices on the right that this search has already tried.
     fn augment(&mut self, left: usize, visited: &mut BTreeSet<u64>) -> bool {
         for right in self.neighbours[left].clone() {
             let partner = self.partners.get(&right).copied();

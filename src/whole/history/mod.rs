@@ -1,4 +1,5 @@
-//! Checks that the calls of all users, through all interfaces, form one linearizable history.
+//! Checks that the calls of all clients in the whole-server simulation, through all interfaces,
+//! form one linearizable history.
 //!
 //! A search for an order of the calls would not scale to tools that change many files, nor to
 //! unknown outcomes. So the committed log serves as the witness of the order. An entry takes effect
@@ -52,7 +53,8 @@ struct Timeline {
     /// What those entries did that changed the state.
     transitions: Vec<Rc<Transition>>,
     claims: Vec<Claim>,
-    /// For each process, the last index that it may know only from a snapshot.
+    /// For each server process, the last index that it may have learned from a snapshot, without
+    /// applying the entry.
     restored: Vec<u64>,
     /// How a server first disagreed with the log.
     divergence: Option<String>,
@@ -67,12 +69,15 @@ impl Default for History {
 }
 
 impl History {
-    /// Observes what a server commits. Its actors must not have run yet.
+    /// Starts to record what a new server process commits. Call this before its actors first run.
     pub(crate) fn follow(&self, server: ServerId, events: &Recorder) {
         let process = self.0.borrow().restored.len();
         let committed = self.committed();
-        // Until it applies an entry, nothing tells from which snapshot the process has started.
+        // Until the process applies an entry, its snapshot is unknown, so assume the newest
+        // possible one.
         self.0.borrow_mut().restored.push(committed);
+
+        // Note each snapshot that the process installs later.
         let history = self.clone();
         events.watch(move |event| {
             let index = match event.kind {
@@ -83,11 +88,16 @@ impl History {
             };
             history.0.borrow_mut().restored[process] = index;
         });
+
+        // Add the entries that it commits to the timeline.
         let history = self.clone();
         let mut next = 0;
         events.watch_committed(move |first, entries| {
             let timeline = &mut *history.0.borrow_mut();
-            if std::mem::replace(&mut next, first.0 + entries.len() as u64) != first.0 {
+            // A gap before these entries means that the process has loaded a snapshot.
+            let has_gap = first.0 != next;
+            next = first.0 + entries.len() as u64;
+            if has_gap {
                 timeline.restored[process] = first.0 - 1;
             }
             for (index, entry) in (first.0..).zip(entries.iter()) {
@@ -96,14 +106,14 @@ impl History {
         });
     }
 
-    /// Commits all that another cluster has committed since its bootstrap.
+    /// Appends all entries that another cluster has committed since its bootstrap.
     pub(crate) fn repeat(&self, other: &Self) {
         for entry in other.0.borrow().log.values() {
             self.0.borrow_mut().append(entry);
         }
     }
 
-    /// Opens the window of a call, which is about to make its first attempt.
+    /// Begins a call. Use this just before the call's first attempt.
     pub(crate) fn begin(&self, what: impl Into<String>) -> Call<'_> {
         Call { history: self, what: what.into(), began: self.committed() }
     }
@@ -113,7 +123,7 @@ impl History {
         self.0.borrow().committed()
     }
 
-    /// Returns the index at which the era has begun.
+    /// Returns the index at which this history begins, which is above 0 for a salvaged cluster.
     pub(crate) fn first_index(&self) -> u64 {
         self.0.borrow().first.index
     }
@@ -135,7 +145,8 @@ impl History {
         self.state_at(u64::MAX)
     }
 
-    /// Returns the state after the entry at `index`, or the first one if the era began later.
+    /// Returns the state after the entry at `index`, or the first state if the history begins
+    /// later.
     pub(crate) fn state_at(&self, index: u64) -> Rc<State> {
         let timeline = self.0.borrow();
         if index == 0 && timeline.first.index > 0 {
@@ -149,6 +160,7 @@ impl History {
     /// Returns the state at `index`, and all later ones.
     pub(crate) fn states_since(&self, index: u64) -> Vec<Rc<State>> {
         let later = self.transitions_since(index).into_iter().map(|it| Rc::clone(&it.after));
+        // If the history begins after `index`, its first state is one of the later ones.
         let first = Some(self.0.borrow().first.clone()).filter(|it| it.index > index);
         once(self.state_at(index)).chain(first).chain(later).collect()
     }
@@ -200,10 +212,13 @@ impl Timeline {
         self.first.index + self.log.len() as u64
     }
 
+    /// Splits the transitions into those up to `index` and those after it.
     fn split_after(&self, index: u64) -> (&[Rc<Transition>], &[Rc<Transition>]) {
         self.transitions.split_at(self.transitions.partition_point(|it| it.after.index <= index))
     }
 
+    /// Records that a server has committed an entry. Appends it if it is the next one, and notes a
+    /// divergence if it contradicts the log or leaves a gap.
     fn commit(&mut self, server: ServerId, index: u64, entry: &Entry) {
         let conflict = match self.log.get(&index) {
             None if index == self.committed() + 1 => return self.append(entry),

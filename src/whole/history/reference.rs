@@ -1,5 +1,6 @@
-//! Turns committed commands into plain states, by means of a file store that has no disk, takes no
-//! snapshot and never restarts.
+//! The simulation's history checker needs to know the store's state after each log entry. This
+//! module gets those states by applying the committed commands to a *reference* file store, which
+//! has no disk, takes no snapshot and never restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -17,13 +18,17 @@ use uuid::Uuid;
 
 use super::{File, State, Transition};
 
+/// The reference store, and its latest state.
 pub(super) struct Reference {
     store: FileStore,
     state: Rc<State>,
 }
 
-/// Returns the store that the servers and the reference begin with. A shipped store leaves a file
-/// without a hash only if 64 MiB of its parts were misplaced, which no seed could afford.
+/// Returns the store that the servers and the reference begin with.
+///
+/// A production store leaves a file without a hash only if it would have to rehash more than 64 MiB
+/// of misplaced parts. No simulation run can afford such files, so the limit is lowered to 64
+/// bytes.
 pub(crate) fn empty_store() -> FileStore {
     FileStore::default().with_max_rehash(64)
 }
@@ -65,9 +70,12 @@ impl Reference {
         }
     }
 
-    /// Applies a command. Returns its transition, unless no user could tell the difference.
+    /// Applies a command. Returns its transition, or `None` if no client could observe a
+    /// difference.
     pub(super) fn apply(&mut self, index: u64, command: &Bytes) -> Option<Transition> {
         self.store.apply_without_reply(index, command);
+
+        // Read again the files that the command has touched.
         let mut files = Rc::clone(&self.state.files);
         for name in self.names_touched_at(index) {
             let query = Query::Get { file: format!("/{name}"), span: Span::From(0), limit: 0 };
@@ -77,6 +85,7 @@ impl Reference {
                 _ => files.remove(&name),
             };
         }
+
         let after = State {
             is_expiry: keeps_time(command),
             expired_by: expiry_by_rules_of(command).map(|(date, _)| date),
@@ -84,17 +93,21 @@ impl Reference {
         };
         let before = self.state();
         let after = Rc::new(after);
-        if Rc::ptr_eq(&before.files, &after.files)
-            && (&before.uploads, &before.access_keys) == (&after.uploads, &after.access_keys)
+        let is_unchanged = Rc::ptr_eq(&before.files, &after.files)
+            && before.uploads == after.uploads
+            && before.access_keys == after.access_keys
             && before.buckets == after.buckets
-            && (before.level, before.usage) == (after.level, after.usage)
-        {
+            && before.level == after.level
+            && before.usage == after.usage;
+        if is_unchanged {
             return None;
         }
         self.state = Rc::clone(&after);
         Some(Transition::new(before, after))
     }
 
+    /// Returns the names of the files that the entry at `index` has changed, renamed or renewed as
+    /// a lock.
     fn names_touched_at(&self, index: u64) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for change in self.store.changes_since(index - 1) {

@@ -1,5 +1,6 @@
-//! Starts the history of a salvaged cluster, and checks that the salvaged data is consistent with
-//! the old cluster's history.
+//! This part of the simulation's history checker starts the history of a salvaged cluster. It
+//! checks that the salvaged data matches the old cluster's history, except for the losses that the
+//! salvage has reported.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -32,8 +33,9 @@ impl ChunkStore for Chunks {
 }
 
 impl History {
-    /// Begins anew with the snapshot and the log that a salvage has written to `storage`. The
-    /// operator may delete the corrupted files without a claim.
+    /// Restarts this history from the snapshot and the log that a salvage has written to `storage`,
+    /// and checks the result against the `old` history. The operator may then delete the corrupted
+    /// files without recording a call.
     pub(crate) fn inherit(
         &self,
         old: &Self,
@@ -46,6 +48,8 @@ impl History {
         for entry in storage.read(Index(timeline.committed()), Index(u64::MAX), u64::MAX).iter() {
             timeline.append(entry);
         }
+
+        // No call of the new cluster has to account for the inherited entries.
         let inherited = timeline.committed();
         self.0.replace(timeline);
         self.claim(Claim::Any(Box::new(move |it| it.after.index <= inherited)));
@@ -67,8 +71,9 @@ impl History {
     /// Checks that the salvaged state `kept` differs from this history only as `corruption`
     /// reports.
     fn explains(&self, kept: &State, salvage: &Salvage, corruption: &Corruption) -> Check {
-        // The entries after the snapshot may never have been committed, and have other effects if
-        // files are missing. Then only the files that those entries left alone can be compared.
+        // The salvaged entries after the snapshot may never have been committed, and have other
+        // effects if files are missing. In those cases, compare with the state at the snapshot, and
+        // only the files that those entries have not changed.
         let last = self.0.borrow().log.get(&salvage.last.index.0).map(|entry| entry.term);
         let is_exact = last == Some(salvage.last.term)
             && corruption.missing_files + corruption.lost_entries == 0;
@@ -82,13 +87,16 @@ impl History {
             let is = kept.file(name);
             let is_comparable =
                 is_exact || is.is_some_and(|it| it.index <= index && it.lock.is_none());
-            let is_reported = corruption
+            let is_named = corruption
                 .files
                 .iter()
                 .chain(&corruption.uncertain_files)
-                .any(|it| it.as_str() == name)
-                || !corruption.uncertain_refusals.is_empty()
-                    && was.is_none_or(|it| it.index > salvage.snapshot.index.0);
+                .any(|it| it.as_str() == name);
+            // An uncertain refusal excuses any file that is absent, or was changed after the
+            // snapshot.
+            let may_be_refused = !corruption.uncertain_refusals.is_empty()
+                && was.is_none_or(|it| it.index > salvage.snapshot.index.0);
+            let is_reported = is_named || may_be_refused;
             ensure!(
                 was.map(unhashed) == is.map(unhashed) || is_reported || !is_comparable,
                 PROPERTY,
@@ -122,6 +130,7 @@ impl History {
     }
 }
 
+/// Loads the snapshot in `storage` into a reference store.
 fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
     let mut store = empty_store();
     let Some(snapshot) = storage.snapshot().filter(|it| !it.chunks.is_empty()) else {

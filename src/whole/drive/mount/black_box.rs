@@ -1,5 +1,5 @@
-//! The black box of a server records on its drive, where it competes with the log for space. Each
-//! of its files is named by its number.
+//! Stores a server's black box on its simulated drive, where it competes with the log for space.
+//! The black box is a ring of files, each named by its number.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,11 +9,13 @@ use jangada_storage::internal::{Access, Volume, VolumeFile};
 
 use super::Mount;
 
+/// The directory of a black box.
 pub(super) struct Recording {
     pub(super) mount: Mount,
     pub(super) folder: PathBuf,
 }
 
+/// An open file of the black box.
 struct Appender {
     file: Box<dyn VolumeFile>,
     end: u64,
@@ -46,7 +48,9 @@ impl RingFolder for Recording {
 
 impl RingFile for Appender {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_at(self.end, bytes).map(|()| self.end += bytes.len() as u64)
+        self.file.write_at(self.end, bytes)?;
+        self.end += bytes.len() as u64;
+        Ok(())
     }
 
     fn truncate(&mut self, bytes: u64) -> io::Result<()> {

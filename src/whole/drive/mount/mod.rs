@@ -1,5 +1,6 @@
-//! A [`Mount`] is a drive as one process sees it. It serves the system calls of the process, and
-//! stands in for the thread of its disk. Only the batches of the log take time.
+//! A [`Mount`] is a simulated drive as one server process sees it. It serves the system calls of
+//! the process, and replaces the server's disk thread. Only batches of log writes take virtual
+//! time; all other calls complete at once.
 
 mod black_box;
 
@@ -29,6 +30,7 @@ use black_box::Recording;
 #[derive(Clone)]
 pub(super) struct Mount {
     drive: Drive,
+    /// The number of the process. The mount can no longer write once the drive has a later process.
     process: u64,
 }
 
@@ -66,6 +68,7 @@ impl Mount {
 
 impl FileSystem for Mount {
     fn read_text(&self, path: &Path, limit: u64) -> Result<String, String> {
+        // Look among the operator's files first, and then in the file system.
         let text = self.drive.state().texts.get(path).map(|(text, _)| text.clone());
         match text.map_or_else(|| self.locate(path).read_to_string(), Ok) {
             Ok(text) if text.len() as u64 > limit => Err(format!("it has over {limit} bytes")),
@@ -126,7 +129,7 @@ impl Simulator for Mount {
 
     fn start(&self, job: DiskJob) {
         if self.has_ended() {
-            // The job can change nothing, and reports that at once.
+            // The process has ended, so run the job at once: its writes fail, and it reports that.
             return job(Duration::ZERO);
         }
         let mut state = self.drive.state();
@@ -184,6 +187,7 @@ impl Volume for Mount {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (parent, name) = self.change()?.root.parent_of(from)?;
+        // Only a rename within one directory is supported.
         let to = to.file_name().filter(|_| to.parent() == from.parent());
         lock(&parent).rename(name, to.ok_or(ErrorKind::CrossesDevices)?)
     }
@@ -213,12 +217,14 @@ impl Volume for Mount {
     }
 
     fn holder(&self, directory: &Path) -> Option<Option<u32>> {
+        // A simulated holder has no process ID.
         self.drive.state().locks.get(directory)?.upgrade().map(|_| None)
     }
 }
 
 impl Handle {
-    /// Begins a change after which the file has up to `size` bytes.
+    /// Begins a change that may grow the file to `size` bytes. Fails if the drive has no space for
+    /// that.
     fn change(&self, size: u64) -> io::Result<MutexGuard<'_, File>> {
         let state = self.mount.change()?;
         let growth = size.saturating_sub(self.node.bytes());
@@ -231,11 +237,13 @@ impl Handle {
 
 impl VolumeFile for Handle {
     fn read_at(&self, at: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<()> {
-        self.node.file().map(|file| lock(file).read(at as usize, length, buffer))
+        lock(self.node.file()?).read(at as usize, length, buffer);
+        Ok(())
     }
 
     fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(at + bytes.len() as u64).map(|mut file| file.write(at as usize, bytes))
+        self.change(at + bytes.len() as u64)?.write(at as usize, bytes);
+        Ok(())
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<bool> {
@@ -243,10 +251,13 @@ impl VolumeFile for Handle {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.change(bytes).map(|mut file| file.resize(bytes as usize))
+        self.change(bytes)?.resize(bytes as usize);
+        Ok(())
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.mount.change().map(|_| self.node.sync())
+        let _state = self.mount.change()?;
+        self.node.sync();
+        Ok(())
     }
 }

@@ -1,5 +1,6 @@
-//! These activities make disks slow, fill them, and corrupt their data. `upkeep.rs` checks
-//! afterwards that the servers look after their disks as the manual promises.
+//! These activities of the whole-server simulation make disks slow, fill them, and corrupt their
+//! data. At the end of a run, `upkeep.rs` checks that the servers manage their disks as the manual
+//! promises.
 
 mod upkeep;
 
@@ -19,10 +20,11 @@ use crate::random::{Rng, duration};
 use crate::violation::Check;
 pub(crate) use upkeep::{check_scrub, check_space};
 
-/// One shortage of space ends before the next begins.
+/// A lock that allows only one `fill_disk` at a time.
 #[derive(Default)]
 struct Shortage(Mutex<()>);
 
+/// Makes the disk of one machine, or of all, slow for a while.
 pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machines = one_or_all(cluster, rng);
     let time = duration(rng);
@@ -43,7 +45,7 @@ pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Another program takes all free space of some disks, or nearly all, and gives it back later.
 pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let shortage = cluster.shared::<Shortage>();
-    let Ok(_only) = shortage.0.try_lock() else { return Ok(()) };
+    let Ok(_guard) = shortage.0.try_lock() else { return Ok(()) };
 
     let machines = one_or_all(cluster, rng);
     for machine in &machines {
@@ -77,7 +79,7 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Lets some sectors rot on the one machine whose data the cluster can do without.
+/// Corrupts some sectors on the expendable machine, the only one that is allowed to lose data.
 pub(crate) async fn corrupt_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
     rot(cluster, rng, &machine);
@@ -89,8 +91,8 @@ pub(crate) async fn corrupt_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Has that machine alone take a snapshot, and lets it rot. No other server has the chunks that
-/// describe this state, so the machine needs a whole snapshot from one of them.
+/// Makes only the expendable machine take a snapshot, and corrupts it. No other server has the
+/// chunks of that snapshot, so the machine must fetch a whole snapshot from a peer.
 pub(crate) async fn corrupt_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
     let path = "/v1/cluster/snapshot";
@@ -107,7 +109,8 @@ pub(crate) async fn corrupt_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check 
     Ok(())
 }
 
-/// Corrupts a few sectors of any kind in the data directory of a machine, or many of its contents.
+/// Corrupts a machine's data directory: either a few sectors of any kind, or the contents of many
+/// files.
 pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
     let Machine { drive, data, .. } = machine;
     let corruptions = if rng.chance(0.5) {

@@ -1,6 +1,7 @@
-//! These checks run at the end, on a healthy cluster without files and users. Its servers must
-//! reclaim space, refuse what does not fit, and repair corrupted data even if no client reads it.
-//! That takes megabytes of files, so each check stores its own, and runs for only some seeds.
+//! These checks run at the end of a whole-server simulation, on a healthy cluster without files or
+//! clients. Its servers must reclaim space, refuse writes that do not fit, and repair corrupted
+//! data even if no client reads it. That takes megabytes of files, so each check stores its own,
+//! and runs for only some seeds.
 
 use std::time::Duration;
 
@@ -20,11 +21,12 @@ use crate::setup::FREQUENT_SCRUB;
 use crate::violation::{Check, Violation, ensure};
 
 const MIB: u64 = 1 << 20;
-/// The size of a real server's segments, and the space that it keeps from large writes: its
-/// reserve, half a segment of slack, and the headroom for small writes.
+/// The size of a production server's log segments.
 const REAL_SEGMENT: u64 = 16 * MIB;
+/// The free space that a production server withholds from large writes: its reserve, half a segment
+/// of slack, and the headroom for small writes.
 const REAL_MARGINS: u64 = REAL_SEGMENT + REAL_SEGMENT / 2 + MIB;
-/// On a large disk, deleted contents give their space back once they add up to this much.
+/// On a large disk, the space of deleted contents is reclaimed once they add up to this much.
 const WORTH_FREEING: u64 = 16 * MIB;
 /// How long it may take to free space, for which the manual allows "some ten seconds".
 const FREEING_TIME: Duration = Duration::from_secs(30);
@@ -37,6 +39,7 @@ struct Ballast<'a> {
     names: Vec<String>,
 }
 
+/// Runs at most one of the checks of disk space, chosen at random.
 pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
     // A server that finds corruption drops out for a while, which these checks do not allow for.
     if cluster.machines().iter().any(|it| it.is_unreliable.get()) {
@@ -50,8 +53,9 @@ pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
 }
 
-/// If another program takes all space at once, a write may be accepted and then wait for space. Its
-/// client must not hear that it has failed, which the history checks once there is space again.
+/// Fills all disks at once, as another program might. A write may then be accepted and wait for
+/// space. Its client must not be told that it has failed, because it takes effect when there is
+/// space again, and the history would then find a change without a call.
 async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks filled at once");
     let mut ballast = Ballast::new(cluster, rng);
@@ -72,18 +76,20 @@ async fn check_large_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     const PROPERTY: &str = "space_returns";
     cluster.count("large deletions");
     let mut ballast = Ballast::new(cluster, rng);
-    // Of several files, the last ones might be left over after the others have added up.
+    // Store a single file. With several, the last ones might stay below the threshold after the
+    // others have been reclaimed.
     succeeds(PROPERTY, ballast.put(rng.bytes((WORTH_FREEING + MIB) as usize)).await?)?;
-    // A server that gets only a part of the file has too little to free.
+    // Wait until every server has the whole file. With only a part, it would stay below the
+    // threshold.
     for machine in cluster.machines() {
         catch_up(cluster, &machine).await?;
     }
     ballast.delete(PROPERTY).await?;
     within(FREEING_TIME, PROPERTY, || {
         cluster.machines().iter().try_for_each(|machine| {
-            // The log keeps entries for servers that lag, and those may fill only two thirds of
-            // such small segments. Besides, there are its two partly used segments, the reserve,
-            // three spare segments, two packs, and the snapshot's sessions.
+            // The log keeps entries for servers that lag, and entries may fill only two thirds of
+            // such small segments. Eight more segments are allowed: the log's two partly used ones,
+            // the reserve, three spares and two packs. The snapshot's sessions come on top of that.
             let kept = Limits::default().kept_bytes / 2 * 3;
             let limit = kept + 8 * machine.drive.segment_bytes();
             let used = machine.drive.used(machine.data);
@@ -194,6 +200,7 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     ballast.delete(PROPERTY).await
 }
 
+/// Fails if a chunk of the machine's snapshot has no intact copy on its disk.
 fn has_all_chunks(cluster: &Cluster, machine: &Machine) -> Result<(), String> {
     let data = machine.drive.locate(machine.data);
     let found = data.find_losses(machine.identity(cluster), Tolerance::Chunks);
@@ -206,7 +213,7 @@ impl<'a> Ballast<'a> {
         Self { cluster, client: cluster.client(rng), names: Vec::new() }
     }
 
-    /// Stores one more file.
+    /// Stores one more file, and records the call in the history. The inner result is the client's.
     async fn put(&mut self, content: Bytes) -> Check<Result<(), Error>> {
         let name = format!("ballast-{}", self.names.len());
         let call = self.cluster.history.begin(format!("PUT {name}"));
@@ -238,7 +245,8 @@ fn succeeds<T>(property: &'static str, result: Result<T, Error>) -> Check<T> {
     result.map_err(|error| Violation::new(property, format!("a change fails: {error}")))
 }
 
-/// Looks every second until nothing is wrong any more, for at most this long.
+/// Calls `look` every second until it succeeds. Failing for longer than `time` violates the
+/// property.
 async fn within(
     time: Duration,
     property: &'static str,
