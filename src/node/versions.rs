@@ -232,7 +232,8 @@ pub(crate) async fn until_serving(handle: &ReplicaHandle, id: ServerId) -> Resul
         match ask(handle, id, Question::Version).await {
             Some(Answer::StateReport(it)) if !it.is_proven => {
                 // The member makes progress only while there is a leader.
-                if handle.cluster_view().leader.is_some() {
+                let has_leader = handle.cluster_view().leader.is_some();
+                if has_leader {
                     answered = Instant::now();
                 }
             }
