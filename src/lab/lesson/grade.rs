@@ -120,7 +120,6 @@ impl Lesson {
     fn verdict(&self, moves: &[String], goal: &[String], orders: usize) -> Result<Verdict, String> {
         let run = scenario(&[&self.setup, moves, goal])?;
         let first_goal = run.steps.len() - goal.len();
-        let first_move = first_goal - moves.len();
         let timeline = timeline(&run);
         let mut replayer = timeline.replayer(None).map_err(|error| error.to_string())?;
         let steps = &timeline.steps()[..run.steps.len()];
@@ -130,7 +129,7 @@ impl Lesson {
         let mut goals: Vec<_> = goal.iter().map(|line| (line.clone(), None)).collect();
         loop {
             match replayer.follow(steps, &BTreeSet::new(), until) {
-                StopReason::Failed { step, failure } if step < first_move => {
+                StopReason::Failed { step, failure } if step < first_goal - moves.len() => {
                     return Err(format!("the lesson cannot be set up: {failure}"));
                 }
                 // As at the prompt, a failed move does not end the run.
