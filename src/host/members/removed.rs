@@ -130,7 +130,7 @@ impl RemovedServers {
             }
 
             let others = peers.exchange_rosters(&own);
-            let new_secret = || peers.ticket_secret(&own.members, self.random_number());
+            let new_secret = || peers.ticket_secret(self.random_number());
             lock(&self.state).merge(id, &others, new_secret);
 
             let text = lock(&self.state).stored();

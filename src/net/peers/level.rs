@@ -86,12 +86,6 @@ impl Levels {
         lock(&self.understood).get(&id).copied()
     }
 
-    /// Whether a server is known to understand a level: from its handshake, or because the cluster
-    /// admits no older server.
-    pub(super) fn is_understood_by(&self, id: ServerId, level: u32) -> bool {
-        self.current() >= level || self.understood_by(id) >= Some(level)
-    }
-
     pub(super) fn remember(&self, id: ServerId, understands: u32) {
         lock(&self.understood).insert(id, understands);
     }

@@ -589,16 +589,12 @@ pub impl Peers {
         others
     }
 
-    /// Returns a secret for a new ticket that all members can pass on. It has all the `random`
-    /// bits, unless a member may be an older server, whose pings carry only 45.
-    fn ticket_secret(&self, members: &BTreeSet<ServerId>, random: u64) -> u64 {
-        let Shared { config, levels, .. } = &*self.shared;
-        let mut others = members.iter().filter(|id| config.role != Role::Server(**id));
-        if others.all(|id| levels.is_understood_by(*id, REPORT_LEVEL)) {
-            random
-        } else {
-            pings::short_secret(random)
-        }
+    /// Returns the secret for a new ticket. It has all the `random` bits once the cluster refuses
+    /// older servers. Until then, the returning server or a member may be one, whose pings carry
+    /// only 45 bits.
+    fn ticket_secret(&self, random: u64) -> u64 {
+        let admits_older_servers = self.shared.levels.current() < REPORT_LEVEL;
+        if admits_older_servers { pings::short_secret(random) } else { random }
     }
 }
 
@@ -813,19 +809,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_ticket_has_a_short_secret_only_while_a_member_may_be_older() {
+    async fn a_ticket_has_a_short_secret_while_an_older_server_may_connect() {
         let config = PeersConfig::new(Uuid::nil(), Role::Server(ServerId(1)), Security::Insecure);
         let peers = Peers::start(config, drop).await.unwrap();
-        let members = [1, 2, 3].map(ServerId).into();
-        let secret_bits = || peers.ticket_secret(&members, u64::MAX).count_ones();
-
-        peers.levels().remember(ServerId(2), REPORT_LEVEL);
-        assert_eq!(secret_bits(), 45, "S3 has not been reached");
-        peers.levels().remember(ServerId(3), REPORT_LEVEL);
-        assert_eq!(secret_bits(), 64);
-        peers.levels().remember(ServerId(3), REPORT_LEVEL - 1);
-        assert_eq!(secret_bits(), 45);
-        peers.levels().raise(REPORT_LEVEL).unwrap();
-        assert_eq!(secret_bits(), 64, "the cluster refuses S3 until it is upgraded");
+        for (level, bits) in [(REPORT_LEVEL - 1, 45), (REPORT_LEVEL, 64)] {
+            peers.levels().raise(level).unwrap();
+            assert_eq!(peers.ticket_secret(u64::MAX).count_ones(), bits);
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Site;
 use crate::process::until;
+use crate::released::Release;
 
 #[test]
 fn a_replaced_server_can_neither_read_nor_change_the_cluster() {
@@ -115,6 +116,37 @@ fn a_member_without_a_leader_admits_a_removed_server_only_with_its_ticket() {
     site.run("mv saved disk/3/data/removed");
     site.start(3, 3, "");
     site.run("echo text | jangada put - file");
+}
+
+/// Release 0.1.2 keeps only 45 bits of a ticket. S3 runs that release, but is no member while the
+/// ticket is issued.
+#[test]
+#[ignore = "needs the released program: scripts/check upgrade"]
+fn an_older_server_returns_with_its_ticket() {
+    let Some(mut site) = Site::create("10.0.0.1,10.0.0.2,10.0.0.3,10.0.0.4") else { return };
+    let released = Release::Fourth.program().display().to_string();
+    for id in 1..=4 {
+        site.start_program(&released, id, id, "");
+    }
+    site.run("echo before | jangada put - file");
+    for id in [1, 2, 4] {
+        site.start(id, id, "");
+    }
+
+    let has_ticket =
+        |site: &Site, id| site.read(&format!("disk/{id}/data/removed")).find("\nticket 2 ");
+    site.run("jangada member remove 3");
+    until("S2 has stored its ticket", || has_ticket(&site, 2));
+    until("S1 has the ticket of S2", || has_ticket(&site, 1));
+    site.servers.remove(&2);
+    site.run("jangada member set 1,2,3");
+    until("the change is complete", || site.read("disk/3/data/removed").find("\n4\n"));
+    until("S3 has the ticket of S2", || has_ticket(&site, 3));
+
+    site.servers.clear();
+    site.start_program(&released, 3, 3, "");
+    site.start(2, 2, "");
+    site.run("echo after | jangada put - file");
 }
 
 #[test]

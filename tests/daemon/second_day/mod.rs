@@ -60,9 +60,13 @@ impl Site {
 
     /// Starts or restarts a server on a machine. The first time, this copies its folder there.
     fn start(&mut self, id: usize, machine: usize, flags: &str) {
+        self.start_program("jangada", id, machine, flags);
+    }
+
+    fn start_program(&mut self, program: &str, id: usize, machine: usize, flags: &str) {
         self.servers.remove(&id);
         let script = format!(
-            "cd disk; test -d {id} || cp -r ../prod/{id} .; exec jangada serve --config \
+            "cd disk; test -d {id} || cp -r ../prod/{id} .; exec {program} serve --config \
              {id}/{id}.toml {flags}"
         );
         let server = Terminal::open(
