@@ -68,8 +68,8 @@ impl S3Port {
         Ok(Self {
             url: format!("{}://{}", if tls.is_some() { "https" } else { "http" }, settings.address),
             anonymous: (Default::default(), settings.anonymous_rate),
-            // All responses together may take three quarters of `body_memory`. Anonymous ones get
-            // half of it, which leaves a quarter for signed requests.
+            // All responses together may take three quarters of `body_memory`. Anonymous
+            // responses get half of `body_memory`, which leaves a quarter for signed requests.
             public_memory: Arc::new(Semaphore::new((body_memory / 2).min(Semaphore::MAX_PERMITS))),
             secret: read(&settings.secret)?,
             previous_secret: settings.previous_secret.as_deref().map(read).transpose()?,

@@ -29,7 +29,8 @@ pub(super) struct Inquiry {
     has_marks: bool,
     /// Whether no more evidence is needed.
     has_enough: bool,
-    /// Whether the state machine has taken all evidence, and may apply commands beyond the journal.
+    /// Whether the state machine has read all reports of the other nodes. Only then may it apply
+    /// commands for which this node's journal of state hashes has no record.
     is_released: bool,
     /// Evidence that the machine's thread has not taken yet.
     unread: Vec<(ServerId, Evidence)>,
@@ -124,8 +125,9 @@ impl Inquiry {
         }
     }
 
-    /// Records a hash that a node has sent for the routine comparison of states. It is evidence if
-    /// the node runs release 0.1.0, and the hash covers everything that was acknowledged.
+    /// Records a hash that a node has sent for the routine comparison of states. A node of release
+    /// 0.1.0 sends no state report, so this hash takes the report's place, if it covers all writes
+    /// that clients have seen succeed.
     pub(super) fn on_old_hash(&mut self, from: ServerId, index: Index, running: u64) {
         let covers_all = self.old.get(&from).is_some_and(|it| index >= self.journal_end().max(*it));
         if covers_all && !self.has_enough {

@@ -42,7 +42,8 @@ pub(crate) struct Compaction {
     pub(crate) may_have_garbage: bool,
     /// The kept packs that have no metadata copy.
     pub(crate) uncopied: Vec<PackId>,
-    /// The corruption that made the last search, or one of its rewrites, fail.
+    /// The corruption that stopped the last search for garbage, or the rewriting of a pack that the
+    /// search had chosen.
     pub(crate) obstacle: Option<String>,
 }
 

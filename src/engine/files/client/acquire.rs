@@ -152,7 +152,7 @@ pub impl Client {
             let turn = if wait.has_expired() {
                 Ok(())
             } else {
-                // One more attempt follows the time limit, so that its error says why the lock is
+                // When the wait times out, try once more, so that the error says why the lock is
                 // not available.
                 let turn = self.wait_for_turn(request.name, &mut place);
                 timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))

@@ -11,7 +11,7 @@ use super::{Client, ClientError};
 /// The time between two queries for the next holder.
 const POLL: Duration = Duration::from_millis(100);
 
-/// A file with a time to live, and what its holder has written into it.
+/// The current holder of a lock: the lock's file, and the value that the holder has written into it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Holder {

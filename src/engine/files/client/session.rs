@@ -209,9 +209,9 @@ pub impl Client {
         if let Ok(session) = self.shared.session.id.try_lock() {
             return self.open_session(session).await;
         }
-        // Another request is opening the session. If that fails, this request opens it, and one
-        // timeout covers both. Even with a short retry timeout, wait at least as long as for one
-        // server.
+        // Another request is opening the session. If that fails, this request opens it. One timeout
+        // covers the wait and the opening. A short retry timeout does not reduce that timeout below
+        // `ATTEMPT_TIMEOUT`, the time that one server may take.
         let timeout = self.timeout().min(self.attempts.retry_timeout.max(ATTEMPT_TIMEOUT));
         let opening = async { self.open_session(self.shared.session.id.lock().await).await };
         let opened = tokio::time::timeout(timeout, opening).await;
