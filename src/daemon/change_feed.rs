@@ -1,4 +1,9 @@
-//! Gives the audit log the changes in this server's own copy of the file store.
+//! Supplies the audit log with the history of this server's own copy of the file store, as lines of
+//! JSON.
+//!
+//! The history has two kinds of items. A *change* affects a file. An *act* is an administrative
+//! operation on limits, credentials or the settings of a bucket. The store describes an act in the
+//! `Attribution` of its log entry, which is the record that names the entry's author.
 
 use jangada_client::internal::api::{AttributedChange, Author};
 use jangada_engine::internal::prelude::*;
@@ -19,13 +24,17 @@ impl FileChanges {
 impl ChangeFeed for FileChanges {
     fn after(&self, after: u64) -> LocalFuture<'_, Option<ChangePage>> {
         Box::pin(async move {
-            let found =
+            let response =
                 self.0.query(Query::AttributedChanges { after, limit: MAX_PAGE as u64 }).await;
-            match found.map(|it| (it.answer, it.index.0)) {
+            match response.map(|response| (response.answer, response.index.0)) {
                 Ok((Answer::AttributedChanges { changes, attributions, next }, applied)) => {
-                    let lines = Some(lines(&changes, &attributions));
-                    Some(ChangePage { lines, next, has_more: next < applied && next > after })
+                    Some(ChangePage {
+                        lines: Some(lines(&changes, &attributions)),
+                        next,
+                        has_more: next < applied && next > after,
+                    })
                 }
+                // The store has discarded these changes. Report the gap, and continue after it.
                 Err(ClientError::Refused(Refusal::HistoryGone { first })) => {
                     Some(ChangePage { lines: None, next: first, has_more: true })
                 }

@@ -1,5 +1,5 @@
 //! The file API and the S3 port reach the file store through these clients. Each HTTP worker has
-//! its own, because a client stays on the thread that has created it.
+//! its own clients, because a client cannot leave the thread that has created it.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -22,8 +22,9 @@ const SPACE_CHECK_DELAY: Duration = Duration::from_millis(600);
 /// takes longer, as on a large disk, the upload starts anyway.
 const SPACE_CHECKS: u32 = 8;
 
-/// When a leader refuses a chunk for lack of space, less than this many bytes are free. It covers
-/// the chunk itself and the chunks that one server has in flight.
+/// `full_disks` counts a disk as full if it has less free space than this. That is the case
+/// whenever a leader refuses a chunk for lack of space, because the amount covers the chunk itself
+/// and the chunks that one server has in flight.
 const UPLOAD_SPACE: u64 = 5 << 20;
 
 /// The clients with which one worker reads and changes the file store.
@@ -34,21 +35,24 @@ pub(crate) struct StoreClients {
     pub(crate) threads: Option<RunBlocking>,
     /// Sends queries, which need no session.
     client: Client,
-    /// The clients for changes, each with its own session. There are enough of them that none has
-    /// more changes in flight than its session keeps answers.
+    /// The clients for changes, each with its own session. A session remembers only a limited
+    /// number of answers, which limits the changes that its client can have in flight. When all
+    /// sessions are nearly full, `writer` adds another client.
     writers: RefCell<Vec<Client>>,
 }
 
 impl StoreClients {
     pub(crate) fn new(shared: Arc<Shared>, client: Client) -> Self {
         client.set_timeout(shared.config.limits.request_timeout);
+
+        // An environment without a spawner runs everything on one thread.
         let threads = Arc::clone(&shared.config.environment.threads);
         let threads =
             threads.spawner().map(|_| Arc::new(move |job| threads.run_blocking(job)) as _);
         Self { shared, threads, client, writers: RefCell::default() }
     }
 
-    /// A client for queries with this consistency.
+    /// Returns a client for queries with this consistency. Stale queries go only to this server.
     pub(crate) fn reader(&self, consistency: Consistency) -> Client {
         let client = self.client.with(consistency);
         match consistency {
@@ -57,7 +61,7 @@ impl StoreClients {
         }
     }
 
-    /// A client for a change.
+    /// Returns a client whose session has room for another change.
     ///
     /// # Errors
     /// If too many changes are in flight.
@@ -79,9 +83,10 @@ impl StoreClients {
 
     /// Waits for and reserves the minimum memory for an upload of several chunks.
     ///
-    /// The cluster stages only a limited number of such uploads at a time. In a large cluster, an
-    /// upload therefore reserves more memory than it uses. The memory limit then keeps slow uploads
-    /// at all servers together from taking every one of those slots.
+    /// The cluster has a limited number of *slots* for such uploads in progress, and slow uploads
+    /// must not take all of them. So each upload reserves at least the server's memory limit
+    /// divided by the server's share of the slots. The memory then runs out before the server
+    /// exceeds its share. In a large cluster, this is more memory than the upload uses.
     ///
     /// # Errors
     /// Fails if the memory for request bodies, or this owner's share of it, stays exhausted.
@@ -111,6 +116,8 @@ impl StoreClients {
         // `lack_of_space` names the full disks, or returns `None` if there is enough space. Its
         // flag says whether space that is about to be freed counts as free.
         let Ok(Some(_)) = admin.lack_of_space(length, false).await else { return None };
+
+        // The space is short at the moment, but recent deletions may free enough.
         for _ in 0..SPACE_CHECKS {
             tokio::time::sleep(SPACE_CHECK_DELAY).await;
             let Ok(Some(disks)) = admin.lack_of_space(length, false).await else { return None };

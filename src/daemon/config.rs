@@ -5,8 +5,9 @@
 //! and the name in uppercase) and the key in the configuration file. Each value records where it
 //! came from, for error messages and for `jangada config show`.
 
-// `jangada-host` reads the settings. `Config` is a type of this crate because its method `serve`
-// starts a file server, and `Layers` is one because its method `config` returns a `Config`.
+// `jangada-host` does the actual reading, and has its own `Config` and `Layers`. This crate repeats
+// `Config` in order to give it the method `serve`, which starts a file server. It wraps `Layers` so
+// that the method `config` returns this crate's `Config`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,18 +35,21 @@ pub struct Config {
     pub founders: Vec<ServerId>,
     /// A file with the desired number of servers. If it is set, the membership follows that number.
     pub replicas_file: Option<PathBuf>,
-    /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
+    /// The settings of the S3 port, if it is on. It needs the Cargo feature `s3`, which the package
+    /// `jangada` turns on.
     pub s3: Option<S3Settings>,
-    /// The audit log, if there is to be one.
+    /// The path of the audit log, if it is on.
     pub audit_log: Option<PathBuf>,
-    /// The archive, if there is to be one. It needs the feature `archive`, which `jangada` turns
-    /// on.
+    /// The settings of the archive, if it is on. It needs the Cargo feature `archive`, which the
+    /// package `jangada` turns on.
     pub archive: Option<ArchiveSettings>,
-    /// Only [`Layers`] can make a server standalone, because that changes other defaults.
+    /// The settings of a standalone server, if this is one. Only [`Layers`] can set this field,
+    /// because a standalone server has different defaults for other settings.
     pub(crate) standalone: Option<jangada_host::internal::Standalone>,
 }
 
-/// The effective value of every setting that has one, with its origin.
+/// The settings after merging their sources, the *layers*. It holds the effective value of each
+/// setting, still unparsed, and the layer that the value came from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Layers(pub(crate) jangada_host::internal::Layers);
 

@@ -1,8 +1,9 @@
 //! Keeps the list of the files that this server cannot read, for `jangada doctor` and for a metric.
 //!
 //! A server notices corruption only when it reads a file, and its background scrub of all files
-//! takes a week. So the list is saved in the data directory, and the listed files are read again
-//! after a restart.
+//! takes a week. It also forgets what it has noticed when it restarts. So `CorruptionMonitor`
+//! periodically *searches* the store for the files that are known to be corrupted, saves the list
+//! in the data directory, and reads the listed files again after a restart.
 //!
 //! Installing a snapshot can replace a file whose last bytes this server had intact, but which the
 //! other servers have lost. The monitor then saves those bytes in a file of their own, for the
@@ -33,20 +34,23 @@ const FORMAT: u32 = 1;
 const MAX_FILES: usize = 100_000;
 /// The size limit for reading the saved list.
 const MAX_FILE_BYTES: u64 = 16 << 20;
-/// The most files that a checkup names.
+/// The maximum number of file names in a report for `jangada doctor`.
 const MAX_NAMED: usize = 100;
 /// The shortest pause between two searches.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A search visits all files, so the pause is this many times as long as the search, within limits.
+/// The ratio of the pause to the duration of the preceding search. A search visits all files, so a
+/// large store is searched less often.
 const PAUSE_FACTOR: u32 = 50;
+/// The longest pause between two searches.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a checkup waits for the saved files to be read again after a restart.
+/// How long `report` waits for the saved files to be read again after a restart.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The background task that tracks this server's corrupted files.
 pub(crate) struct CorruptionMonitor {
     environment: Environment,
+    /// The path of the saved list.
     path: PathBuf,
     /// Whether the files of the saved list have been read again since the start.
     is_up_to_date: AtomicBool,
@@ -61,7 +65,7 @@ struct Saved {
     files: Vec<Place>,
 }
 
-/// Where a file is corrupted.
+/// A corrupted file, and the offset of its first unreadable byte.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Place {
     uuid: Uuid,
@@ -85,11 +89,13 @@ impl CorruptionMonitor {
 
     /// Returns the files that are corrupted now.
     pub(crate) async fn report(&self, server: &ReplicaHandle) -> CorruptedFiles {
+        // After a restart, wait briefly until the files of the saved list have been read again.
         let began = Instant::now();
         while !self.is_up_to_date.load(Ordering::Relaxed) && began.elapsed() < START_TIMEOUT {
             sleep(POLL_INTERVAL).await;
         }
 
+        // Page through the corrupted files. `next_page` is the name at which the next page begins.
         let mut report = CorruptedFiles::default();
         let mut next_page = Some(String::new());
         while let Some(from) = next_page.take()
@@ -102,6 +108,8 @@ impl CorruptionMonitor {
             report.names.truncate(MAX_NAMED);
             next_page = next;
         }
+
+        // Until the saved list has been checked, this count may be too low for the metric.
         if self.is_up_to_date.load(Ordering::Relaxed) {
             self.count.set(report.count as i64);
         }
@@ -124,7 +132,7 @@ impl CorruptionMonitor {
             if let Ok(files) = client.corrupted_files("", None, MAX_FILES).await {
                 self.count.set(files.len() as i64);
                 for file in &files {
-                    if let Some(detail) = self.save_former_end(file).await
+                    if let Some(detail) = self.rescue_last_bytes(file).await
                         && let Some(incidents) = admin.open_incidents()
                     {
                         let server = server.id().0;
@@ -132,8 +140,10 @@ impl CorruptionMonitor {
                     }
                 }
 
-                let place = |file: &CorruptedFile| Place { uuid: file.uuid, offset: file.offset };
-                let places: Vec<_> = files.iter().map(place).collect();
+                // Save the list if it has changed.
+                let place_of =
+                    |file: &CorruptedFile| Place { uuid: file.uuid, offset: file.offset };
+                let places: Vec<_> = files.iter().map(place_of).collect();
                 if places != saved && self.save(&places).await {
                     saved = places;
                 }
@@ -163,9 +173,12 @@ impl CorruptionMonitor {
         self.write(&self.path, encode(places).into()).await
     }
 
-    /// Saves the only intact copy of a file's last bytes for the operator, unless it is saved
-    /// already. Returns a message that says what was saved where.
-    async fn save_former_end(&self, file: &CorruptedFile) -> Option<String> {
+    /// Saves the only intact copy of a file's last bytes for the operator. The server has such a
+    /// copy (`former_end`) if it has installed a snapshot that lacks those bytes.
+    ///
+    /// Returns a message that says what was saved where. Returns `None` if there is no such copy,
+    /// if it is saved already, or if saving fails.
+    async fn rescue_last_bytes(&self, file: &CorruptedFile) -> Option<String> {
         let bytes = file.former_end.as_ref()?;
         let path = self.path.with_file_name(format!("rescued-{}", file.uuid));
         let is_already_saved = self.environment.files.status(&path).is_some();
@@ -189,13 +202,14 @@ impl CorruptionMonitor {
     /// as a full disk, the next search tries again.
     async fn write(&self, path: &Path, bytes: Bytes) -> bool {
         let file = self.environment.files.locate(path);
-        let (done, written) = oneshot::channel();
-        let write = move || _ = done.send(file.replace_with_bytes(&bytes));
+        let (sender, result) = oneshot::channel();
+        let write = move || _ = sender.send(file.replace_with_bytes(&bytes));
         self.environment.threads.run_blocking(Box::new(write)).await;
-        matches!(written.await, Ok(Ok(())))
+        matches!(result.await, Ok(Ok(())))
     }
 }
 
+/// Returns a client that reads only this server's own copy of the store.
 fn local_client(server: &ReplicaHandle) -> Client {
     server.client().with(Consistency::Stale).waiting_at(server.id())
 }
@@ -207,8 +221,9 @@ async fn read_again(server: &ReplicaHandle, Place { uuid, offset }: Place) {
     let file = uuid.to_string();
     loop {
         match client.verify(&file, offset..offset + 1, 1).await {
-            // The entry that has created the file may not be applied yet.
-            Err(ClientError::Refused(Refusal::NoSuchFile { .. })) if !is_current(server).await => {}
+            // The entry that has created the file may not be applied yet, so try again.
+            Err(ClientError::Refused(Refusal::NoSuchFile { .. }))
+                if !has_applied_log(server).await => {}
             Ok(()) | Err(ClientError::Refused(_)) => return,
             Err(_) => {}
         }
@@ -216,8 +231,8 @@ async fn read_again(server: &ReplicaHandle, Place { uuid, offset }: Place) {
     }
 }
 
-/// Whether a server has applied all entries of its log.
-async fn is_current(server: &ReplicaHandle) -> bool {
+/// Returns whether a server has applied all entries of its log.
+async fn has_applied_log(server: &ReplicaHandle) -> bool {
     server.observe().await.is_some_and(|seen| seen.applied >= seen.raft.last_log.index)
 }
 

@@ -12,7 +12,9 @@ use tempfile::NamedTempFile;
 /// current user.
 pub fn replace(path: &Path, text: &str) -> Result<(), String> {
     let write = || -> io::Result<()> {
+        // Follow a symbolic link, so that its target is replaced. This fails for a new file.
         let path = path.canonicalize().or_else(|_| absolute(path))?;
+        // Create the temporary file in the same directory, so that it can be renamed to `path`.
         let mut file = NamedTempFile::new_in(path.with_file_name(""))?;
         if let Ok(old) = path.metadata() {
             // Ignore a failure, because only root can give a file to another user.

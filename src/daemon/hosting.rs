@@ -1,5 +1,6 @@
-//! Plugs the file store into the process of `jangada-host`, together with the file API, the S3 port
-//! and the background tasks that belong to them.
+//! `jangada-host` runs a server process for any state machine. This module makes that process a
+//! file server. It supplies the file store as the state machine, and implements the host's trait
+//! `Services` with the file API, the S3 port and their background tasks.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -29,17 +30,21 @@ use crate::replicated_tokens::ReplicatedTokens;
 use crate::s3::missing_data::Barrier;
 use crate::s3::{S3Port, foreign_keys};
 
-/// How much file history a server keeps. It takes some 12 MiB if only small files are replaced.
+/// How many past changes, and how many bytes of deleted or replaced files, a server keeps. If only
+/// small files are replaced, this history takes about 12 MiB.
 const HISTORY: HistoryLimits =
     HistoryLimits { changes: 16_384, bytes: 256 << 20, tail_bytes: 8 << 20 };
 
 /// The parts of a file server besides its state machine. The host calls them through `Services`.
 struct FileServices {
+    /// Tracks the files that this server cannot read.
     corruption: CorruptionMonitor,
     s3: Option<Arc<S3Port>>,
+    /// This server's copy of the tokens in the store. `None` if authentication is off.
     tokens: Option<ReplicatedTokens>,
     /// Whether authentication is off, although the cluster has tokens.
     ignores_tokens: bool,
+    /// Keeps the server from serving files if the cluster started empty and awaits a restore.
     missing_data: Arc<MissingData>,
 }
 
@@ -54,6 +59,7 @@ pub fn file_store_from(empty: fn() -> FileStore) -> Hosted {
         .with_services(load_services)
 }
 
+/// Creates the services from the settings and from the data directory `data`.
 fn load_services(
     environment: &Environment,
     config: &Config,
@@ -72,14 +78,17 @@ fn load_services(
     let s3 = s3.transpose()?.map(Arc::new);
     let missing_data = Arc::new(MissingData::new(environment, data, tokens.clone()));
     let tokens = tokens.map(|tokens| ReplicatedTokens::open(environment, data, tokens));
+
+    // If the data directory has tokens but the setting `tokens` is missing, authentication is off,
+    // perhaps by mistake. A standalone server then refuses to start. Other servers just warn,
+    // because earlier releases allow them to start.
     let ignores_tokens = tokens.is_none() && ReplicatedTokens::exist_in(environment, data);
-    // Only a standalone server refuses to start. Other servers just warn, because earlier releases
-    // allow them to start.
     if ignores_tokens && config.standalone.is_some() {
         let why = "the server has tokens, but the setting `tokens` is missing, which would turn \
                    authentication off: set `tokens` again, or delete this file to turn it off";
         return Err(ConfigError::in_file(&ReplicatedTokens::path_in(data), why).into());
     }
+
     let corruption = CorruptionMonitor::new(environment, data);
     Ok(Arc::new(FileServices { corruption, s3, tokens, ignores_tokens, missing_data }))
 }
@@ -106,6 +115,7 @@ impl Services for FileServices {
             return Rc::new(api.guarded_by(missing_data));
         };
 
+        // This is the S3 port. While files must not be served, a `Barrier` guards its gateway.
         let shared = Arc::clone(&worker.shared);
         let client = server.client();
         let gateway = Arc::clone(&s3).responder(StoreClients::new(worker.shared, client.clone()));
@@ -116,15 +126,16 @@ impl Services for FileServices {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let ignored = self.ignores_tokens.then(|| {
+        let token_warning = self.ignores_tokens.then(|| {
             "the cluster has tokens, but the setting `tokens` is missing, so every HTTP client can \
              read and write all files, whatever its roles or scope: set `tokens` again"
                 .to_owned()
         });
-        self.s3.iter().flat_map(|s3| s3.warnings()).chain(ignored).collect()
+        self.s3.iter().flat_map(|s3| s3.warnings()).chain(token_warning).collect()
     }
 
     fn unready_reason(&self) -> Option<String> {
+        // The server is not ready until the buckets that its settings declare have been created.
         let reason = self.s3.as_ref()?.buckets.unready_reason()?;
 
         // While data is missing, the server must count as ready. Otherwise a restore could not
@@ -148,12 +159,12 @@ impl Services for FileServices {
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let Some(s3) = &self.s3 else { return Vec::new() };
         let previous = s3.previous_secret.iter().map(|it| ("s3-previous-secret", it.fingerprint()));
-        let own = [
+        let current = [
             ("s3-secret", s3.secret.fingerprint()),
             ("s3-credentials", s3.chosen_keys_fingerprint()),
             ("buckets", s3.public_buckets_fingerprint()),
         ];
-        previous.chain(own).collect()
+        previous.chain(current).collect()
     }
 
     fn s3_totals(&self) -> [u64; 2] {
@@ -187,13 +198,14 @@ impl Services for FileServices {
         Box::pin(async move {
             let client = server.client();
 
-            // The `select!` below ends with its first branch, so the two finite tasks stay pending
-            // when they are done.
+            // The `select!` below would cancel all tasks as soon as one of them finished. So the
+            // two tasks that can finish wait for ever at their end.
             let create_buckets = async {
-                // If data is missing, create the declared buckets only after the restore. They
-                // would make the store look used, and their settings would conflict with the
-                // restored ones.
-                if self.missing_data.decide(admin, &client).await {
+                // Create the buckets that the settings declare. If data is missing, wait for the
+                // restore first. The buckets would make the store look used, and their settings
+                // would conflict with the restored settings.
+                let is_data_missing = self.missing_data.decide(admin, &client).await;
+                if is_data_missing {
                     if let Some(s3) = &self.s3 {
                         s3.buckets.defer();
                     }

@@ -1,9 +1,11 @@
 //! Drops abandoned uploads.
 //!
-//! Uploaded data is replicated: it takes space on every server until a command uses or drops it. If
-//! the client has died before it sent that command, the leader drops the data. It measures the time
-//! with its own clock, and closes the client's session with a replicated command, so that all
-//! servers drop the same data.
+//! A client uploads a large file in chunks, and then sends a command that uses or drops them. Until
+//! then, the chunks take space on every server. If the client dies first, that command never comes.
+//!
+//! So the leader measures, with its own clock, how long each session with uploads has been idle.
+//! After a timeout, it closes the session with a replicated command, so that all servers drop the
+//! same data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,20 +25,23 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// Drops abandoned uploads whenever this server is the leader. Runs until it is dropped.
 pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
     let client = handle.client();
-    // When each entry of `Query::Uploads` was first seen. An entry includes the session's
-    // `last_used`, so a session that is used again counts as a new entry.
-    let mut idle = BTreeMap::new();
+    // Maps each session's `PendingUploads` to the time when it was first seen. That key includes
+    // the field `last_used`, so a session that is used again gets a new key, and its timer
+    // restarts.
+    let mut idle_since = BTreeMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
         if handle.cluster_view().leader != Some(handle.id()) {
-            idle.clear();
+            idle_since.clear();
             continue;
         }
+
         // Use a linearizable read, because this server may have been suspended and lost its
         // leadership.
         let Ok(done) = client.query(Query::Uploads).await else { continue };
-        let Answer::Uploads(all) = done.answer else { continue };
-        let abandoned = expired(&mut idle, IDLE_TIMEOUT, all.into_iter(), Instant::now());
+        let Answer::Uploads(pending) = done.answer else { continue };
+
+        let abandoned = expired(&mut idle_since, IDLE_TIMEOUT, pending.into_iter(), Instant::now());
         for PendingUploads { session, uploads, bytes, .. } in abandoned {
             // If closing fails, the next check tries again.
             if client.close_session(session).await.is_ok() {

@@ -1,9 +1,11 @@
 //! Replicates the incidents that concern more than one disk, so that `jangada doctor` reports them
 //! even if the server that noticed them is down or has been replaced.
 //!
-//! An *incident* is an event that the operator should review, such as a salvage. Each server keeps
-//! its own until the operator dismisses them. This task stores them in the file store as records of
-//! unfinished procedures.
+//! An *incident* is an event that the operator should review, such as a salvage. It stays *open* on
+//! the server that noticed it until the operator dismisses it.
+//!
+//! The file store already has records for *procedures*, unfinished operations such as a restore,
+//! which `jangada doctor` reports. This task stores each open incident as such a record.
 
 use std::time::Duration;
 
@@ -27,6 +29,7 @@ pub(crate) async fn keep_recording(admin: &dyn Admin, client: Client) {
     let Some(incidents) = admin.open_incidents() else { return std::future::pending().await };
     let client = client.by(Author::new(Via::Http, AUTHOR, None));
     loop {
+        // Retry until the cluster has all records, or no incident is left to replicate.
         while !records_of(incidents).is_empty() {
             let level = admin.level().await.map(|it| FeatureLevel::new(it.level));
             let supports_records = level.is_ok_and(|level| level >= FeatureLevel::RECOVERY);
@@ -39,6 +42,7 @@ pub(crate) async fn keep_recording(admin: &dyn Admin, client: Client) {
     }
 }
 
+/// Returns a record for each open incident of a kind that is replicated.
 fn records_of(incidents: &OpenIncidents) -> Vec<Procedure> {
     incidents.all().iter().filter_map(Incident::record).collect()
 }
@@ -53,7 +57,8 @@ async fn add_missing(incidents: &OpenIncidents, client: &Client) -> Result<(), C
 
         // If the operator has dismissed the incident meanwhile, the dismissal may have come before
         // the record existed. Remove the record now.
-        if records_of(incidents).iter().all(|it| it.name != name) {
+        let is_dismissed = records_of(incidents).iter().all(|open| open.name != name);
+        if is_dismissed {
             unless_refused(client.propose(Command::FinishProcedure { name }).await)?;
         }
     }

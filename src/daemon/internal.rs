@@ -17,7 +17,7 @@ pub fn setting_warnings(layers: &crate::config::Layers) -> Vec<String> {
     layers.0.warnings()
 }
 
-/// Whether these are the settings of a standalone server.
+/// Returns whether these are the settings of a standalone server.
 pub fn is_standalone(config: &crate::config::Config) -> bool {
     config.standalone.is_some()
 }

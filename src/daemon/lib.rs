@@ -3,11 +3,11 @@
 //!
 //! The crate `jangada-host` provides the process, with its settings, its data directory and its
 //! HTTP server. This crate gives it the file store as its state machine, and the two ways in which
-//! clients reach that over HTTP: jangada's own API (`api/`) and S3 (`s3/`).
+//! clients reach the store over HTTP: jangada's own API (`api/`) and S3 (`s3/`).
 //!
-//! The server's two actors, its connections and signal handling share the main thread. The disk and
-//! each HTTP worker have a thread of their own. Any exit that a signal did not cause is reported as
-//! a [`ServerError`], which has an exit code.
+//! The server's two actors (one for Raft, one for the state machine), its connections and signal
+//! handling share the main thread. The disk and each HTTP worker have a thread of their own. Any
+//! exit that a signal did not cause is reported as a [`ServerError`], which has an exit code.
 
 #![forbid(unsafe_code)]
 

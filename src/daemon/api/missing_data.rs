@@ -1,6 +1,9 @@
 //! Decides which requests the HTTP API serves while [the cluster's data is missing](MissingData),
 //! as when all servers have started on empty disks. Only the requests of a restore are served then,
 //! and those that prepare the cluster for a restore.
+//!
+//! A server that has started empty does not know at once whether data is missing. It must first
+//! consult the leader and the archive. The result is its `Verdict`, for which most requests wait.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,8 +20,10 @@ use super::router::ROUTER;
 use crate::api::headers::agent::is_up_to_0_1_2;
 use crate::missing_data::{MissingData, Verdict};
 
-/// The operations of the file API that neither show nor change files, and that a restore may need. A
-/// new access key is not among them: it would be gone once the volumes are mounted.
+/// The operations of the file API that neither show nor change files, and that a restore may need.
+///
+/// `create_key` is not among them. The data may be missing only because the servers' volumes are
+/// not mounted, and a new access key would vanish once the operator mounts them.
 const ADMINISTRATION: [&str; 16] = [
     "limits",
     "set_limits",
@@ -39,8 +44,8 @@ const ADMINISTRATION: [&str; 16] = [
 ];
 
 /// The operations with which a client up to release 0.1.2 plans a restore. Such a client does not
-/// send the header [`RESTORE`]. After planning, it begins an upload named `RESTORE_MARKER`, after
-/// which the server serves all requests.
+/// send the header [`RESTORE`]. After planning, it begins a placeholder upload whose name starts
+/// with `RESTORE_MARKER`. From then on, the server serves all requests.
 const PLANNING: [&str; 3] = ["list", "buckets", "bucket"];
 /// The response header that carries the bootstrap ID.
 const BOOTSTRAP_ID: &str = "x-jangada-founding";
@@ -48,8 +53,7 @@ const BOOTSTRAP_ID: &str = "x-jangada-founding";
 impl FileApi {
     /// Answers a request at a server that may not serve files yet.
     ///
-    /// An empty cluster does not know the tokens that the previous cluster created. So a 401
-    /// response also explains that the data is missing, rather than only that the token is wrong.
+    /// The request is either refused, or passed on to `answer`, whose response is then adjusted.
     pub(super) async fn answer_without_data(
         self: Rc<Self>,
         missing_data: Arc<MissingData>,
@@ -64,13 +68,17 @@ impl FileApi {
         let may_be_backup = is_up_to_0_1_2(&request) && request.path() == BUCKETS;
         let mut response = Self::answer(self, request, payload).await;
 
-        // An old client sends the same requests for a backup as for a restore, but a backup must
-        // not save the empty store. Only a backup checks that the buckets have the same bootstrap
-        // ID as the files, so removing that header stops just the backup.
+        // An old client sends the same requests for a backup as for planning a restore. The restore
+        // must work, but the backup must fail rather than save the empty store. Only a backup
+        // checks that the list of buckets came with the same bootstrap ID as the list of files. So
+        // removing that header makes the backup fail, and does not affect the restore.
         if may_be_backup && !missing_data.may_serve() {
             response.headers_mut().remove(BOOTSTRAP_ID);
         }
 
+        // An empty cluster does not know the tokens that the previous cluster created. So a 401
+        // response also explains that the data is missing, rather than only that the token is
+        // wrong.
         match missing_data.problem() {
             Some(problem) if has_body && response.status() == StatusCode::UNAUTHORIZED => {
                 let detail = format!(
@@ -83,40 +91,46 @@ impl FileApi {
         }
     }
 
-    /// Returns why a request is refused, if it is.
+    /// Returns the problem with which a request is refused, or `None` if it may be served.
     async fn refusal(&self, missing_data: &MissingData, request: &HttpRequest) -> Option<Problem> {
         let _in_flight = self.shared.begin(request);
         let found = ROUTER.find(request.method().as_str(), request.path(), request.query_string());
+        // `operation` is `None` if the request is not for the file API. It may then be for one of
+        // the routes that administer the cluster itself.
         let operation = found.and_then(Result::ok).map(|(route, _)| &route.operation);
 
-        // A request for a restore point must be refused, or a backup job would believe that all
-        // data is archived.
+        // A request to create a restore point must be refused, or a backup job would believe that
+        // all data is archived.
         let asks_for_point = request.method() == Method::POST && request.path() == ARCHIVE;
 
-        // Some requests pass without a verdict. The cluster's own routes (`None`) must work without
-        // a leader, which is when they are needed most. With a leader, their changes wait for the
-        // verdict only so that a revoked token cannot make one.
-        let is_harmless = match operation {
-            // A cluster at a low feature level cannot revoke tokens.
+        let skips_verdict = match operation {
+            // Before it reaches a verdict, the server repeats the earlier cluster's revocations of
+            // tokens. A cluster at a low feature level cannot do that until it is upgraded.
             Some(operation) => operation.name == "upgrade",
             None if asks_for_point => false,
+            // The cluster's own routes must work without a leader, which is when they are needed
+            // most. With a leader, a change waits for the verdict, but only so that it cannot be
+            // made with a token that the earlier cluster had revoked.
             None => {
                 request.method().is_safe()
                     || self.shared.config.tokens.is_none()
                     || self.shared.admin.leader().is_none()
             }
         };
-        if is_harmless {
+        if skips_verdict {
             return None;
         }
 
         let client = self.store.reader(Consistency::Linearizable);
         let verdict = missing_data.verdict(&client, preferred_wait(request)).await;
-        let is_allowed = operation.map_or(!asks_for_point, |it| helps_restore(request, it));
+        let is_allowed_without_data = match operation {
+            Some(operation) => helps_restore(request, operation),
+            None => !asks_for_point,
+        };
         let code = match verdict {
             Verdict::Serve => return None,
             Verdict::Undecided | Verdict::Stuck(_) => Code::Unavailable,
-            Verdict::Missing(_) if is_allowed => return None,
+            Verdict::Missing(_) if is_allowed_without_data => return None,
             // Clients do not retry after this code.
             Verdict::Missing(_) => Code::NotReady,
         };
@@ -124,12 +138,12 @@ impl FileApi {
     }
 }
 
-/// Whether a request belongs to a restore, or may be needed to prepare one.
+/// Returns whether a request belongs to a restore, or may be needed to prepare one.
 fn helps_restore(request: &HttpRequest, operation: &Operation) -> bool {
-    let leaves_marker = request.path().starts_with(&format!("{UPLOADS}/{RESTORE_MARKER}"));
+    let is_for_marker_upload = request.path().starts_with(&format!("{UPLOADS}/{RESTORE_MARKER}"));
 
     request.headers().contains_key(RESTORE)
         || ADMINISTRATION.contains(&operation.name)
-        || leaves_marker
+        || is_for_marker_upload
         || (is_up_to_0_1_2(request) && PLANNING.contains(&operation.name))
 }

@@ -51,7 +51,8 @@ pub(crate) struct FileApi {
     store: StoreClients,
     /// The S3 port, whose secret is needed to create access keys.
     s3: Option<Arc<S3Port>>,
-    /// The latest changes, while this worker has watches.
+    /// The buffer of recent file changes that this worker's watches share. `None` while the worker
+    /// has no watches.
     feed: RefCell<Option<Rc<Feed>>>,
     /// The cluster's feature level when this worker last asked for it. It never decreases.
     level: Cell<FeatureLevel>,
@@ -63,10 +64,18 @@ impl FileApi {
     pub(crate) fn new(worker: Worker, client: Client, s3: Option<Arc<S3Port>>) -> Self {
         let shared = Arc::clone(&worker.shared);
         let store = StoreClients::new(Arc::clone(&shared), client);
-        let level = Cell::new(FeatureLevel::FIRST);
-        Self { worker, shared, store, s3, feed: RefCell::default(), level, missing_data: None }
+        Self {
+            worker,
+            shared,
+            store,
+            s3,
+            feed: RefCell::default(),
+            level: Cell::new(FeatureLevel::FIRST),
+            missing_data: None,
+        }
     }
 
+    /// Makes the API refuse to serve files until `missing_data` allows it.
     pub(crate) fn guarded_by(self, missing_data: Arc<MissingData>) -> Self {
         Self { missing_data: Some(missing_data), ..self }
     }
@@ -86,6 +95,7 @@ impl FileApi {
         Ok((body.chunk(max_bytes + 1).await?, memory))
     }
 
+    /// Finds the route of a request, authorizes the request, and calls the route's handler.
     async fn answer(self: Rc<Self>, request: HttpRequest, payload: Payload) -> HttpResponse {
         let request = &request;
         let query = request.query_string();
@@ -100,12 +110,14 @@ impl FileApi {
         // The worker calls this handler after it has checked the sender and the parameters.
         let handle = async |auth: &AuthContext| {
             let (route, subject) = found?;
+            // This call only checks that the parameter `verbatim` is well-formed.
             is_verbatim(query)?;
 
-            // A server that may have missed a revocation asks the leader to confirm the token:
-            // before a change, and after a read. The server may catch up during one of the awaits
-            // below, when it has already accepted the token. So record now whether the token was in
-            // doubt.
+            // A request is *doubtful* if this server has accepted its token, but may have missed a
+            // revocation. The leader must then confirm the token: before a change, or after a read.
+            //
+            // Record the state before the first await. If the server catches up during an await,
+            // the request no longer looks doubtful, although its token was accepted on stale data.
             let was_doubtful = self.is_doubtful_change(request) || self.is_doubtful_read(request);
             let is_read = request.method().is_safe();
             if auth.token.as_ref().is_some_and(|token| token.scope().is_some()) {
@@ -114,7 +126,9 @@ impl FileApi {
             if (was_doubtful && !is_read) || self.is_doubtful_change(request) {
                 Box::pin(self.confirm_token(auth)).await?;
             }
+
             match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
+                // If full disks may have caused the problem, name them in the response.
                 Err(problem) => Err(Box::pin(self.with_full_disks(problem)).await),
                 Ok(response) if (was_doubtful && is_read) || self.is_doubtful_read(request) => {
                     Box::pin(self.confirm_token(auth)).await.map(|()| response)
@@ -140,10 +154,13 @@ impl Responder for FileApi {
         request: HttpRequest,
         payload: Payload,
     ) -> LocalFuture<'static, HttpResponse> {
-        let Some(missing_data) = self.missing_data.clone().filter(|it| !it.may_serve()) else {
-            return Box::pin(Self::answer(self, request, payload));
-        };
-        Box::pin(self.answer_without_data(missing_data, request, payload))
+        if let Some(missing_data) = self.missing_data.clone()
+            && !missing_data.may_serve()
+        {
+            return Box::pin(self.answer_without_data(missing_data, request, payload));
+        }
+        // This is the inherent method `answer` above, not a recursive call.
+        Box::pin(Self::answer(self, request, payload))
     }
 }
 

@@ -1,5 +1,8 @@
 //! Describes the parameters that the rows in `routes.rs` list. The descriptions are the text of the
-//! OpenAPI document.
+//! OpenAPI document, which omits the parameters that are marked as `unlisted`.
+//!
+//! The first argument of `in_path`, `in_query` and `in_header` is the parameter's name in a
+//! request. Several constants can have the same name, if routes give that name different meanings.
 
 use jangada_files::{FileName, MAX_PAGE, MAX_PARTS};
 use jangada_host::internal::{Kind, Parameter, in_header, in_path, in_query};
@@ -25,7 +28,8 @@ pub(crate) const TYPE: Parameter = in_query(
 );
 pub(crate) const METADATA: Parameter =
     in_query("meta.*", "An entry of user metadata.", Kind::Text).unlisted();
-// jangada's client sends these five to keep all attributes of a file, as a restore must.
+// The next five parameters are only for jangada's own client. With them, it can reproduce all
+// attributes of a file exactly, which a restore needs.
 pub(crate) const RAW_TYPE: Parameter =
     in_query("raw_type", "A media type that is stored unchecked.", Kind::Text).unlisted();
 pub(crate) const PACKED: Parameter =

@@ -12,6 +12,8 @@ use jangada_host::internal::{
 use super::FileApi;
 use super::parameters::*;
 
+/// The function that serves a route. `Call` has the request, its body and its authorization.
+/// `Subject` is what the path names, such as a file or an upload.
 pub(super) type Handler = for<'a> fn(&'a Rc<FileApi>, Call<'a>, &'a Subject) -> Reply<'a>;
 
 /// Errors of every operation that must reach the file store.
@@ -32,7 +34,8 @@ const KEY_CHANGES: &[Code] = &[
     Code::StoreFull,
 ];
 
-/// The answers of an operation that makes a new file.
+/// The responses of an operation that makes a new file, each as its status, its description and the
+/// type of its body.
 const CREATED: &[(&str, &str, Option<Media>)] = &[
     ("201", "The file was created", Some(Media::Json("FileMetadata"))),
     ("200", "An existing file was replaced", Some(Media::Json("FileMetadata"))),

@@ -16,7 +16,8 @@ pub(super) fn api(client: Client) -> Rc<FileApi> {
     with_admin(client).0
 }
 
-/// Returns the API of a server that has these limits, and has heard of this feature level.
+/// Returns the API of a server that has these limits, and that reports `level` as the cluster's
+/// feature level.
 pub(super) fn api_at(client: Client, limits: Limits, level: FeatureLevel) -> Rc<FileApi> {
     let shared = shared_with(limits, Arc::new(StubAdmin::at_level(level)));
     Rc::new(FileApi::new(Worker::new(shared), client, None))
@@ -29,7 +30,7 @@ pub(super) fn with_admin(client: Client) -> (Rc<FileApi>, Arc<StubAdmin>) {
     (Rc::new(FileApi::new(Worker::new(shared), client, None)), admin)
 }
 
-/// A sandbox with one server.
+/// Starts a sandbox with one server.
 pub(crate) fn sandbox() -> Sandbox {
     Sandbox::start(SandboxOptions { servers: 1, ..SandboxOptions::default() }).unwrap()
 }

@@ -1,5 +1,9 @@
 //! Adapts the body of a request to a source of chunks for the file store's client. If the request
-//! has an idempotency key, the content is also hashed as it passes, for the key's fingerprint.
+//! has an idempotency key, the content is also hashed as it passes. The store uses that hash to
+//! tell a retry from a different request with the same key.
+//!
+//! A body can be read in *pieces*, as they arrive from the network, or collected into chunks of
+//! `CHUNK_BYTES`.
 
 use std::io;
 
@@ -12,7 +16,7 @@ use prometheus_client::metrics::counter::Counter;
 
 use crate::clients::StoreClients;
 
-/// A body as the source of an upload.
+/// A request body from which the file store's client reads the content to upload.
 pub(crate) struct Upload {
     /// The first chunk, if it has been read already.
     pub(crate) first: Option<Bytes>,
@@ -37,6 +41,9 @@ impl Upload {
     /// whole content. Returns `None` if no hash was requested.
     pub(crate) async fn hash(&mut self) -> Result<Option<blake3::Hash>, Problem> {
         self.body.remove_limit();
+
+        // Pass a first chunk that is still waiting to the hasher, which may run on another thread.
+        // Then wait for the hasher to finish, and continue on this thread.
         if self.first.is_some() {
             self.next_chunk().await?;
         }
@@ -59,13 +66,16 @@ impl Upload {
         }
     }
 
+    /// Returns the next bytes of the body, and passes them to the hasher. Returns `None` at the end
+    /// of the body.
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         if let Some(hasher) = &mut self.hasher {
             hasher.ready().await.map_err(|error| not_hashed(&error))?;
         }
         let chunk = match self.first.take() {
             Some(first) => first,
-            // BLAKE3 is several times as fast on pieces that are aligned and large.
+            // Collect a whole chunk, because BLAKE3 is several times as fast on large, aligned
+            // input.
             None if self.hasher.is_some() => self.body.chunk(CHUNK_BYTES).await?,
             None => self.body.piece().await?,
         };
@@ -77,6 +87,7 @@ impl Upload {
     }
 }
 
+/// Returns the problem for a failure of the background hashing.
 fn not_hashed(error: &io::Error) -> Problem {
     Problem::new(Code::Overloaded, format!("{error}: send the request again"))
 }

@@ -1,9 +1,10 @@
 //! Keeps an empty volume from silently becoming a new cluster.
 //!
-//! Servers whose volumes are not mounted bootstrap a cluster without files. They cannot refuse to
-//! start, because a restore needs exactly such a cluster. So if the archive has restore points of
-//! an earlier cluster (a *predecessor*), the servers run, but serve no files until a restore
-//! begins. The store stays empty meanwhile, and an empty store gets no restore points.
+//! If the servers' volumes are not mounted, the servers find empty data directories, and bootstrap
+//! a new cluster without files. They cannot simply refuse to start, because a restore after a real
+//! loss needs exactly such an empty cluster. So if the archive has restore points of an earlier
+//! cluster (a *predecessor*), the servers run, but serve no files until a restore begins. The store
+//! stays empty meanwhile, and an empty store gets no restore points.
 //!
 //! A single empty server may just have a new disk, so the replicated state decides. A cluster is
 //! *in use*, and serves files, if it has a file, an upload, a restore or restore points of its own.
@@ -13,8 +14,17 @@
 //! Until the server knows that its cluster is in use, it is *in doubt*, and keeps a marker file in
 //! its data directory. So a restart changes nothing, even a restart without the archive.
 //!
-//! A [salvaged] server may have missed revocations, so it also waits for the archive before it
-//! serves files, but only briefly.
+//! The server's conclusion is its `Verdict`. `hosting.rs` runs these steps:
+//!
+//! 1. `before_start` withholds the files if the log is empty or the marker file exists, unless the
+//!    archive is empty too.
+//! 2. `decide` examines the store and the archive, and reaches the verdict.
+//! 3. If data is missing, `wait_for_restore` serves files again once a restore has begun.
+//! 4. `compare_with_predecessor` warns if the cluster is in use without its predecessor's files.
+//!
+//! A [salvaged] server may have missed that a token, an access key or public access was revoked. It
+//! looks for such revocations in the archive, in `catch_up_after_salvage`, and withholds its files
+//! meanwhile, but only briefly.
 
 mod not_restored;
 mod revocations;
@@ -58,9 +68,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ABSENT_ARCHIVE_PAUSE: Duration = Duration::from_secs(60);
 /// The longest that a request waits for a decision.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest that a checkup waits for the next checks of the file store.
+/// The longest that `refresh` delays a health report for `jangada doctor`.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The explanation for a client whose request is refused before the server has a verdict.
 const UNDECIDED: &str = "this server started with an empty data directory, and serves no files \
                          until it knows whether the cluster's data is missing";
 
@@ -88,7 +99,7 @@ pub(crate) struct MissingData {
     tokens: Option<Arc<Tokens>>,
     /// The archive, if the server has one.
     archive: OnceLock<(Archive, Identity)>,
-    /// Whether the server has started with [`FILE`].
+    /// Whether the server found or created the marker file, [`FILE`], when it started.
     has_started_in_doubt: AtomicBool,
     verdict: Mutex<Verdict>,
     /// Whether the verdict is [`Verdict::Serve`], so that requests need no lock.
@@ -100,7 +111,7 @@ pub(crate) struct MissingData {
     /// The record of a salvage, if the salvaged data still had to be compared with the archive when
     /// the server started.
     salvage: Option<SalvageRecord>,
-    /// Whether requests wait for that comparison.
+    /// Whether requests must wait until the salvaged data has been compared with the archive.
     awaits_comparison: AtomicBool,
 }
 
@@ -160,7 +171,7 @@ impl MissingData {
             return Ok(());
         }
 
-        // The first cluster of an archive has no predecessor, and need not wait for anything.
+        // If no cluster has written to the archive, there is no predecessor, so no data is missing.
         if let Ok(Ok(false)) = timeout(LISTING_TIMEOUT, archive.has_series()).await {
             if was_in_doubt {
                 self.remove_file(FILE).await;
@@ -169,8 +180,8 @@ impl MissingData {
             return Ok(());
         }
 
-        // The marker file must be durable before the first log entry, because that entry makes the
-        // directory look used.
+        // The marker file must be durable before the first log entry is written. After a crash, a
+        // server with a log but without the marker would believe that it has its data.
         if !was_in_doubt {
             let failed = |error| ServerError::System { what: "to store `started-empty`", error };
             self.directory.join(FILE).replace(FILE_TEXT).map_err(failed)?;
@@ -180,14 +191,16 @@ impl MissingData {
         Ok(())
     }
 
+    /// Stops serving files until there is a new verdict. Unlike `set`, this overrides `Serve`.
     fn withhold_files(&self) {
         *lock(&self.verdict) = Verdict::Undecided;
         self.may_serve.store(false, Relaxed);
     }
 
     /// After a salvage, repeats the revocations that the archive has but the salvaged data lacks.
-    /// The cluster has just survived a disaster, so it serves files even while the archive cannot
-    /// be read.
+    ///
+    /// Requests wait for at most one attempt at this. The cluster has just survived a disaster, so
+    /// it serves files even while the archive cannot be read.
     pub(crate) async fn catch_up_after_salvage(&self, admin: &dyn Admin, client: &Client) {
         let (Some(salvage), Some((archive, _))) = (&self.salvage, self.archive.get()) else {
             return;
@@ -196,16 +209,15 @@ impl MissingData {
             sleep(INTERVAL).await;
         }
 
-        // Requests wait only for the first comparison. If it is inconclusive, record which buckets
-        // are public now, so that a later comparison does not remove access that is granted from
-        // now on.
-        //
-        // The outcome is `Ok(true)` if the archive has a restore point of the old cluster, and
-        // `Ok(false)` if it has none.
+        // Compare the salvaged data with the archive. The outcome is `Ok(true)` if the archive has
+        // a restore point of the old cluster, and `Ok(false)` if it has none.
         let tokens = self.tokens.as_deref();
         let mut salvage = salvage.clone();
         let first = timeout(LISTING_TIMEOUT, salvage.compare(archive, tokens, admin, client)).await;
         let mut outcome = first.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+
+        // If the comparison has to be repeated later, record which buckets are public now. The
+        // later comparison can then keep any access that an administrator grants in the meantime.
         if outcome != Ok(true) && salvage.note_public_buckets(client).await.is_ok() {
             let record = salvage.clone();
             let directory = self.directory.clone();
@@ -213,16 +225,19 @@ impl MissingData {
             let write = move || _ = record.write(&directory);
             self.environment.threads.run_blocking(Box::new(write)).await;
         }
+
+        // Serve files from here on, whatever the outcome.
         self.awaits_comparison.store(false, Relaxed);
         self.set(Verdict::Serve);
 
-        // If the archive lacks the old cluster, it may be on a volume that is not mounted. Keep
-        // checking until an administrator has reviewed the access and dismissed the incident.
+        // If the archive has no restore point of the old cluster, the archive's own volume may not
+        // be mounted. Keep checking until an administrator has reviewed the access, and dismissed
+        // the incident that warns of lost revocations.
         loop {
             match outcome {
                 Ok(false) if may_lack_revocations(admin) => sleep(ABSENT_ARCHIVE_PAUSE).await,
                 Ok(_) => break,
-                // The archiver reports an archive that cannot be read.
+                // Do not log the error: the task that writes the archive reports it.
                 Err(_) => sleep(RETRY_PAUSE).await,
             }
             outcome = salvage.compare(archive, tokens, admin, client).await;
@@ -242,13 +257,16 @@ impl MissingData {
         }
     }
 
-    /// Returns what the operator should know about a cluster that serves files.
+    /// Returns a warning if the cluster serves files, but has not restored its predecessor's files.
     pub(crate) fn warning(&self) -> Option<String> {
         self.not_restored.warning()
     }
 
-    /// Returns the verdict for a request, and waits up to `wait` while there is none. This asks the
-    /// leader, because a restore may have just begun at another server.
+    /// Returns the verdict for a request. While the verdict is `Undecided`, this waits for up to
+    /// `wait`, and never longer than `DECISION_TIMEOUT`.
+    ///
+    /// It checks the store through the leader first, because a restore may have just begun at
+    /// another server.
     pub(crate) async fn verdict(&self, client: &Client, wait: Option<Duration>) -> Verdict {
         let decided = async {
             while !self.may_serve() {
@@ -264,29 +282,34 @@ impl MissingData {
         self.last_verdict()
     }
 
-    /// Waits briefly while data is missing, so that a checkup reflects a restore that has just
-    /// begun at another server.
+    /// Waits briefly while the verdict is `Missing`, before the server reports its health. A
+    /// restore may have just begun at another server, and this gives the background task time to
+    /// notice it.
     pub(crate) async fn refresh(&self) {
-        let noticed = async {
+        let until_not_missing = async {
             while matches!(self.last_verdict(), Verdict::Missing(_)) {
                 sleep(INTERVAL).await;
             }
         };
-        _ = timeout(REFRESH_TIMEOUT, noticed).await;
+        _ = timeout(REFRESH_TIMEOUT, until_not_missing).await;
     }
 
-    /// Waits for a verdict, and returns whether the cluster's data is missing.
+    /// Examines the store and the archive until it reaches a verdict. Returns whether the cluster's
+    /// data is missing.
     pub(crate) async fn decide(&self, admin: &dyn Admin, client: &Client) -> bool {
         if !self.has_started_in_doubt.load(Relaxed) {
             return false;
         }
 
         let examine = async {
-            // Wait until the store is known to be empty, and until this server has joined: it
-            // learns the bootstrap ID, which is part of the identity, from its first leader.
+            // Wait until this server has joined, and the cluster is known not to be in use. The
+            // cluster's identity in the archive includes the bootstrap ID, which the server learns
+            // from its first leader.
             while !has_joined(admin).await || self.check_use(admin, client).await != Some(false) {
                 sleep(INTERVAL).await;
             }
+
+            // The marker file may come from an earlier start, when the server still had an archive.
             let Some((archive, identity)) = self.archive.get() else {
                 return self.set(verdict_without_archive());
             };
@@ -340,8 +363,11 @@ impl MissingData {
         }
     }
 
-    /// Does the same as [`check_store`](Self::check_store), but also asks the other members about an
-    /// empty store.
+    /// Returns whether the cluster is in use, or `None` if that is not known yet. If it is in use,
+    /// the verdict becomes `Serve`.
+    ///
+    /// If [`check_store`](Self::check_store) finds the store empty, this also asks the other
+    /// members whether one of them knows that the cluster needs no restore.
     async fn check_use(&self, admin: &dyn Admin, client: &Client) -> Option<bool> {
         let is_in_use = self.check_store(client).await? || admin.has_peer_with_data().await.ok()?;
         if is_in_use {
@@ -369,7 +395,8 @@ impl MissingData {
         Some(is_in_use)
     }
 
-    /// Repeats the predecessors' revocations in this empty cluster, and returns the verdict on it.
+    /// Repeats the predecessors' revocations in this empty cluster, and returns whether their
+    /// restore points make its verdict `Missing` or `Serve`.
     async fn examine_archive(
         &self,
         archive: &Archive,
@@ -402,6 +429,7 @@ impl MissingData {
         *verdict = new;
     }
 
+    /// Durably removes a file from the data directory. A failure is only logged.
     async fn remove_file(&self, name: &'static str) {
         let directory = self.directory.clone();
         let remove = move || {
@@ -417,7 +445,8 @@ impl MissingData {
     }
 }
 
-/// Returns `Missing`, unless the predecessors' last restore points have no files to restore.
+/// Returns `Missing` if the last restore point of any predecessor has files, or if a corrupted
+/// catalogue may hide such a restore point. Otherwise returns `Serve`.
 fn verdict_on(predecessors: &Predecessors) -> Verdict {
     let mut summaries = predecessors.last_points.iter().map(|point| &point.summary);
     let example = match summaries.find(|summary| summary.files > 0) {
@@ -445,13 +474,14 @@ fn unreadable(error: &jangada_client::Error) -> String {
     format!("the archive cannot be read: {error}")
 }
 
-/// Whether an open incident says that revoked access may have come back.
+/// Returns whether an incident that the operator has not dismissed says that revoked access may
+/// have come back.
 fn may_lack_revocations(admin: &dyn Admin) -> bool {
     let incidents = admin.open_incidents().map(OpenIncidents::all).unwrap_or_default();
     incidents.iter().any(|incident| incident.kind == IncidentKind::AccessMayBeBack)
 }
 
-/// Whether this server takes part in its cluster and has applied an entry.
+/// Returns whether this server takes part in its cluster and has applied an entry.
 async fn has_joined(admin: &dyn Admin) -> bool {
     admin.status().await.is_ok_and(|status| !status.recovering && status.last_applied > 0)
 }
@@ -463,6 +493,7 @@ fn first_of(prefix: &str) -> Selection {
     selection
 }
 
+/// Returns whether there is an unfinished multipart upload whose name begins with `prefix`.
 async fn has_upload(client: &Client, prefix: &str) -> Result<bool, ClientError> {
     match client.multiparts(first_of(prefix), None).await {
         // The leader runs a release that predates multipart uploads.
@@ -473,10 +504,13 @@ async fn has_upload(client: &Client, prefix: &str) -> Result<bool, ClientError> 
 
 /// Returns whether a restore runs, or was interrupted.
 async fn is_restoring(client: &Client) -> Result<bool, ClientError> {
+    // A restore that has ended with failures keeps its record, but does not count. A restore can
+    // also mark itself as unfinished with a placeholder upload.
     let has_record = restores(client).await?.iter().any(|restore| restore.failures == 0);
     Ok(has_record || has_upload(client, RESTORE_MARKER).await?)
 }
 
+/// Returns the store's records of unfinished restores.
 async fn restores(client: &Client) -> Result<Vec<Procedure>, ClientError> {
     let mut all = procedures(client).await?;
     all.retain(|procedure| procedure.name.starts_with(RESTORE_PROCEDURE));

@@ -19,10 +19,11 @@ use super::is_restoring;
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two checks of the archive, while there is reason to warn.
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(3600);
-/// The pause after the archive could not be read. The archiver reports that.
+/// The pause after the archive could not be read. The error is not logged here, because the task
+/// that writes the archive reports it.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// The warning of one server.
+/// Holds this server's current warning that the predecessor's files were not restored, if any.
 #[derive(Default)]
 pub(super) struct NotRestored {
     warning: Mutex<Option<String>>,
@@ -33,15 +34,18 @@ impl NotRestored {
         lock(&self.warning).clone()
     }
 
-    /// Keeps the warning up to date. Returns once there is no unrestored restore point, or most of
-    /// it has been restored.
+    /// Keeps the warning up to date. `identity` names this cluster in the archive.
+    ///
+    /// Returns once there is no reason to warn: either the archive has no predecessor whose files
+    /// are lacking, or the store has grown to more than half the size of its last restore point.
     pub(super) async fn watch(&self, archive: &Archive, identity: &str, client: &Client) {
         loop {
             match archive.unrestored_point(identity).await {
                 Ok(None) => break,
                 Ok(Some(point)) => {
-                    let restored = self.warn_until_restored(&point, client);
-                    if timeout(ARCHIVE_INTERVAL, restored).await.is_ok() {
+                    // After the timeout, the loop consults the archive again.
+                    let until_restored = self.warn_until_restored(&point, client);
+                    if timeout(ARCHIVE_INTERVAL, until_restored).await.is_ok() {
                         break;
                     }
                 }
@@ -59,9 +63,10 @@ impl NotRestored {
                     return;
                 }
 
-                // `doctor` has another finding for a restore that is not finished.
+                // Do not warn during an unfinished restore, which `jangada doctor` reports anyway.
                 if let Ok(is_restoring) = is_restoring(client).await {
-                    self.set((!is_restoring).then(|| warning_about(point)));
+                    let warning = if is_restoring { None } else { Some(warning_about(point)) };
+                    self.set(warning);
                 }
             }
             sleep(STORE_INTERVAL).await;

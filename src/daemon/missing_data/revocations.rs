@@ -1,8 +1,10 @@
 //! Makes an empty cluster repeat the revocations of its *predecessors*, the earlier clusters in its
 //! archive.
 //!
-//! The token file, the settings and old backups outlive a lost data directory, but the revocations
-//! do not. Without this module, revoked tokens and access would be valid again.
+//! A *revocation* withdraws a token, an access key, or public access to a bucket. It is stored in
+//! the cluster, and so is lost with the data directories. But the places that granted the access
+//! survive: the token file, the settings and old backups. Without this module, they would grant it
+//! again.
 //!
 //! If a predecessor revoked an administrator token of the token file, nobody might be left to run
 //! the restore. The cluster then also accepts the administrator tokens that this predecessor had.
@@ -28,14 +30,16 @@ use crate::queries::{self, unless_refused};
 /// The author of these changes in the audit log.
 pub(super) const AUTHOR: &str = "archive";
 
-/// Takes over the revocations of these restore points, which are ordered from newest to oldest. All
-/// servers may do this concurrently.
+/// Takes over the revocations in `points`, the last restore point of each predecessor, ordered from
+/// newest to oldest. `tokens` is `None` if authentication is off. All servers may do this
+/// concurrently.
 pub(super) async fn inherit(
     points: &[Point],
     tokens: Option<&Tokens>,
     admin: &dyn Admin,
     client: &Client,
 ) -> Result<(), String> {
+    // Read the credentials and settings that each restore point has saved.
     let mut saved = Vec::new();
     for point in points {
         match point.settings().await {
@@ -49,21 +53,22 @@ pub(super) async fn inherit(
                     incidents.record(incident);
                 }
             }
-            found => saved.push(found.map_err(|it| unreadable(&it))?),
+            result => saved.push(result.map_err(|error| unreadable(&error))?),
         }
     }
 
+    // Revoke the tokens of the token file that any predecessor had revoked.
     if let Some(tokens) = tokens {
         let token_lists = Vec::from_iter(saved.iter().map(|it| it.credentials.tokens.clone()));
         repeat(&token_lists, &tokens.in_file(), tokens, client).await?;
     }
 
-    // Record the other revocations of the newest cluster only, because it may have granted again
-    // what an older one had revoked.
+    // Take all other revocations only from the newest predecessor, because it may have granted
+    // again what an older predecessor had revoked.
     let level = admin.level().await.map_err(|_| "the feature level is not known yet".to_owned())?;
     let supports_records = FeatureLevel::new(level.level) >= FeatureLevel::RECOVERY;
     if supports_records && let Some(newest) = saved.first() {
-        let recorded = remember(newest, tokens, client).await;
+        let recorded = record_revocations(newest, tokens, client).await;
         recorded
             .map_err(|it| format!("the earlier cluster's revocations cannot be stored: {it}"))?;
     }
@@ -72,7 +77,7 @@ pub(super) async fn inherit(
 
 /// Records a predecessor's revocations in this cluster, so that neither an older backup nor a
 /// setting can grant that access again.
-async fn remember(
+async fn record_revocations(
     saved: &StoreSettings,
     tokens: Option<&Tokens>,
     client: &Client,
@@ -82,6 +87,8 @@ async fn remember(
     // Record the revocations that this cluster lacks, including those of public access to buckets.
     let mut wanted = Vec::from_iter(saved.revocations.records());
     for (name, settings) in &saved.buckets {
+        // A command may have removed all public access to the bucket. Or it may have limited the
+        // public access that the setting `buckets` had granted.
         if settings.was_made_private() {
             wanted.push(Revocation::PublicAccess(name.clone()));
         } else if settings.was_declared_public() && !settings.lets_everybody_read("") {
@@ -98,8 +105,10 @@ async fn remember(
     let Some(tokens) = tokens else { return Ok(()) };
     let found = client.query(Query::Tokens { known: None }).await?;
     let Answer::Tokens { tokens: present, .. } = found.answer else { return Ok(()) };
-    for token in saved.credentials.tokens.iter().filter(|it| it.is_revoked && it.created.is_some())
-    {
+    // Only a token that was created through the API has a creation time.
+    let revoked_api_tokens =
+        saved.credentials.tokens.iter().filter(|token| token.is_revoked && token.created.is_some());
+    for token in revoked_api_tokens {
         if present.iter().all(|it| it.hash != token.hash) {
             let token = Box::new(token.clone());
             let administrators = administrators_in_file(tokens);
@@ -109,13 +118,15 @@ async fn remember(
     Ok(())
 }
 
+/// Returns the hashes of the administrator tokens in the token file. The store needs them to check
+/// that a revocation leaves an administrator, because it cannot see that file.
 fn administrators_in_file(tokens: &Tokens) -> Vec<String> {
     let administrators = tokens.in_file().into_iter().filter(BearerToken::is_administrator);
     administrators.map(|token| token.hash).collect()
 }
 
-/// Revokes each of the `accepted` tokens that is revoked in `saved`, which has the tokens of each
-/// predecessor.
+/// Revokes each of the `accepted` tokens that a predecessor had revoked. `saved` has one list of
+/// tokens for each predecessor, beginning with the newest.
 pub(super) async fn repeat(
     saved: &[Vec<BearerToken>],
     accepted: &[BearerToken],
@@ -147,8 +158,8 @@ impl Changes {
         let is_revoked = |token: &&BearerToken| revoked_hashes.contains(&token.hash);
         let revoked = Vec::from_iter(in_file.iter().filter(is_revoked).cloned());
 
-        // Take over administrators only from the newest predecessor that has revoked an
-        // administrator of this same token file.
+        // Find the newest predecessor that revoked an administrator token of this token file. Its
+        // remaining administrator tokens become the successors.
         let is_lost_administrator = |token: &BearerToken| {
             token.is_revoked
                 && revoked.iter().any(|own| own.hash == token.hash && own.is_administrator())
@@ -166,11 +177,13 @@ impl Changes {
         for mut token in self.successors {
             token.created = None;
             match writer.propose(Command::AddToken { token: Box::new(token) }).await {
-                // The operator has revoked or replaced the token since this cluster first started.
+                // A refusal means that the operator has revoked or replaced the token since this
+                // cluster first started, so skip the token.
                 Ok(_) | Err(ClientError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
         }
+
         for token in self.revoked {
             // No finding: this removes access that an administrator had removed.
             log::warn!("revoking the token `{}`, as the earlier cluster had done", token.name);
@@ -179,8 +192,8 @@ impl Changes {
             writer.propose(Command::RevokeToken { token, administrators }).await?;
         }
 
-        // Refresh this server's copy now, so that the next request does not depend on when the
-        // server applies those entries.
+        // Refresh this server's copy of the tokens from the leader. Otherwise the server would keep
+        // accepting the revoked tokens until it has applied those commands itself.
         let found = client.query(Query::Tokens { known: None }).await?;
         if let Answer::Tokens { tokens: replicated, .. } = found.answer {
             tokens.set_replicated(found.index.0, &replicated);

@@ -1,9 +1,10 @@
 //! These handlers acquire, renew and release locks, and report who holds one. A lock is a file with
 //! a TTL. A request may wait in a queue until the lock is free.
 //!
-//! A retry of a request must find the lock that an earlier attempt acquired. With an idempotency
-//! key, all attempts therefore derive the same UUID for the lock's file, and number their commands
-//! in the same way (see `Claim`).
+//! A client that gets no response sends its HTTP request again. Each sending is an *attempt*. A
+//! later attempt must find the lock that an earlier attempt acquired, or the client would wait for
+//! its own lock. If the request has an idempotency key, all its attempts therefore derive the same
+//! UUID for the lock's file, and number their commands in the same way (see `Acquisition`).
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -43,7 +44,7 @@ use crate::api::watch::freshness::NOTHING;
 /// the request has an idempotency key, each of these commands gets the next serial number under
 /// that key. A retry goes through the same serial numbers, so the store replays the answers that
 /// the earlier attempts got.
-struct Claim<'a> {
+struct Acquisition<'a> {
     api: &'a FileApi,
     request: &'a HttpRequest,
     name: &'a FileName,
@@ -57,7 +58,7 @@ struct Claim<'a> {
     key: Cell<Option<IdempotencyKey>>,
 }
 
-/// The outcome of one command of a [`Claim`].
+/// The outcome of one command of an [`Acquisition`].
 enum Step {
     /// The request holds the lock, with a full TTL.
     Held(LockInfo),
@@ -87,10 +88,13 @@ const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Deserialize)]
 #[serde(default)]
 pub(crate) struct LockParameters {
+    /// How long the lock lasts without a renewal.
     #[serde(deserialize_with = "duration")]
     ttl: Duration,
+    /// How long the request waits for the lock to be free.
     #[serde(deserialize_with = "duration")]
     wait: Duration,
+    /// Whether to replace any lock or file that has the name.
     replace: bool,
 }
 
@@ -127,6 +131,7 @@ impl FileApi {
         let sender = Sender::of(request, auth, fence::token(request)?)?;
         let limits = &self.shared.config.limits;
         let mut body = Body::new(request, payload, limits, MAX_VALUE_BYTES as u64)?;
+        // Asking for one byte more than the limit reads the whole body, or fails.
         let value = body.chunk(MAX_VALUE_BYTES + 1).await?;
 
         // With an idempotency key, every attempt derives the same UUID.
@@ -136,12 +141,12 @@ impl FileApi {
         };
         let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
         let key = Cell::new(sender.request_id.map(|request_id| request_id.key_for_lock(uuid)));
-        let claim = Claim { api: self, request, name, uuid, command, value, key };
+        let acquisition = Acquisition { api: self, request, name, uuid, command, value, key };
 
         // A request that replaces the current holder has nothing to wait for.
         let wait = if replace { Duration::ZERO } else { wait };
-        let lock = claim.acquire_or_record_refusal(wait).await?;
-        Ok(json(HttpResponse::Created(), &holder(name, &lock, &claim.value)))
+        let lock = acquisition.acquire_or_record_refusal(wait).await?;
+        Ok(json(HttpResponse::Created(), &holder(name, &lock, &acquisition.value)))
     }
 
     /// Responds with the holder of a lock. With `wait`, the response is delayed until the lock has
@@ -166,12 +171,16 @@ impl FileApi {
         // out.
         loop {
             let (answer, is_wait_over) = match (self.occupant(request, name).await?, token) {
+                // The lock is held. A request without `If-Lock` has waited for exactly this. A
+                // request whose `If-Lock` names this lock keeps waiting for the lock to be lost.
                 (Occupant::Lock(lock, value), _) if token.is_none_or(|it| it == lock.token) => {
                     (Ok(json(HttpResponse::Ok(), &holder(name, &lock, &value))), token.is_none())
                 }
+                // The lock that `If-Lock` names is gone.
                 (_, Some(token)) => {
                     return Err(ClientError::from(Refusal::LockLost { token }).into());
                 }
+                // There is no lock, so the request keeps waiting for a holder.
                 (_, None) => {
                     let detail =
                         format!("nobody holds the lock `{}`", name.as_str().escape_debug());
@@ -192,11 +201,13 @@ impl FileApi {
         }
     }
 
+    /// Restores the full TTL of the lock that `If-Lock` names.
     pub(crate) async fn renew(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
         self.sessionless(request).renew(fence::required(request)?).await?;
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Releases the lock that `If-Lock` names.
     pub(crate) async fn release(
         &self,
         request: &HttpRequest,
@@ -207,11 +218,14 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
-    /// Mixes the bootstrap ID into a uuid that was derived from a request. The uuid becomes part of
-    /// an ETag, which must not recur if the cluster is bootstrapped again.
+    /// Mixes the bootstrap ID into a UUID that was derived from a request.
+    ///
+    /// The UUID becomes part of the ETag of the lock's file. Without the bootstrap ID, the same
+    /// request could produce the same ETag in a cluster that has been bootstrapped again.
     async fn with_bootstrap_id(&self, uuid: Uuid) -> Result<Uuid, Problem> {
         if self.shared.admin.founding().is_none() && self.shared.admin.leader().is_none() {
-            // A new server learns the bootstrap ID from its first leader. This query waits for one.
+            // A new server learns the bootstrap ID from its first leader. This query serves only to
+            // wait until there is a leader.
             self.store.reader(Consistency::Linearizable).query(NOTHING).await?;
         }
         let bits = uuid.as_u128() ^ self.shared.admin.founding().unwrap_or_default().as_u128();
@@ -247,14 +261,14 @@ impl FileApi {
     ) -> Result<(OwnedSemaphorePermit, Option<Waiting>), Problem> {
         let detail =
             "the wait was cancelled, because the client has closed its side of the connection";
-        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
-        let waiting =
-            requests.map(|it| it.wait().ok_or_else(|| Problem::new(Code::Incomplete, detail)));
+        let tracker = request.conn_data::<Rc<RequestTracker>>().cloned();
+        let waiting = tracker
+            .map(|tracker| tracker.wait().ok_or_else(|| Problem::new(Code::Incomplete, detail)));
         Ok((self.shared.acquire_wait(wait)?, waiting.transpose()?))
     }
 }
 
-impl Claim<'_> {
+impl Acquisition<'_> {
     /// [Acquires](Self::acquire_within) the lock. If the request gives up, it logs the refusal
     /// under its idempotency key, so that a delayed attempt does not acquire a lock that nobody
     /// waits for.
@@ -265,13 +279,16 @@ impl Claim<'_> {
                 Err(problem) if matches!(problem.code, Code::LockHeld | Code::NameExists) => {
                     problem
                 }
-                decided => return decided,
+                result => return result,
             };
+
             let Some(key) = self.key.get() else { return Err(problem) };
             let client = self.api.writer(self.request)?.with_key(key);
-            // Normally `step` fails here with the logged refusal. If it does not, another attempt
-            // has already used this serial number, and this attempt follows its outcome.
-            if let Step::Held(lock) = self.step(client.decline(to_refusal(&problem)).await).await? {
+            // Normally `decline` logs the refusal, and `interpret` returns it as an error. But if
+            // another attempt has already used this serial number, `decline` returns the answer
+            // that the other attempt got, and this attempt continues from that answer.
+            let result = client.decline(to_refusal(&problem)).await;
+            if let Step::Held(lock) = self.interpret(result).await? {
                 return Ok(lock);
             }
         }
@@ -283,37 +300,41 @@ impl Claim<'_> {
         let waiting =
             if wait.is_zero() { None } else { Some(self.api.wait(self.request, Wait::Lock)?) };
         let until = Instant::now() + wait;
-        let mut place = None;
+        let mut queue_position = None;
         let client = self.api.sessionless(self.request);
         loop {
+            // Wait until this request is first in the queue and the lock is free, or time is up.
             if waiting.is_some() {
                 tokio::select! {
                     biased;
-                    turn = client.wait_for_turn(self.name.as_str(), &mut place) => turn?,
+                    turn = client.wait_for_turn(self.name.as_str(), &mut queue_position) => turn?,
                     () = sleep_until(until) => {}
-                    ended = self.until_waiting_is_useless() => return ended,
+                    result = self.until_waiting_is_useless() => return result,
                 }
             }
-            if let Some(lock) = self.attempt().await? {
+
+            if let Some(lock) = self.try_acquire().await? {
                 return Ok(lock);
             }
+
+            // The name is taken, but perhaps by a lock that an earlier attempt acquired.
             let occupant = self.api.occupant(self.request, self.name).await?;
             if let Some(lock) = self.reclaim(&occupant).await? {
                 return Ok(lock);
             }
             if Instant::now() >= until {
-                return Err(held(self.name, &occupant));
+                return Err(lock_held(self.name, &occupant));
             }
         }
     }
 
     /// Sends `Acquire` commands until one of them decides the outcome. Returns `None` if the name
     /// is taken.
-    async fn attempt(&self) -> Result<Option<LockInfo>, Problem> {
+    async fn try_acquire(&self) -> Result<Option<LockInfo>, Problem> {
         let client = self.api.writer(self.request)?;
         loop {
             let key = self.key.get();
-            let done = match (client.request(self.command.clone(), &self.value, key).await, key) {
+            let result = match (client.request(self.command.clone(), &self.value, key).await, key) {
                 // The lock was created by this log entry, not replayed from an earlier attempt, so
                 // its TTL is full and it needs no renewal.
                 (Ok(ClientResponse { index, answer: Answer::Acquired { lock, .. } }), _)
@@ -327,9 +348,9 @@ impl Claim<'_> {
                     Err(full @ ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. })),
                     Some(key),
                 ) => client.with_key(key).recall().await.unwrap_or(Err(full)),
-                (done, _) => done,
+                (result, _) => result,
             };
-            match self.step(done).await? {
+            match self.interpret(result).await? {
                 Step::Held(lock) => return Ok(Some(lock)),
                 Step::Taken => return Ok(None),
                 Step::Outdated => {}
@@ -339,9 +360,12 @@ impl Claim<'_> {
 
     /// Interprets the answer to a command, and advances the idempotency key to the next serial
     /// number. The answer may be a replay of an earlier attempt's answer.
-    async fn step(&self, done: Result<ClientResponse, ClientError>) -> Result<Step, Problem> {
+    async fn interpret(
+        &self,
+        result: Result<ClientResponse, ClientError>,
+    ) -> Result<Step, Problem> {
         let mut next_serial = self.key.get().map_or(0, |key| key.serial + 1);
-        let step = match done.map(|done| done.answer) {
+        let step = match result.map(|response| response.answer) {
             Ok(Answer::Acquired { lock, .. }) => {
                 // A replayed answer may be old, so renew the lock to restore its full TTL.
                 self.renewed(lock.token).await?.map_or(Step::Outdated, Step::Held)
@@ -368,7 +392,7 @@ impl Claim<'_> {
     async fn reclaim(&self, occupant: &Occupant) -> Result<Option<LockInfo>, Problem> {
         match occupant {
             Occupant::Lock(lock, _) if lock.uuid == self.uuid => self.renewed(lock.token).await,
-            Occupant::File => Err(no_lock(self.name)),
+            Occupant::File => Err(not_a_lock(self.name)),
             _ => Ok(None),
         }
     }
@@ -430,7 +454,7 @@ fn holder(name: &FileName, lock: &LockInfo, value: &[u8]) -> Holder {
 }
 
 /// Returns the problem for a lock that somebody else holds.
-fn held(name: &FileName, occupant: &Occupant) -> Problem {
+fn lock_held(name: &FileName, occupant: &Occupant) -> Problem {
     let whom = match occupant {
         Occupant::Lock(_, value) if !value.is_empty() => {
             format!("`{}`", String::from_utf8_lossy(value).escape_debug())
@@ -442,7 +466,7 @@ fn held(name: &FileName, occupant: &Occupant) -> Problem {
 }
 
 /// Returns the problem for a name that belongs to an ordinary file.
-fn no_lock(name: &FileName) -> Problem {
+fn not_a_lock(name: &FileName) -> Problem {
     let detail = format!(
         "`{}` is a file without a time to live, not a lock: delete it, or choose another name",
         name.as_str().escape_debug()
@@ -450,7 +474,7 @@ fn no_lock(name: &FileName) -> Problem {
     Problem::new(Code::NameExists, detail)
 }
 
-/// Deserializes a query parameter such as `10s`, up to the longest TTL.
+/// Deserializes a duration such as `10s` from a query parameter. Fails if it exceeds `MAX_TTL`.
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
     match jangada_text::duration(&String::deserialize(from)?).map_err(de::Error::custom)? {
         time if time <= jangada_files::MAX_TTL => Ok(time),

@@ -18,6 +18,7 @@ use crate::api::headers::prefer::with_wait;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct FolderSizeParameters {
+    /// The name prefix of the files that are counted.
     prefix: String,
     after: Option<String>,
     consistency: Consistency,
@@ -47,6 +48,7 @@ impl FileApi {
         Ok(json(HttpResponse::Ok(), &overview))
     }
 
+    /// Responds with the size of the files whose names begin with the parameter `prefix`.
     pub(crate) async fn folder_size(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
         let FolderSizeParameters { prefix, after, consistency } = query::from_request(request)?;
         let found = with_wait(self.reader(request, consistency), request)
@@ -67,12 +69,13 @@ impl FileApi {
             .query(Query::Locks { after })
             .await?;
         let Answer::Locks { locks, more } = found.answer else { return Err(unexpected()) };
-        let holder = |Excerpt { file, bytes, .. }| {
+
+        let to_holder = |Excerpt { file, bytes, .. }| {
             file.lock.map(|lock| {
                 Holder::new(file.info.name.as_str().to_owned(), &bytes, lock.token, lock.ttl)
             })
         };
-        let locks: Vec<_> = locks.into_iter().filter_map(holder).collect();
+        let locks: Vec<_> = locks.into_iter().filter_map(to_holder).collect();
         let next = if more { locks.last().map(|lock| lock.token.index()) } else { None };
         self.large_json(token, &HolderPage { locks, next })
     }

@@ -1,5 +1,7 @@
-//! This handler predicts the effects of writes that a client plans, and what would obstruct them.
-//! It changes nothing.
+//! The handler of `POST /v1/plan`, which is a dry run for writes. The client describes the files
+//! that it intends to write. The response, the *plan*, predicts the effects of those writes, and
+//! lists the *obstacles* that would make them fail, such as full disks. The handler changes
+//! nothing.
 //!
 //! The handler reads the settings of buckets and the usage of the store regardless of the sender's
 //! scope (the name prefixes that its token may access). The response only covers names in that
@@ -18,10 +20,11 @@ use crate::api::headers::prefer::with_wait;
 use crate::queries::{configured_buckets, unless_refused};
 
 impl FileApi {
+    /// Responds with the plan for the writes that the request body describes.
     pub(crate) async fn plan(&self, call: Call<'_>) -> Result<HttpResponse, Problem> {
         let Call { request, payload, auth } = call;
         let token = auth.token.as_deref();
-        let wanted: PlanRequest = {
+        let writes: PlanRequest = {
             let (body, _memory) = self.large_body(request, payload, token, MAX_PLAN_BYTES).await?;
             parse_json(&body)?
         };
@@ -34,17 +37,19 @@ impl FileApi {
             facts.scope = Scope::new(scope).prefixes().map(str::to_owned).collect();
         }
 
-        // The settings and the usage are read without the sender's scope, but the stored file is
-        // read within it.
+        // Read the buckets' settings and the store's usage, regardless of the sender's scope.
         let store = with_wait(self.store.reader(Consistency::Linearizable), request);
         if self.has_level(FeatureLevel::BUCKET_SETTINGS).await? {
             facts.buckets = configured_buckets(&store).await?;
         }
         facts.level = self.level.get();
-        if wanted.is_upload || wanted.growth.is_some() {
+        if writes.is_upload || writes.growth.is_some() {
             facts.limits = unless_refused(store.capacity().await)?.map(Into::into);
         }
-        if let Some(name) = &wanted.stored
+
+        // The request may name a file that is already stored, to learn which rules of its bucket
+        // apply. Look that file up within the sender's scope. A lock does not count as a file.
+        if let Some(name) = &writes.stored
             && !facts.buckets.is_empty()
         {
             let scoped = with_wait(self.reader(request, Consistency::Linearizable), request);
@@ -53,12 +58,14 @@ impl FileApi {
         }
 
         // Make the plan, and add an obstacle if the disks lack the space for it.
-        let mut plan = facts.judge(&wanted);
-        if let Some(growth) = wanted.growth.filter(|it| it.disk_bytes > 0)
+        let mut plan = facts.judge(&writes);
+        // With `true`, `lack_of_space` counts the space that servers are about to free as free.
+        if let Some(growth) = writes.growth
+            && growth.disk_bytes > 0
             && let Some(disks) = self.shared.admin.lack_of_space(growth.disk_bytes, true).await?
         {
             let size = ByteSize(growth.disk_bytes);
-            // A token with a scope is told nothing about the servers.
+            // A token with a scope must learn nothing about the servers, so omit the list of disks.
             let disks = if facts.scope.is_empty() { format!(" ({disks})") } else { String::new() };
             plan.obstacles.push(format!("{size} do not fit{disks}: enlarge the disks"));
         }

@@ -1,8 +1,8 @@
 //! These handlers read files: their contents or ranges of them, their metadata, and listings. A
 //! file can be read as it is now, or as it was at an earlier log index.
 //!
-//! A leader that predates file attributes does not support the queries for them, so the handlers
-//! fall back to the older queries.
+//! A leader whose release predates file attributes refuses the newer queries as `Malformed`. The
+//! handlers then fall back to the older queries.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -47,6 +47,7 @@ struct Found {
     stat: Stat,
     /// The offset of `loaded` in the file.
     offset: u64,
+    /// The bytes that were fetched together with the metadata. There may be none.
     loaded: Bytes,
     /// The log index at which the query was answered.
     index: u64,
@@ -62,9 +63,10 @@ struct Described {
 
 /// The number of entries in a page, if the request has no `limit`.
 const DEFAULT_PAGE_SIZE: u64 = 100;
-/// The most corrupted files that are looked up for a page, including those in its folders.
-const MAX_MARKED: usize = 100_000;
-/// The blake3 hash of a content.
+/// The maximum number of corrupted files that are looked up for one page of a listing. The lookup
+/// covers the page's whole range of names, so it also finds files inside the listed folders.
+const MAX_CORRUPTED_PER_PAGE: usize = 100_000;
+/// The BLAKE3 hash of the file's whole content.
 const HASH: HeaderName = HeaderName::from_static("x-jangada-hash");
 /// The BLAKE3 hash of the bytes in a response, which may be a range of the content.
 const BODY_HASH: &str = "x-jangada-body-hash";
@@ -73,9 +75,12 @@ const BODY_HASH: &str = "x-jangada-body-hash";
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Get {
+    /// Read the file as it was after the log entry with this index.
     at: Option<u64>,
     consistency: Consistency,
+    /// Whether the name in the path may also be a UUID.
     by: By,
+    /// Whether a follower redirects the request to the leader.
     redirect: bool,
 }
 
@@ -83,12 +88,18 @@ pub(crate) struct Get {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Describe {
+    /// Describe the file as it was after the log entry with this index.
     at: Option<u64>,
     consistency: Consistency,
+    /// Whether the name in the path may also be a UUID.
     by: By,
+    /// Whether to list the parts of a file that came from a multipart upload.
     layout: bool,
+    /// Whether to include the author of the last change.
     author: bool,
+    /// The offset from which `VERIFIED_BYTES` of the content are checked for corruption.
     verify: Option<u64>,
+    /// Whether a follower redirects the request to the leader.
     redirect: bool,
 }
 
@@ -106,6 +117,9 @@ pub(crate) struct List {
 
 impl FileApi {
     /// Answers `GET` and `HEAD` for the content of a file.
+    ///
+    /// The content is read in *pages*, one per query. A body that fits in the first page is sent
+    /// from a buffer, and a longer body is streamed.
     pub(crate) async fn get(
         &self,
         request: &HttpRequest,
@@ -118,20 +132,21 @@ impl FileApi {
         let with_body = request.method() != Method::HEAD;
 
         // Ranges are defined for `GET` alone (RFC 9110, section 14.2).
-        let wanted = requested_range(request.headers()).filter(|_| with_body);
-        let (offset, max_length) = bounds_of(wanted.as_ref());
+        let wanted_range = if with_body { requested_range(request.headers()) } else { None };
+        let (offset, max_length) = bounds_of(wanted_range.as_ref());
 
         // Fetch the first page together with the metadata, unless the response may have no body.
-        let fetches = with_body && conditions.is_empty();
-        let limit = if fetches { self.shared.first_page_bytes().min(max_length) } else { 0 };
+        let prefetches_page = with_body && conditions.is_empty();
+        let limit =
+            if prefetches_page { self.shared.first_page_bytes().min(max_length) } else { 0 };
         let client = self.reader(request, consistency);
         let file = file_reference(name, by);
         // `Prefer: wait` limits only the queries before the response begins, not those for the rest
         // of the body.
-        let first = with_wait(client.clone(), request);
+        let initial_client = with_wait(client.clone(), request);
         let Found { stat, offset, loaded, index } = match at {
-            Some(index) => find_earlier(&first, file.clone(), index).await?,
-            None => find(&first, file.clone(), offset, limit).await?,
+            Some(index) => find_earlier(&initial_client, file.clone(), index).await?,
+            None => find(&initial_client, file.clone(), offset, limit).await?,
         };
 
         // Evaluate the preconditions against the version that was found.
@@ -140,20 +155,26 @@ impl FileApi {
         let date = LastModified::of(stat.attributes.modified, self.shared.config.environment.now());
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
-        if conditions.evaluate(version, date)? {
+        let is_not_modified = conditions.evaluate(version, date)?;
+        if is_not_modified {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
 
-        // Decide which bytes to send, now that the size is known.
-        let wanted = wanted.filter(|_| if_range_matches(request.headers(), version, date));
-        let partial = satisfiable_range(wanted, size)?;
+        // Decide which bytes to send, now that the size is known. If `If-Range` names another
+        // version, the range is ignored. `partial` is `None` if the response is the whole file.
+        let wanted_range =
+            wanted_range.filter(|_| if_range_matches(request.headers(), version, date));
+        let partial = satisfiable_range(wanted_range, size)?;
         let range = partial.clone().unwrap_or(0..size);
 
-        // Send blocks with hashes if the client accepts them and has no hash of the whole content
-        // to verify the response with. Blocks state their range in `Content-Type`.
-        let is_hashed = partial.is_none() && hash.is_some();
-        let blocks = (with_body && !is_hashed && accepts_blocks(request.headers()))
-            .then(|| Blocks { range: range.clone(), size });
+        // The client can verify a whole file against its stored hash. For any other body, it may
+        // accept a format of *blocks*, in which each block of content is followed by a hash. That
+        // format states its range in `Content-Type`, so it needs no `Content-Range`.
+        let is_covered_by_hash = partial.is_none() && hash.is_some();
+        let sends_blocks = with_body && !is_covered_by_hash && accepts_blocks(request.headers());
+        let blocks = sends_blocks.then(|| Blocks { range: range.clone(), size });
+
+        // Add the headers that describe the range and the file.
         if partial.is_some() && blocks.is_none() {
             let first = range.start;
             let last = range.end - 1;
@@ -165,7 +186,8 @@ impl FileApi {
         if let Some(hash) = &hash {
             response.insert_header((HASH, hash.as_str()));
         }
-        // The current version of a file without a hash gets the header even if it has no parts.
+        // If the current version of a file has no hash, send `PARTS` even if it is 0. It shows the
+        // client that the hash is really unknown, and that no proxy has removed the header `HASH`.
         if stat.parts > 0 || (hash.is_none() && at.is_none()) {
             response.insert_header((PARTS, stat.parts));
         }
@@ -178,17 +200,19 @@ impl FileApi {
 
         // Get the first page of the body.
         let loaded = match at {
-            // The history may have the version without its content. Find that out now, while the
-            // status of the response can still report it.
+            // The store may remember an earlier version but not its content. Read the first page
+            // before responding, while the HTTP status can still report that error.
             Some(index) if length > 0 => {
                 let offset = range.start;
                 let limit = length.min(self.shared.first_page_bytes());
-                match first.query(Query::ReadAt { file, index, offset, limit }).await?.answer {
+                let read = Query::ReadAt { file, index, offset, limit };
+                match initial_client.query(read).await?.answer {
                     Answer::Content { bytes, .. } => bytes,
                     _ => return Err(unexpected()),
                 }
             }
-            // The page was fetched for the requested range, which may not apply (`If-Range`).
+            // The prefetched page is usable only if it begins where the body does. It may not, for
+            // example if `If-Range` has cancelled the requested range.
             _ if offset == range.start => loaded,
             _ => Bytes::new(),
         };
@@ -197,17 +221,21 @@ impl FileApi {
 
         // A longer body is streamed in pages. Reserve its memory and check for known corruption
         // first, because an error cannot be reported once the body has begun.
-        let memory = length.min(Download::MEMORY as u64) as usize;
+        let buffer_bytes = length.min(Download::MEMORY as u64) as usize;
         let is_paged = (loaded.len() as u64) < length;
-        let memory =
-            if is_paged { Some(self.shared.reserve_for_response(token, memory)?) } else { None };
+        let memory = if is_paged {
+            Some(self.shared.reserve_for_response(token, buffer_bytes)?)
+        } else {
+            None
+        };
         let local = client.with(Consistency::Stale).at(self.shared.config.server);
         if is_paged {
             local.check_not_corrupted(uuid, range.clone()).await?;
         }
         let source = ContentSource { local, cluster: client, uuid: version.0 };
 
-        // Unless the stored hash covers the response, hashing takes an extra pass over the range.
+        // `Prefer: hash` asks for the hash of the body in a header. Unless the body is a whole file
+        // with a stored hash, this takes an extra pass over the range.
         if wants_hash(request) && blocks.is_none() {
             let is_whole_file = length == size;
             let hash = match hash {
@@ -216,6 +244,8 @@ impl FileApi {
             };
             response.insert_header((BODY_HASH, hash));
         }
+
+        // Attach the body. Memory was reserved only if the body is streamed.
         let response = match memory {
             None => self.shared.buffered_response(token, response, loaded)?,
             Some(_memory) => {
@@ -279,12 +309,14 @@ impl FileApi {
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
         let date = LastModified::of(stat.attributes.modified, self.shared.config.environment.now());
-        if conditions.evaluate(version, date)? {
+        let is_not_modified = conditions.evaluate(version, date)?;
+        if is_not_modified {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
 
-        // A proxy that decodes `%2F` turns a request for the content of a file named `NAME/stat`
-        // into this request. The hash does not match the body, so that client notices the mistake.
+        // Send the hash of the content, although the body is JSON. A client that downloads a file
+        // named `a/stat` may ask for `a%2Fstat`, and a proxy that decodes `%2F` turns that into a
+        // `stat` of the file `a`. The client then notices that the body does not match the hash.
         if let Some(hash) = &stat.file.hash {
             response.insert_header((HASH, hash.as_str()));
         }
@@ -310,10 +342,10 @@ impl FileApi {
         selection.after = after.clone();
         selection.limit = page_size(limit)?;
         selection.delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
-        let is_plain = prefix.is_empty() && selection.delimiter.is_none();
+        let is_unfiltered = prefix.is_empty() && selection.delimiter.is_none();
 
-        // Read a page. An older leader refuses `Browse` as malformed, and its `List` can stand in
-        // only if there is no prefix and no delimiter.
+        // Read a page. An older leader refuses `Browse` as malformed. The older query `List` can
+        // replace it only if the request has no prefix and no delimiter.
         let client = with_wait(self.reader(request, consistency), request);
         let limit = selection.limit;
         let mut page = match client.query(Query::Browse(selection)).await {
@@ -323,7 +355,7 @@ impl FileApi {
                 next: listing.next,
                 index: index.0,
             },
-            Err(ClientError::Refused(Refusal::Malformed { .. })) if is_plain => {
+            Err(ClientError::Refused(Refusal::Malformed { .. })) if is_unfiltered => {
                 let (done, locks) = query_with_locks(&client, Query::List { after, limit }).await?;
                 let Answer::List { files, more } = done.answer else { return Err(unexpected()) };
                 let next = if more { files.last().map(|file| file.name.to_string()) } else { None };
@@ -339,7 +371,8 @@ impl FileApi {
         Ok(response)
     }
 
-    /// Answers with JSON that counts towards the memory for bodies.
+    /// Builds a JSON response that may be large. Its size counts towards the server's memory limit
+    /// for request and response bodies.
     pub(crate) fn large_json(
         &self,
         token: Option<&Token>,
@@ -354,8 +387,9 @@ impl FileApi {
 /// Marks those files of a page that this server knows to be corrupted.
 async fn mark_corrupted(client: &Client, files: &mut [Stat]) -> Result<(), Problem> {
     let (Some(first), Some(last)) = (files.first(), files.last()) else { return Ok(()) };
-    let corrupted =
-        client.corrupted_files(&first.file.name, Some(&last.file.name), MAX_MARKED).await?;
+    let corrupted = client
+        .corrupted_files(&first.file.name, Some(&last.file.name), MAX_CORRUPTED_PER_PAGE)
+        .await?;
     let corrupted = BTreeSet::from_iter(corrupted.iter().map(|file| file.uuid));
     for stat in files {
         stat.corrupted = corrupted.contains(&stat.file.uuid);
@@ -404,10 +438,12 @@ async fn find_earlier(client: &Client, file: String, index: u64) -> Result<Found
         return Err(unexpected());
     };
     let name = name.to_string();
-    let then = File { uuid, name, size, hash: None, revision, index: changed, replaced: None };
-    let mut stat = with_ttl(then, &locks);
+    let earlier = File { uuid, name, size, hash: None, revision, index: changed, replaced: None };
+    let mut stat = with_ttl(earlier, &locks);
+
     match client.query(Query::AttributesAt { file, index }).await.map(|done| done.answer) {
         Ok(Answer::VersionAttributes { attributes, .. }) => stat.attributes = *attributes,
+        // The leader predates attributes.
         Err(ClientError::Refused(Refusal::Malformed { .. })) => {}
         other => return Err(other.map_or_else(Problem::from, |_| unexpected())),
     }
@@ -455,7 +491,7 @@ fn with_ttl(file: File, locks: &[LockInfo]) -> Stat {
     Stat::new(file, lock.map(|lock| lock.ttl), Attributes::default())
 }
 
-/// Checks the parameter `limit` of a list.
+/// Validates the parameter `limit` of a listing, and returns it or the default page size.
 pub(crate) fn page_size(limit: Option<u64>) -> Result<u64, Problem> {
     let limit = limit.unwrap_or(DEFAULT_PAGE_SIZE);
     if !(1..=MAX_PAGE as u64).contains(&limit) {
@@ -465,8 +501,8 @@ pub(crate) fn page_size(limit: Option<u64>) -> Result<u64, Problem> {
     Ok(limit)
 }
 
-/// Whether `Accept` lists the media type of hashed blocks. An item with a `q` weight does not
-/// count.
+/// Returns whether `Accept` lists the media type of hashed blocks. An item with a `q` weight does
+/// not count.
 fn accepts_blocks(headers: &HeaderMap) -> bool {
     let lists = headers.get_all(ACCEPT).filter_map(|it| it.to_str().ok());
     lists.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case(blocks::MEDIA_TYPE))
@@ -480,7 +516,7 @@ fn bounds_of(wanted: Option<&ByteRangeSpec>) -> (u64, u64) {
         Some(&ByteRangeSpec::FromTo(first, last)) => {
             (first, last.saturating_sub(first).saturating_add(1))
         }
-        // Where a suffix begins depends on the size.
+        // The offset of "the last N bytes" depends on the size, so nothing can be fetched yet.
         Some(ByteRangeSpec::Last(_)) => (0, 0),
     }
 }

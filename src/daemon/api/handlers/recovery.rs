@@ -1,6 +1,10 @@
-//! These handlers read and change two kinds of replicated records: those of unfinished procedures,
-//! such as a restore, and those of revoked credentials. All changes are idempotent, so they need no
-//! idempotency key.
+//! These handlers read and change two kinds of records in the replicated store:
+//!
+//! - A *procedure* is an operation of many steps, such as a restore. Its record exists for as long
+//!   as the procedure is unfinished.
+//! - A *revocation* records that a credential has been revoked.
+//!
+//! All changes are idempotent, so they need no idempotency key.
 
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{
@@ -19,11 +23,13 @@ const MAX_REVOCATIONS_BYTES: usize = 256 << 10;
 const MAX_RESTORES_OF_A_TOKEN: usize = 20;
 
 impl FileApi {
+    /// Responds with the unfinished procedures.
     pub(crate) async fn procedures(&self) -> Result<HttpResponse, Problem> {
         let procedures = queries::procedures(&self.store.reader(Consistency::Linearizable)).await?;
         Ok(json(HttpResponse::Ok(), &ProcedureList { procedures }))
     }
 
+    /// Records the progress or the end of any procedure.
     pub(crate) async fn update_procedure(&self, call: Call<'_>) -> Result<HttpResponse, Problem> {
         let update = parse_json(&self.worker.small_body(call.request, call.payload).await?)?;
         self.change_record(call.request, command_for(update)).await?;
@@ -41,16 +47,18 @@ impl FileApi {
             return Err(Problem::new(Code::BadBody, detail));
         }
 
-        let present = queries::procedures(&self.store.reader(Consistency::Linearizable)).await?;
-        let names = present.into_iter().map(|procedure| procedure.name);
+        let unfinished = queries::procedures(&self.store.reader(Consistency::Linearizable)).await?;
+        let names = unfinished.into_iter().map(|procedure| procedure.name);
 
         if !auth.has_role(Role::Admin) {
-            // Tag the record with its owner, so that a token without the role `admin` can neither
-            // use up all records nor finish the restore of another token.
+            // Append the token's name to the record's name, as in `NAME.by-TOKEN`. The token then
+            // cannot finish the restore of another token, and its records can be counted, so that
+            // it cannot use up all the records that the store allows.
             let suffix = format!("{OWNER}{}", auth.owner());
             update.procedure.name += &suffix;
-            let others = names.filter(|it| it.ends_with(&suffix) && *it != update.procedure.name);
-            if !update.is_finished && others.count() >= MAX_RESTORES_OF_A_TOKEN {
+            let other_restores =
+                names.filter(|name| name.ends_with(&suffix) && *name != update.procedure.name);
+            if !update.is_finished && other_restores.count() >= MAX_RESTORES_OF_A_TOKEN {
                 let detail =
                     format!("this token has {MAX_RESTORES_OF_A_TOKEN} unfinished restores");
                 return Err(Problem::new(Code::StoreFull, detail));
@@ -67,6 +75,7 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Responds with all recorded revocations.
     pub(crate) async fn revocations(&self, token: Option<&Token>) -> Result<HttpResponse, Problem> {
         let store = self.store.reader(Consistency::Linearizable);
         self.large_json(token, &queries::revocations(&store).await?)
@@ -85,16 +94,17 @@ impl FileApi {
 
         // Skip the revocations that are recorded already, so that a retry resumes where the last
         // attempt stopped.
-        let present = queries::revocations(&self.store.reader(Consistency::Linearizable)).await?;
-        let present = Vec::from_iter(present.records());
-        for revocation in saved.records().filter(|it| !present.contains(it)) {
+        let current = queries::revocations(&self.store.reader(Consistency::Linearizable)).await?;
+        let recorded = Vec::from_iter(current.records());
+        for revocation in saved.records().filter(|it| !recorded.contains(it)) {
             self.change_record(request, Command::RecordRevocation { revocation }).await?;
         }
         Ok(HttpResponse::NoContent().finish())
     }
 
-    /// Sends a command that is attributed to the sender. The token's scope is not applied, because
-    /// the records lie outside every scope.
+    /// Proposes a command that changes a record, with the request's sender as its author. The
+    /// token's scope (the name prefixes that it may access) is not applied, because the records lie
+    /// outside every scope.
     async fn change_record(&self, request: &HttpRequest, command: Command) -> Result<(), Problem> {
         self.require_level(FeatureLevel::RECOVERY).await?;
         self.unscoped_writer(request)?.propose(command).await?;

@@ -27,21 +27,25 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
+    /// Reads the request's idempotency key, if it has one, and pairs it with the fencing token
+    /// `fence`. Fails if the key is malformed.
     pub(crate) fn of(
         request: &HttpRequest,
         auth: &AuthContext,
         fence: Option<LockToken>,
     ) -> Result<Self, Problem> {
-        // Idempotency keys are private to a token's name and scope. The scope is included because
-        // an earlier token of the same name may have had a wider one.
+        // Equal idempotency keys of different owners are unrelated. The owner consists of the
+        // token's name and its scope. An earlier token of the same name may have had a wider scope,
+        // and the answers that it got must not be replayed to this token.
         let scope = auth.token.as_deref().and_then(Token::scope);
-        let scoped = scope.map(|scope| format!("{}\n{scope}", auth.owner()));
-        let owner = scoped.as_deref().unwrap_or(auth.owner());
+        let name_and_scope = scope.map(|scope| format!("{}\n{scope}", auth.owner()));
+        let owner = name_and_scope.as_deref().unwrap_or(auth.owner());
         let request_id = RequestId::from_headers(request.headers(), owner)?;
         Ok(Self { request_id: request_id.map(|it| it.fenced_by(fence)), fence })
     }
 
-    /// Wraps a command so that it is applied only if the lock is held at that time.
+    /// Wraps a command so that the store applies it only while the lock of the fencing token is
+    /// held. Without a fencing token, returns the command unchanged.
     pub(crate) fn guard(self, command: Command) -> Command {
         match self.fence {
             Some(token) => command.if_lock(token),
@@ -65,8 +69,8 @@ impl FileApi {
     /// scope.
     pub(crate) fn writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
         let mut client = scoped(with_wait(self.store.writer()?, request), request);
-        // Old clients time out after eight seconds. With full verification, they could never copy a
-        // large file.
+        // A copy first reads its source to check it for corruption. Old clients time out after
+        // eight seconds, so they could never copy a large file unless that check is cut short.
         if is_up_to_0_1_2(request) {
             client = client.with_short_verification();
         }

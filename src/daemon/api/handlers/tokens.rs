@@ -19,11 +19,13 @@ use crate::api::FileApi;
 const LOAD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl FileApi {
+    /// Responds with the tokens that are not revoked.
     pub(crate) async fn tokens(&self) -> Result<HttpResponse, Problem> {
         let valid = self.all_tokens().await?.into_iter().filter(|token| !token.is_revoked);
         Ok(json(HttpResponse::Ok(), &TokenList { tokens: valid.map(Into::into).collect() }))
     }
 
+    /// Adds a token. The request has only the hash of the token's secret.
     pub(crate) async fn create_token(
         &self,
         Call { request, payload, .. }: Call<'_>,
@@ -31,13 +33,15 @@ impl FileApi {
         let NewToken { name, roles, hash, rate } =
             parse_json(&self.worker.small_body(request, payload).await?)?;
         check_credential_name("token", &name).map_err(|why| Problem::new(Code::BadBody, why))?;
+
         let mut token = BearerToken::default();
         token.name = name;
         token.roles = roles.join(",");
         token.hash = hash;
         token.rate = rate;
-        let token = checked(&token)?;
-        if self.all_tokens().await?.iter().any(|other| has_name_of(other, &token)) {
+        let token = canonical(&token)?;
+
+        if self.all_tokens().await?.iter().any(|other| names_conflict(other, &token)) {
             return Err(Problem::new(
                 Code::NameExists,
                 format!(
@@ -50,6 +54,7 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Revokes every token with this name.
     pub(crate) async fn revoke_token(
         &self,
         request: &HttpRequest,
@@ -75,7 +80,8 @@ impl FileApi {
         self.large_json(token, &Credentials { keys, tokens: self.all_tokens().await? })
     }
 
-    /// Adds the access keys and tokens from a backup, and repeats its revocations.
+    /// Adds the access keys and tokens from a backup, and revokes the tokens that the backup lists
+    /// as revoked.
     pub(crate) async fn restore_credentials(
         &self,
         Call { request, payload, auth }: Call<'_>,
@@ -101,33 +107,36 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
-    /// Whether this server's copy of the tokens may be stale, so that it could accept a revoked
-    /// token.
+    /// Returns whether this server's copy of the tokens may be stale, so that the server could
+    /// accept a revoked token.
     fn may_lack_revocations(&self) -> bool {
         self.shared.config.tokens.as_ref().is_some_and(|tokens| !tokens.is_current())
     }
 
-    /// Whether this server is ready, but has not yet loaded the tokens of the leader.
+    /// Returns whether this server is ready, but has not yet loaded the tokens of the leader.
     pub(crate) fn may_lack_tokens(&self) -> bool {
         self.may_lack_revocations() && self.shared.admin.ready().is_ok()
     }
 
-    /// Loads the tokens of the leader, so that a new one is not refused as unknown.
+    /// Loads the tokens of the leader, so that a new token is not refused as unknown.
     pub(crate) async fn load_tokens(&self) {
         _ = tokio::time::timeout(LOAD_TIMEOUT, self.all_tokens()).await;
     }
 
-    /// Whether this request is a change whose token the leader must confirm first.
+    /// Returns whether this request is a change that needs `confirm_token` before it is made.
     ///
-    /// Normally the store itself checks the token of a change's author. But a new server sends no
-    /// author until it has learnt the cluster's feature level.
+    /// Normally a command names its author's token, and the store refuses the command if that token
+    /// is revoked. But a new server sends no author until it has learnt the cluster's feature
+    /// level. If that server has also missed a revocation, nothing else would stop the change.
     pub(crate) fn is_doubtful_change(&self, request: &HttpRequest) -> bool {
         !request.method().is_safe()
             && !self.shared.admin.keeps_authors()
             && self.may_lack_revocations()
     }
 
-    /// Whether this is a read through the leader, at a server that may have missed a revocation.
+    /// Returns whether this request is a read that needs `confirm_token`, because this server may
+    /// have missed a revocation. Stale reads and the overview are exempt, because they do not go
+    /// through the leader.
     pub(crate) fn is_doubtful_read(&self, request: &HttpRequest) -> bool {
         request.method().is_safe()
             && self.may_lack_revocations()
@@ -137,6 +146,7 @@ impl FileApi {
 
     /// Fails unless the sender's token is valid at the leader.
     pub(crate) async fn confirm_token(&self, auth: &AuthContext) -> Result<(), Problem> {
+        // Refreshing this server's copy marks the sender's token as withdrawn if it was revoked.
         self.all_tokens().await?;
         if auth.token.as_deref().is_some_and(Token::is_withdrawn) {
             Err(Problem::new(Code::Unauthorized, "the token has been revoked"))
@@ -147,6 +157,8 @@ impl FileApi {
 
     /// Adds an access key from a backup, unless it exists. The key is renamed if its name is taken.
     async fn restore_key(&self, request: &HttpRequest, mut key: AccessKey) -> Result<(), Problem> {
+        // Fail unless this server has an S3 port with the `s3-secret` that the key was derived
+        // from.
         self.port_for(std::slice::from_ref(&key))?;
         let present = self.store.reader(Consistency::Linearizable).access_keys().await?;
         if present.iter().any(|other| other.label == key.label) {
@@ -164,17 +176,18 @@ impl FileApi {
         request: &HttpRequest,
         saved: &BearerToken,
     ) -> Result<(), Problem> {
-        let mut token = checked(saved)?;
+        let mut token = canonical(saved)?;
         let present = self.all_tokens().await?;
         let existing = present.iter().find(|other| other.hash == token.hash);
-        let needs_revocation = match existing {
+        let may_be_accepted = match existing {
             Some(existing) => !existing.is_revoked,
             // A token without a creation time comes from a token file. This cluster may have the
             // same file as the cluster that was backed up, or get it later.
             None => saved.created.is_none(),
         };
         match (existing, saved.is_revoked) {
-            (_, true) if needs_revocation => {
+            // The backup lists the token as revoked, but this cluster may accept it.
+            (_, true) if may_be_accepted => {
                 self.change_tokens(request, self.revocation(token)).await
             }
             // Record the revocation of an unknown token, so that restoring an older backup does not
@@ -183,8 +196,9 @@ impl FileApi {
                 token.created = saved.created;
                 self.change_tokens(request, self.revocation(token)).await
             }
+            // The token is valid in the backup, and unknown to this cluster.
             (None, false) => {
-                if present.iter().any(|other| has_name_of(other, &token)) {
+                if present.iter().any(|other| names_conflict(other, &token)) {
                     token.name = restored_name(&token.name, &token.hash);
                 }
                 self.change_tokens(request, Command::AddToken { token }).await
@@ -193,6 +207,7 @@ impl FileApi {
         }
     }
 
+    /// Returns whether the revocation of a token that the cluster never had can be recorded.
     async fn remembers_revocations(&self) -> Result<bool, Problem> {
         Ok(self.shared.config.tokens.is_some() && self.has_level(FeatureLevel::RECOVERY).await?)
     }
@@ -210,11 +225,13 @@ impl FileApi {
                 .query(Query::Tokens { known: None })
                 .await?;
             let Answer::Tokens { tokens, .. } = found.answer else { return Err(unexpected()) };
-            if let Some(own) = &self.shared.config.tokens {
-                own.set_replicated(found.index.0, &tokens);
+            if let Some(local_copy) = &self.shared.config.tokens {
+                local_copy.set_replicated(found.index.0, &tokens);
             }
             all = tokens;
         }
+
+        // A replicated token overrides a token of the file with the same hash.
         let mut in_file = self.tokens_in_file();
         in_file.retain(|token| all.iter().all(|other| other.hash != token.hash));
         all.append(&mut in_file);
@@ -226,8 +243,10 @@ impl FileApi {
         self.shared.config.tokens.as_ref().map(|tokens| tokens.in_file()).unwrap_or_default()
     }
 
-    /// Returns the command that revokes `token`. It lists the administrator tokens in this server's
-    /// token file, which the store cannot see.
+    /// Returns the command that revokes `token`.
+    ///
+    /// The store refuses to revoke the last administrator token. It cannot see this server's token
+    /// file, so the command lists the administrator tokens in that file.
     fn revocation(&self, token: Box<BearerToken>) -> Command {
         let administrators =
             self.tokens_in_file().into_iter().filter(BearerToken::is_administrator);
@@ -242,6 +261,7 @@ impl FileApi {
                           that file on all servers";
             return Err(Problem::new(Code::Refused, detail));
         }
+
         let has_scope = |token| Token::from_record(token).is_ok_and(|it| it.scope().is_some());
         let level = match &command {
             Command::AddToken { token } if has_scope(token) => FeatureLevel::SCOPES,
@@ -256,17 +276,18 @@ impl FileApi {
 }
 
 /// Validates a token, and returns it with its roles and its hash in canonical form.
-fn checked(token: &BearerToken) -> Result<Box<BearerToken>, Problem> {
+fn canonical(token: &BearerToken) -> Result<Box<BearerToken>, Problem> {
     let invalid = |why| Problem::new(Code::BadBody, format!("the token is not valid: {why}"));
     Ok(Box::new(Token::from_record(token).map_err(invalid)?.to_record()))
 }
 
-/// Whether `other` is a different, valid token with the same name as `token`.
-fn has_name_of(other: &BearerToken, token: &BearerToken) -> bool {
+/// Returns whether `other` is a different, valid token with the same name as `token`.
+fn names_conflict(other: &BearerToken, token: &BearerToken) -> bool {
     other.name == token.name && other.hash != token.hash && !other.is_revoked
 }
 
-/// Returns a new name for a restored key or token whose original name is taken.
+/// Returns a new name for a restored key or token whose original name is taken, such as
+/// `ci-restored-3fa9`. The digits are a hash of `identity`, so a retry chooses the same name.
 fn restored_name(name: &str, identity: &str) -> String {
     format!("{name}-restored-{}", &blake3::hash(identity.as_bytes()).to_hex()[..4])
 }

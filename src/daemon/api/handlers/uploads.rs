@@ -25,20 +25,27 @@ use crate::api::headers::prefer::with_wait;
 use crate::api::headers::{attributes, fence};
 use crate::api::upload::Upload;
 
-/// Parameters of the beginning of an upload, besides attributes.
+/// Parameters of the request that begins an upload, apart from the file's attributes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Begin {
+    /// The final size of the file, so that an upload that exceeds a limit is refused at once.
     size: Option<u64>,
+    /// A number that becomes the end of the upload's ID, so that the client can find the upload
+    /// again.
     mark: Option<Mark>,
+    /// Whether the request has a fencing token in `If-Lock`.
     fenced: bool,
 }
 
-/// Parameters of a part.
+/// Parameters of the request that uploads a part.
 #[derive(Debug, Deserialize)]
 pub(crate) struct PartPlace {
+    /// The number of the part, counted from 1.
     part: u32,
+    /// The offset that the part is expected to have in the file.
     at: Option<u64>,
+    /// The checksum that the S3 port is to report for the part.
     s3_checksum: Option<String>,
     #[serde(default)]
     fenced: bool,
@@ -63,6 +70,7 @@ pub(crate) struct Uploads {
 }
 
 impl FileApi {
+    /// Begins a multipart upload for the file `name`, and responds with the upload's ID.
     pub(crate) async fn begin_upload(
         &self,
         request: &HttpRequest,
@@ -73,13 +81,13 @@ impl FileApi {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let file = file_reference(name, By::Name);
 
-        // A failed check goes through the idempotency key, too, so that a retry gets the answer of
-        // the first attempt.
-        let checked = async {
+        // A retry must get the same answer as the first attempt. So if a check fails,
+        // `refuse_as_requested` first looks for an earlier answer under the idempotency key.
+        let checks = async {
             self.require_attributes().await?;
             self.check_limits(request, &file, Growth::Replace, size.unwrap_or(0)).await
         };
-        let done = match checked.await {
+        let done = match checks.await {
             Ok(()) => {
                 let id = self.store.writer()?.new_uuid();
                 let upload = Multipart::new(name.as_str(), mark.map_or(id, |it| it.put_on(id)));
@@ -119,7 +127,7 @@ impl FileApi {
         let client = self.writer(request)?.with_chunk_memory(self.store.chunk_memory(owner));
 
         // These checks come first, so that the client does not send a body in vain.
-        let admitted = async {
+        let admission = async {
             body.check_length()?;
             self.require_attributes().await?;
             // Listing zero parts only checks that the upload exists.
@@ -128,7 +136,8 @@ impl FileApi {
             self.check_limits(request, &file, Growth::Replace, length.unwrap_or(0)).await?;
             self.reserve_for_content(owner, &body).await
         };
-        let admitted = admitted.await;
+        // A failure is handled in the task below, because an earlier attempt may have succeeded.
+        let admitted = admission.await;
 
         // By default, the offset assumes that all earlier parts are as long as this one.
         let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
@@ -136,18 +145,19 @@ impl FileApi {
         let upload = upload.clone();
         let mut content = Upload::new(body, true, &self.store);
 
-        // The upload gets a task of its own, so that the staged data is discarded if the client
-        // disconnects.
+        // The content is *staged*: its chunks are written to the log before the command that uses
+        // them. A handler can be cancelled if its client disconnects, so this runs in a task of its
+        // own, which lives on to discard the staged chunks.
         let task = actix_web::rt::spawn(async move {
             let key_for = |hash: blake3::Hash| {
                 sender.request_id.map(|id| id.key_for_request(&request, hash.as_bytes()))
             };
             let mut content = &mut content;
-            let staged = async {
+            let staging = async {
                 let memory = admitted?;
                 Ok((client.upload_part(at, length, &mut content).await?, memory))
             };
-            let (staged, _memory) = match staged.await {
+            let (staged, _memory) = match staging.await {
                 Ok(staged) => staged,
                 Err(problem) => {
                     return refuse_content_or_replay(&client, key_for, content, problem).await;
@@ -160,9 +170,10 @@ impl FileApi {
             let client = key_for(hash).map_or(client.clone(), |key| client.with_key(key));
             let mut label = PartLabel::new(number, hash.to_string());
             label.checksum = s3_checksum;
-            let put =
+            let put_part =
                 |size, staged| sender.guard(Command::PutPart { upload, label, at, size, staged });
-            or_earlier_refusal(&client, key_for, length, client.commit(staged, put).await).await
+            let result = client.commit(staged, put_part).await;
+            or_earlier_refusal(&client, key_for, length, result).await
         });
 
         let done = task.await.unwrap_or_else(|_| Err(unexpected()));
@@ -170,6 +181,7 @@ impl FileApi {
         Ok(json(HttpResponse::Ok(), &Part::from(part)))
     }
 
+    /// Responds with the parts that an upload has received.
     pub(crate) async fn parts(
         &self,
         request: &HttpRequest,
@@ -184,6 +196,7 @@ impl FileApi {
         )
     }
 
+    /// Creates the file from the parts that the request body lists.
     pub(crate) async fn complete_upload(
         &self,
         request: &HttpRequest,
@@ -199,24 +212,27 @@ impl FileApi {
         let mut completion =
             Completion::new(parts.into_iter().map(|it| (it.number, it.hash)).collect());
 
-        // The store treats a completion with the same ETag as a retry, which succeeds. Derive an
-        // ETag from the request, unless the upload was begun with one.
+        // If an upload is completed again with the ETag that its file already has, the store treats
+        // that as a retry, and reports success. So derive the ETag from the request, unless the
+        // client gave an ETag when it began the upload. Listing zero parts reads those attributes.
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
-        let open = reader.parts(upload, 0, 0).await;
-        let has_etag = open.is_ok_and(|open| open.upload.attributes.etag.is_some());
+        let listing = reader.parts(upload, 0, 0).await;
+        let has_etag = listing.is_ok_and(|listing| listing.upload.attributes.etag.is_some());
         if !has_etag {
             completion.etag = Some(etag_of(&completion.parts, sender));
         }
         completion.replace = replace.unwrap_or(true);
 
         let file = format!("/{}", upload.name);
-        let has_date = conditions.if_unmodified_since.is_some();
+        let has_date_condition = conditions.if_unmodified_since.is_some();
         let command = conditions
             .guard(&file, Command::CompleteMultipart { upload: upload.clone(), completion });
         let done = self.change_as_requested(request, sender, command, &body).await;
-        written(done.map_err(|problem| problem.or_failed_date(has_date))?, None)
+        // With `If-Unmodified-Since`, a missing file counts as a failed precondition.
+        written(done.map_err(|problem| problem.or_failed_date(has_date_condition))?, None)
     }
 
+    /// Discards an upload and its parts.
     pub(crate) async fn abort_upload(
         &self,
         request: &HttpRequest,
@@ -230,6 +246,7 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Responds with one page of the list of unfinished uploads.
     pub(crate) async fn uploads(
         &self,
         request: &HttpRequest,
@@ -248,8 +265,9 @@ impl FileApi {
 
 /// Returns the S3 ETag of a file that is assembled from `parts`.
 ///
-/// The ETag depends on the parts and on the idempotency key. If two clients complete the same
-/// upload, only one of them may be told that it succeeded.
+/// The ETag depends on the idempotency key as well as on the parts. If two clients complete the
+/// same upload, only one of them may succeed. With equal ETags, the store would take the second
+/// completion for a retry of the first.
 fn etag_of(parts: &[(u32, String)], sender: Sender) -> String {
     let described = format!("{parts:?} {:?}", sender.request_id);
     format!("{}-{}", &blake3::hash(described.as_bytes()).to_hex()[..32], parts.len())

@@ -1,6 +1,13 @@
 //! These handlers change files: they put, append, copy, rename and delete them, and set their
 //! attributes. Each handler builds one command, and wraps it in the request's preconditions and
 //! fencing token, so that the store checks those when it applies the change.
+//!
+//! A body of at most one chunk travels with its command. A larger body is first *staged*: its
+//! chunks are written to the log under the ID of an upload, and the command then refers to that ID.
+//!
+//! A client may send a request several times, and each sending is an *attempt*. If the request has
+//! an idempotency key, the store saves the first answer and replays it to later attempts. Before a
+//! handler refuses such a request because of a limit, it therefore looks for a saved answer.
 
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
@@ -65,7 +72,7 @@ struct ContentChange {
     attributes: Option<Box<Attributes>>,
 }
 
-/// What the headers of a request say about its change.
+/// The preconditions, the idempotency key and the fencing token from the headers of a change.
 pub(crate) struct ChangeHeaders {
     pub(crate) conditions: Preconditions,
     pub(crate) sender: Sender,
@@ -93,8 +100,11 @@ pub(crate) enum By {
 #[derive(Debug, Deserialize)]
 #[serde(default)]
 pub(crate) struct Put {
+    /// Whether an existing file of the same name is replaced.
     replace: bool,
+    /// Whether the request has a fencing token in `If-Lock`.
     fenced: bool,
+    /// Whether a follower redirects the request to the leader.
     redirect: bool,
 }
 
@@ -113,7 +123,8 @@ pub(crate) struct Change {
     redirect: bool,
 }
 
-/// Parameters of a change whose only parameter is `fenced`.
+/// Parameters of a change whose only parameter is `fenced`, which says whether the request has a
+/// fencing token in `If-Lock`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Fenced {
@@ -123,7 +134,9 @@ pub(crate) struct Fenced {
 /// Parameters of a copy, besides attributes.
 #[derive(Debug, Deserialize)]
 pub(crate) struct CopyFrom {
+    /// The name of the source file.
     from: String,
+    /// The version, as `UUID.REVISION`, that the source must have.
     from_version: Option<String>,
     #[serde(default)]
     attributes: AttributeSource,
@@ -136,8 +149,10 @@ pub(crate) struct CopyFrom {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AttributeSource {
+    /// The copy gets the attributes of the source.
     #[default]
     Copied,
+    /// The copy gets only the attributes of the request, even if there are none.
     Given,
 }
 
@@ -151,7 +166,8 @@ impl FileApi {
     ) -> Result<ChangeHeaders, Problem> {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let mut conditions = Preconditions::from_headers(request.headers())?;
-        // Below the feature level of attributes, no file has a time to compare with.
+        // Ignore `If-Unmodified-Since` if the cluster's feature level is too low to store
+        // attributes, because no file then has a modification time.
         if conditions.if_unmodified_since.is_some() && !self.keeps_attributes().await? {
             conditions.if_unmodified_since = None;
         }
@@ -160,7 +176,8 @@ impl FileApi {
 }
 
 impl NewName {
-    /// Returns the name, and the version of the file to be replaced.
+    /// Validates the request. Returns the new name, and the version of the file to be replaced, if
+    /// there is one.
     fn parse(&self) -> Result<(FileName, Option<Version>), Problem> {
         if self.folder && self.replace.is_some() {
             return Err(Problem::new(Code::BadBody, "a folder cannot replace a file"));
@@ -187,9 +204,11 @@ impl ContentChange {
             (None, Some(upload)) => Command::AppendStaged { file, upload, size },
             (None, None) => Command::Append { file },
         };
-        self.headers.sender.guard(self.headers.conditions.clone().guard(&self.file, command))
+        let conditional = self.headers.conditions.clone().guard(&self.file, command);
+        self.headers.sender.guard(conditional)
     }
 
+    /// Returns whether the request has an idempotency key.
     fn is_keyed(&self) -> bool {
         self.headers.sender.request_id.is_some()
     }
@@ -212,8 +231,8 @@ impl ContentChange {
         }
     }
 
-    /// Stages the content, and then makes the change. `onto` is the content that a large append is
-    /// expected to continue.
+    /// Stages the content, and then makes the change. For a large append, `onto` is the UUID of the
+    /// file that the content is expected to be appended to.
     async fn stage_and_commit(
         mut self,
         client: Client,
@@ -224,20 +243,22 @@ impl ContentChange {
         let staged = match client.upload_after(onto, length, &mut &mut content).await {
             Ok(staged) => staged,
             Err(error) => {
-                let key_for = |it| self.key(it);
+                let key_for = |hash| self.key(hash);
                 let refused =
                     refuse_content_or_replay(&client, key_for, &mut content, error.into());
                 return Box::pin(refused).await;
             }
         };
+
         let client = self.client(client, content.hash().await?);
         let command = |size, upload| self.command(client.new_uuid(), size, upload);
         let done = client.commit(staged, command).await;
-        or_earlier_refusal(&client, |it| self.key(it), length, done).await
+        or_earlier_refusal(&client, |hash| self.key(hash), length, done).await
     }
 }
 
 impl FileApi {
+    /// Creates or replaces the file `name`, with the request body as its content.
     pub(crate) async fn put(
         &self,
         request: &HttpRequest,
@@ -248,16 +269,20 @@ impl FileApi {
         let (given, Put { replace, fenced, redirect }) = attributes::from_request(request)?;
         let headers = self.change_headers(request, auth, fenced).await?;
         self.worker.check_redirect(request, redirect)?;
-        let (attributes, checked) = match self.attributes_to_store(request, name, &given).await {
+
+        // Pass a failure on to `store_body`, which first checks whether an earlier attempt has an
+        // answer.
+        let (attributes, precheck) = match self.attributes_to_store(request, name, &given).await {
             Ok(attributes) => (attributes, Ok(())),
             Err(problem) => (None, Err(problem)),
         };
         let file = file_reference(name, By::Name);
         let create = Some((name.to_string(), replace));
-        let has_date = headers.conditions.if_unmodified_since.is_some();
+        let has_date_condition = headers.conditions.if_unmodified_since.is_some();
         let change = ContentChange { file, headers, create, given, attributes };
-        let done = self.store_body(request, payload, auth.token.as_deref(), change, checked).await;
-        written(done.map_err(|problem| problem.or_failed_date(has_date))?, None)
+        let done = self.store_body(request, payload, auth.token.as_deref(), change, precheck).await;
+        // With `If-Unmodified-Since`, a missing file counts as a failed precondition.
+        written(done.map_err(|problem| problem.or_failed_date(has_date_condition))?, None)
     }
 
     /// Returns the attributes that a put stores. With `None`, the put uses `Command::Create`, which
@@ -268,19 +293,20 @@ impl FileApi {
         name: &FileName,
         given: &Attributes,
     ) -> Result<Option<Box<Attributes>>, Problem> {
-        let declared = attributes::declared_type(request.headers());
-        // `FileName::new` rejects names that are valid only for objects in a bucket.
+        let declared_type = attributes::declared_type(request.headers());
+        // `Command::Create` supports neither attributes nor the extended names that are valid only
+        // for objects in a bucket. `FileName::new` rejects those names.
         let needs_put_command =
             *given != Attributes::default() || FileName::new(name.as_str()).is_err();
         if needs_put_command {
             self.require_attributes().await?;
-        } else if declared.is_none() || !self.keeps_attributes().await? {
-            // A `Content-Type` alone must not fail the request: below the feature level of
-            // attributes, it is accepted and ignored.
+        } else if declared_type.is_none() || !self.keeps_attributes().await? {
+            // There is no type to store, or the cluster's feature level is too low for attributes.
+            // A `Content-Type` alone must not fail the request, so it is ignored in that case.
             return Ok(None);
         }
         let mut attributes = Box::new(given.clone());
-        attributes.content_type = given.content_type.clone().or(declared);
+        attributes.content_type = given.content_type.clone().or(declared_type);
         attributes.check().map_err(|refusal| Problem::new(Code::BadHeader, refusal.to_string()))?;
         Ok(Some(attributes))
     }
@@ -297,18 +323,20 @@ impl FileApi {
         let ChangeHeaders { conditions, sender } =
             self.change_headers(request, auth, fenced).await?;
 
-        let is_given = attributes == AttributeSource::Given || given != Attributes::default();
+        let overrides_attributes =
+            attributes == AttributeSource::Given || given != Attributes::default();
         let source = file_reference(&checked_name(&from)?, By::Name);
         let mut copy = Command::Copy {
             file: source.clone(),
             uuid: self.store.writer()?.new_uuid(),
             name: name.to_string(),
             replace: replace.unwrap_or(true),
-            attributes: is_given.then(|| Box::new(given)),
+            attributes: overrides_attributes.then(|| Box::new(given)),
         };
 
         if let Some(text) = from_version {
-            // The command would be nested more deeply than the log allows.
+            // Each condition wraps the command once more. With all three of these conditions, the
+            // command would be nested more deeply than the log allows.
             if conditions.if_unmodified_since.is_some() && conditions.if_none_match.is_some() {
                 let detail = "`from_version` cannot be combined with both `If-Unmodified-Since` \
                               and `If-None-Match`: omit one of them";
@@ -316,21 +344,24 @@ impl FileApi {
             }
             let detail = "`from_version` must be a file version, as in the ETag: UUID.REVISION";
             let invalid = || Problem::new(Code::BadParameter, detail);
-            copy = copy.if_version(&source, vec![parse_version(&text).ok_or_else(invalid)?], true);
+            let version = parse_version(&text).ok_or_else(invalid)?;
+            copy = copy.if_version(&source, vec![version], true);
         }
 
         let target = file_reference(name, By::Name);
-        let has_date = conditions.if_unmodified_since.is_some();
+        let has_date_condition = conditions.if_unmodified_since.is_some();
         let mut command = conditions.guard(&target, copy);
-        if has_date {
-            // A missing target must fail the precondition, as it does for a put. "Not found" is
-            // reserved for a missing source.
+        if has_date_condition {
+            // A missing target must fail the precondition, as it does for a put, because "not
+            // found" is reserved for a missing source. So require that the target exists: an empty
+            // list stands for any version.
             command = command.if_version(target, Vec::new(), true);
         }
 
         written(self.change_as_requested(request, sender, command, &[]).await?, None)
     }
 
+    /// Sets the attributes of a file from the query parameters.
     pub(crate) async fn set_attributes(
         &self,
         request: &HttpRequest,
@@ -347,6 +378,7 @@ impl FileApi {
         written(done?, Some(StatusCode::OK))
     }
 
+    /// Appends the request body to a file.
     pub(crate) async fn append(
         &self,
         request: &HttpRequest,
@@ -356,11 +388,16 @@ impl FileApi {
     ) -> Result<HttpResponse, Problem> {
         let Change { by, fenced, redirect } = query::from_request(request)?;
         let headers = self.change_headers(request, auth, fenced).await?;
-        let file = file_reference(name, by);
-        let given = Attributes::default();
-        let change = ContentChange { file, headers, create: None, given, attributes: None };
+        let change = ContentChange {
+            file: file_reference(name, by),
+            headers,
+            create: None,
+            given: Attributes::default(),
+            attributes: None,
+        };
         self.worker.check_redirect(request, redirect)?;
         let done = self.store_body(request, payload, auth.token.as_deref(), change, Ok(())).await?;
+
         let index = done.index.0;
         let Answer::Appended { uuid, name, size, revision, added } = done.answer else {
             return Err(unexpected());
@@ -371,27 +408,29 @@ impl FileApi {
         Ok(json(response, &Appended { uuid, name, size, revision, added, index }))
     }
 
-    /// Uploads a body and applies the change, unless `checked`, the result of the caller's checks,
-    /// is an error. A body of at most one chunk travels with the command.
+    /// Uploads a body and applies the change. A body of at most one chunk travels with the command.
     ///
-    /// The futures that only a large or a refused body needs are boxed, because they would enlarge
-    /// the future of every small write.
+    /// `precheck` is the result of the caller's own checks. If it is an error, the request is
+    /// refused, unless an earlier attempt has an answer.
+    ///
+    /// The calls that are needed only for a large or a refused body are boxed. Their futures would
+    /// otherwise be inlined into the future of every small write.
     async fn store_body(
         &self,
         request: &HttpRequest,
         payload: Payload,
         token: Option<&Token>,
         change: ContentChange,
-        checked: Result<(), Problem>,
+        precheck: Result<(), Problem>,
     ) -> Result<ClientResponse, Problem> {
         let mut body = Body::content(request, payload, &self.shared.config.limits)?;
         let length = body.length();
         let owner = Token::owner_of_request(token);
 
-        // Admit the request and read the first chunk. If a request with an idempotency key is
-        // refused here, an earlier attempt may still have an answer for it.
-        let admitted = async {
-            checked?;
+        // Check the limits, reserve memory, and read the first chunk. If a request with an
+        // idempotency key is refused here, an earlier attempt may still have an answer for it.
+        let admission = async {
+            precheck?;
             body.check_length()?;
             if let Some(length) = length.filter(|length| *length > CHUNK_BYTES as u64) {
                 let growth = if change.create.is_some() { Growth::Replace } else { Growth::Append };
@@ -400,12 +439,12 @@ impl FileApi {
             let memory = self.reserve_for_content(owner, &body).await?;
             Ok::<_, Problem>((memory, body.chunk(CHUNK_BYTES).await?))
         };
-        let (memory, first) = match admitted.await {
+        let (memory, first_chunk) = match admission.await {
             Ok(admitted) => admitted,
             Err(problem) if change.is_keyed() => {
                 let client = self.writer(request)?;
                 let mut content = Upload::new(body, true, &self.store);
-                let key_for = |it| change.key(it);
+                let key_for = |hash| change.key(hash);
                 return Box::pin(refuse_content_or_replay(&client, key_for, &mut content, problem))
                     .await;
             }
@@ -415,15 +454,15 @@ impl FileApi {
         // Take one of the limited writer clients only after the first chunk has arrived. Otherwise
         // slow senders could hold all of them.
         let client = self.writer(request)?;
-        let is_small = first.len() < CHUNK_BYTES || body.is_complete();
+        let is_small = first_chunk.len() < CHUNK_BYTES || body.is_complete();
         let mut content = Upload::new(body, change.is_keyed(), &self.store);
-        content.first = Some(first);
+        content.first = Some(first_chunk);
         if is_small {
             return change.stage_and_commit(client, content, None).await;
         }
 
-        // A large append looks up the content that it continues. With an idempotency key, the file
-        // may be missing: it may have been deleted since an earlier attempt succeeded.
+        // A large append looks up the UUID of its file. With an idempotency key, a missing file is
+        // not yet an error, because it may have been deleted since an earlier attempt succeeded.
         let mut may_be_gone = change.is_keyed();
         if is_on(Bug::LargeAppendNeedsFile) {
             may_be_gone = false;
@@ -433,8 +472,8 @@ impl FileApi {
             None => Box::pin(client.append_target(&change.file, may_be_gone)).await?,
         };
 
-        // A large upload runs in a task of its own, which outlives a client that disconnects, and
-        // then discards the staged chunks.
+        // A handler can be cancelled if its client disconnects. A large upload therefore runs in a
+        // task of its own, which lives on to discard the staged chunks.
         let client = client.with_chunk_memory(self.store.chunk_memory(owner));
         let task = actix_web::rt::spawn(async move {
             let _memory = memory;
@@ -482,19 +521,22 @@ impl FileApi {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let (body, _memory) = self.list_body(request, payload, auth).await?;
         let names: Names = parse_json(&body)?;
-        let tests_versions =
+        let can_test_versions =
             names.s3_etags.is_some() && self.has_level(FeatureLevel::BUCKET_SETTINGS).await?;
-        let command = deletion_of(names, tests_versions)?;
+        let command = deletion_of(names, can_test_versions)?;
         let done = self.change_as_requested(request, sender, command, &body).await?;
         let deleted = match done.answer {
-            Answer::Removals(all) => all.iter().map(|it| *it == Removal::Deleted).collect(),
-            Answer::Batch(all) => vec![true; all.len()],
+            Answer::Removals(removals) => {
+                removals.iter().map(|removal| *removal == Removal::Deleted).collect()
+            }
+            // A batch that succeeds has deleted every file.
+            Answer::Batch(answers) => vec![true; answers.len()],
             _ => return Err(unexpected()),
         };
         Ok(json(HttpResponse::Ok(), &Deleted::new(deleted, done.index.0)))
     }
 
-    /// Reads a body with a list of names or of parts.
+    /// Reads a body with a list of names or of parts, and returns it with its memory reservation.
     pub(crate) async fn list_body(
         &self,
         request: &HttpRequest,
@@ -509,6 +551,7 @@ impl FileApi {
         Ok((body.chunk(MAX_LIST_BODY + 1).await?, memory))
     }
 
+    /// Renames a file or a folder. The request body is a `NewName`.
     pub(crate) async fn rename(
         &self,
         request: &HttpRequest,
@@ -538,14 +581,15 @@ impl FileApi {
         };
         let rename = conditions.guard(&file, rename);
 
-        // A batch deletes the file to be replaced, at the given version, atomically with the
-        // rename.
+        // To replace a file, delete it and rename in one atomic batch. The batch fails unless the
+        // replaced file has the given version.
         let command = match replaced {
             // No file can replace itself.
             Some(version) if to != *name => {
-                let other = file_reference(&to, By::Name);
-                let delete = Command::Delete { file: other.clone() };
-                let delete = delete.if_version(other, vec![version], true);
+                let target = file_reference(&to, By::Name);
+                let delete = Command::Delete { file: target.clone() };
+                let delete = delete.if_version(target, vec![version], true);
+                // Neither command has content, so the content that `batch` returns is not needed.
                 Command::batch([(delete, &b""[..]), (rename, b"")]).0
             }
             _ => rename,
@@ -569,8 +613,11 @@ impl FileApi {
         Ok(json(response, &Renamed { uuid, from, name, revision, index }))
     }
 
-    /// Applies a change without content. If the request has an idempotency key, the key is combined
-    /// with the command.
+    /// Applies a change without content, such as a deletion or a rename.
+    ///
+    /// If the request has an idempotency key, the key gets a *fingerprint*, a hash by which the
+    /// store detects that a key is reused for a different request. Here it is a hash of the
+    /// command.
     pub(crate) async fn change(
         &self,
         request: &HttpRequest,
@@ -584,8 +631,10 @@ impl FileApi {
         Ok(client.change(sender.guard(command), &[]).await?)
     }
 
-    /// Applies a change that needs feature level 3. Its idempotency key covers the method, the
-    /// target and the `body` of the request, so this works for any command.
+    /// Applies a change that needs feature level 3, the level of attributes.
+    ///
+    /// Unlike in `change`, the fingerprint of the idempotency key is a hash of the HTTP request:
+    /// its method, its URL and its `body`. So this works for any command.
     pub(crate) async fn change_as_requested(
         &self,
         request: &HttpRequest,
@@ -603,9 +652,9 @@ impl FileApi {
         Ok(client.change(sender.guard(command), &[]).await?)
     }
 
-    /// Refuses a request in place of [`change_as_requested`](Self::change_as_requested). If an
-    /// earlier attempt with the same idempotency key has an answer, that answer is returned
-    /// instead.
+    /// Fails with `problem`, for a request that would otherwise have gone to
+    /// [`change_as_requested`](Self::change_as_requested). If an earlier attempt with the same
+    /// idempotency key has an answer, that answer is returned instead.
     pub(crate) async fn refuse_as_requested(
         &self,
         request: &HttpRequest,
@@ -620,12 +669,16 @@ impl FileApi {
 
 /// Returns the command that deletes many files.
 ///
-/// A request with versions but no ETags becomes a batch, which has a lower limit on files and
-/// deletes all or none. If the request has ETags, its versions are checked only if `tests_versions`
-/// says that the cluster supports that.
+/// The request may list the version or the S3 ETag that each file must have:
+///
+/// - With versions but no ETags, the command is a batch. A batch deletes all of the files or none,
+///   and has a lower limit on the number of files.
+/// - Otherwise the command is `DeleteEach`, which deletes each file that passes its own tests. The
+///   versions are among those tests only if `can_test_versions` says that the cluster supports
+///   that.
 fn deletion_of(
     Names { names, s3_etags, versions }: Names,
-    tests_versions: bool,
+    can_test_versions: bool,
 ) -> Result<Command, Problem> {
     let is_batch = versions.is_some() && s3_etags.is_none();
     let count = names.len();
@@ -638,12 +691,12 @@ fn deletion_of(
     for name in &names {
         checked_name(name)?;
     }
-    let parse = |texts: Vec<String>| {
+    let parse_versions = |texts: Vec<String>| {
         let versions: Option<Vec<_>> = texts.iter().map(|text| parse_version(text)).collect();
         let detail = "`versions` must have one UUID.REVISION for each name";
         versions.filter(|all| all.len() == count).ok_or_else(|| Problem::new(Code::BadBody, detail))
     };
-    let versions = versions.map(parse).transpose()?.unwrap_or_default();
+    let versions = versions.map(parse_versions).transpose()?.unwrap_or_default();
 
     // A batch deletes all of the files or none.
     if is_batch {
@@ -663,7 +716,7 @@ fn deletion_of(
     for (file, etag) in files.iter_mut().zip(s3_etags.into_iter().flatten()) {
         file.tests.push(Test::EtagIn(vec![etag]));
     }
-    if tests_versions {
+    if can_test_versions {
         for (file, (uuid, revision)) in files.iter_mut().zip(versions) {
             file.tests.push(Test::Version(uuid, revision));
         }
@@ -682,8 +735,9 @@ pub(crate) fn written(
         Answer::Written(written) => (written.file, written.replaced),
         _ => return Err(unexpected()),
     };
-    let usual = if replaced.is_some() { StatusCode::OK } else { StatusCode::CREATED };
-    let status = status.unwrap_or(usual);
+
+    let default_status = if replaced.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    let status = status.unwrap_or(default_status);
     let mut response = HttpResponse::build(status);
     if status == StatusCode::CREATED {
         response.insert_header((LOCATION, file_location(file.name.as_str())));
@@ -692,7 +746,8 @@ pub(crate) fn written(
     Ok(json(response, &File { replaced, ..file.into() }))
 }
 
-/// The reference to a file in a command or query. A leading `/` makes it match by name only.
+/// Returns the string by which a command or query refers to a file. With a leading `/`, the store
+/// matches it only against names, and not against UUIDs.
 pub(crate) fn file_reference(name: &FileName, by: By) -> String {
     match by {
         By::Name => format!("/{name}"),

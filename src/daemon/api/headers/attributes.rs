@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 
 use super::dates::LastModified;
 
+/// The media type of arbitrary bytes.
 const BYTES: &str = "application/octet-stream";
 /// The type that curl declares by default for any data, so it says nothing about the content.
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -56,29 +57,31 @@ pub(crate) fn from_request<T: DeserializeOwned>(
 pub(crate) fn parse<T: DeserializeOwned>(query: &str) -> Result<(Attributes, T), Problem> {
     query::check_encoding(query)?;
     let mut attributes = Attributes::default();
-    let mut others = Vec::new();
+    let mut other_parts = Vec::new();
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let bad = |why| Problem::new(Code::BadParameter, format!("the parameter `{part}`: {why}"));
         let pairs = Query::<Vec<(String, String)>>::from_query(part);
         for (name, value) in pairs.map_err(|error| bad(error.to_string()))?.into_inner() {
-            if !add_parameter(&mut attributes, &name, &value).map_err(bad)? {
-                others.push(part);
+            let is_attribute = add_parameter(&mut attributes, &name, &value).map_err(bad)?;
+            if !is_attribute {
+                other_parts.push(part);
             }
         }
     }
     attributes.check().map_err(|refusal| Problem::new(Code::BadParameter, refusal.to_string()))?;
-    Ok((attributes, query::parse(&others.join("&"))?))
+    Ok((attributes, query::parse(&other_parts.join("&"))?))
 }
 
 /// Returns the `Content-Type` of a request, unless it is invalid or only a generic default.
 pub(crate) fn declared_type(headers: &HeaderMap) -> Option<String> {
-    let kind = parse_type(headers.get(CONTENT_TYPE)?.to_str().ok()?).ok()?;
-    let essence = kind.split(';').next()?.trim_end();
-    let is_vague = [BYTES, FORM].iter().any(|vague| essence.eq_ignore_ascii_case(vague));
-    (!is_vague).then_some(kind)
+    let media_type = parse_type(headers.get(CONTENT_TYPE)?.to_str().ok()?).ok()?;
+    // Compare the type without parameters such as `; charset=utf-8`.
+    let bare_type = media_type.split(';').next()?.trim_end();
+    let is_generic = [BYTES, FORM].iter().any(|generic| bare_type.eq_ignore_ascii_case(generic));
+    (!is_generic).then_some(media_type)
 }
 
-/// Adds the headers for the type, the time, the mode and the metadata of a content.
+/// Adds the response headers for a file's media type, modification time, mode and user metadata.
 pub(crate) fn insert_headers(
     response: &mut HttpResponseBuilder,
     request: &HeaderMap,
@@ -96,7 +99,9 @@ pub(crate) fn insert_headers(
     if let Some(mode) = attributes.mode {
         response.insert_header((MODE, format_mode(mode)));
     }
-    // Clients and proxies refuse a response with too many headers. `stat` returns all metadata.
+
+    // Clients and proxies refuse a response with too many headers, so send only the first entries.
+    // A client that needs all metadata can get it from `stat`.
     for (name, value) in attributes.metadata.iter().take(MAX_META_HEADERS) {
         if let Ok(name) = HeaderName::try_from(format!("{META}{name}")) {
             response.insert_header((name, escape(value)));
@@ -107,10 +112,11 @@ pub(crate) fn insert_headers(
 /// Adds `Content-Type` for a file with the `stored` type, and the headers that make it safe to open
 /// in a browser. A type that is missing or unsafe is replaced by `application/octet-stream`.
 fn insert_type(response: &mut HttpResponseBuilder, request: &HeaderMap, stored: Option<&str>) {
-    // Some browsers have rendered the parts of a multipart response without applying its security
-    // policy.
+    // A multipart type is unsafe: some browsers have rendered the parts of a multipart response
+    // without applying its security policy.
     let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains("multipart/"));
-    // With the media type of hashed blocks, a client would try to parse the content as such blocks.
+    // jangada's format for downloads in hashed blocks has a media type of its own. If a file was
+    // stored with that type, a client would try to parse the plain content as blocks.
     let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains(blocks::MEDIA_TYPE));
     let Some(stored) = stored.and_then(|kind| HeaderValue::from_str(kind).ok()) else {
         response.insert_header((CONTENT_TYPE, BYTES));
@@ -118,7 +124,8 @@ fn insert_type(response: &mut HttpResponseBuilder, request: &HeaderMap, stored: 
     };
     let policy = if stored.to_str().is_ok_and(is_playable) { PLAYER } else { SANDBOX };
 
-    // jangada's own client, in every release, treats any other type as an error page from a proxy.
+    // jangada's own client always gets `application/octet-stream`. Every release of that client
+    // treats any other type as an error page from a proxy.
     let is_own_client =
         request.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"jangada/"));
     let kind = if is_own_client { HeaderValue::from_static(BYTES) } else { stored };
@@ -128,7 +135,7 @@ fn insert_type(response: &mut HttpResponseBuilder, request: &HeaderMap, stored: 
     response.insert_header(("cross-origin-resource-policy", "same-origin"));
 }
 
-/// Percent-encodes `%`, and all that is not printable ASCII.
+/// Percent-encodes `%`, and every byte that is not printable ASCII.
 fn escape(value: &str) -> String {
     let mut escaped = String::with_capacity(value.len());
     for byte in value.bytes() {

@@ -19,8 +19,10 @@ pub(crate) struct LastModified {
 }
 
 impl LastModified {
-    /// `None` if the file has no time, or one before 1970. A time in the future counts as the
-    /// present (section 8.8.2.1).
+    /// Converts a file's modification time. `now` is the time since the Unix epoch.
+    ///
+    /// Returns `None` if the file has no modification time, or if that time is before 1970. A time
+    /// in the future counts as the present (section 8.8.2.1).
     pub(crate) fn of(modified: Option<Timestamp>, now: Duration) -> Option<Self> {
         let seconds = modified?.seconds();
         if seconds < 0 {

@@ -13,7 +13,7 @@ use jangada_host::internal::{Code, Problem};
 /// Returns the fencing token in `If-Lock`, if the request has that header.
 ///
 /// # Errors
-/// If it is malformed, or there are several.
+/// Fails if the token is malformed, or if the header is repeated.
 pub(crate) fn token(request: &HttpRequest) -> Result<Option<LockToken>, Problem> {
     let mut values = request.headers().get_all(IF_LOCK);
     let Some(value) = values.next() else { return Ok(None) };

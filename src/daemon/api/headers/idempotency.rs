@@ -31,7 +31,7 @@ const MAX_BYTES: usize = 256;
 pub(crate) struct RequestId {
     client: u64,
     serial: u64,
-    /// The lock that the request depends on.
+    /// The fencing token from `If-Lock`, if the request has one.
     fence: Option<LockToken>,
 }
 
@@ -43,14 +43,15 @@ impl RequestId {
     /// keys of different owners are distinct.
     pub(crate) fn parse(text: &str, owner: &str) -> Option<Self> {
         let text = text.trim();
-        let inner = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-        let text = inner.unwrap_or(text);
-        let fits = (1..=MAX_BYTES).contains(&text.len());
-        if !fits || !text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"') {
+        let unquoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+        let text = unquoted.unwrap_or(text);
+        let has_valid_length = (1..=MAX_BYTES).contains(&text.len());
+        if !has_valid_length || !text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"') {
             return None;
         }
 
-        // `parse` alone would accept a serial number with a leading `+`.
+        // Try the form `CLIENT:NUMBER`. Check the digits explicitly, because `str::parse` would
+        // accept a leading `+`.
         let numbered = text.rsplit_once(':').and_then(|(client, serial)| {
             if !serial.bytes().all(|byte| byte.is_ascii_digit()) {
                 return None;
@@ -58,7 +59,9 @@ impl RequestId {
             Some((Uuid::try_parse(client).ok()?, serial.parse().ok()?))
         });
 
-        // Any other text counts as a one-shot client, which makes only this request.
+        // Any other text counts as a one-shot client, which makes only this request. The bit
+        // `ONE_SHOT` in the ID makes the store keep such clients apart, so that they do not evict
+        // the other clients.
         let owner = owner.as_bytes();
         Some(match numbered {
             Some((client, serial)) => {
@@ -79,10 +82,10 @@ impl RequestId {
     pub(crate) fn from_headers(headers: &HeaderMap, owner: &str) -> Result<Option<Self>, Problem> {
         let mut values = headers.get_all(HEADER);
         let value = values.next();
-        let more = values.next();
+        let second_value = values.next();
         let Some(value) = value else { return Ok(None) };
         let request_id = value.to_str().ok().and_then(|text| Self::parse(text, owner));
-        match (request_id, more) {
+        match (request_id, second_value) {
             (Some(request_id), None) => Ok(Some(request_id)),
             _ => {
                 let detail = format!(
@@ -94,7 +97,7 @@ impl RequestId {
         }
     }
 
-    /// Makes the lock on which a request depends part of its fingerprint.
+    /// Adds the request's fencing token, so that the token becomes part of the fingerprint.
     pub(crate) fn fenced_by(self, fence: Option<LockToken>) -> Self {
         Self { fence, ..self }
     }
@@ -106,7 +109,7 @@ impl RequestId {
         Self { client, serial: 0, ..self }.key(&[])
     }
 
-    /// The key for a request that creates an access key with this name.
+    /// Returns the idempotency key for a request that creates an S3 access key with this label.
     pub(crate) fn key_for_access_key(self, label: &str) -> IdempotencyKey {
         self.key(&[encode_access_key(label).as_bytes()])
     }
@@ -165,8 +168,8 @@ impl RequestId {
         self.key(&[&target[..], &[&if_match[..], &if_none_match[..], body]].concat())
     }
 
-    /// The key for a request that deletes, renames or releases; `None` if the command does
-    /// something else.
+    /// Returns a key whose fingerprint covers `command`. Returns `None` unless the command deletes
+    /// or renames files, releases a lock, or adds or revokes an access key.
     pub(crate) fn key_for_command(self, command: &Command) -> Option<IdempotencyKey> {
         Some(self.key(&[encode_command(command)?.as_bytes()]))
     }
@@ -225,7 +228,8 @@ fn encode_option<T>(option: Option<T>, encode: impl FnOnce(T) -> String) -> Stri
     option.map_or_else(|| "None".to_owned(), |value| format!("Some({})", encode(value)))
 }
 
-/// Hashes parts, each with its length, so that the boundaries between them matter.
+/// Hashes a list of byte strings. Each string is preceded by its length, so that `["a", "b"]` and
+/// `["ab"]` have different hashes.
 fn hash(parts: &[&[u8]]) -> u64 {
     let mut hasher = blake3::Hasher::new();
     for part in parts {

@@ -18,9 +18,11 @@ use super::dates::{LastModified, date_in};
 pub(crate) struct Preconditions {
     pub(crate) if_match: Option<Versions>,
     pub(crate) if_none_match: Option<Versions>,
-    /// The date of `If-Unmodified-Since` in seconds of Unix time, unless there is an `if_match`.
+    /// The date of `If-Unmodified-Since`, in seconds since the Unix epoch. It is `None` if the
+    /// request also has `If-Match`.
     pub(crate) if_unmodified_since: Option<i64>,
-    /// The date of `If-Modified-Since`, which only reads use, unless there is an `if_none_match`.
+    /// The date of `If-Modified-Since`, which only reads use. It is `None` if the request also has
+    /// `If-None-Match`.
     if_modified_since: Option<i64>,
 }
 
@@ -67,8 +69,8 @@ impl Preconditions {
                 None => continue,
                 // To the store, an empty list means any version.
                 Some(Versions::Any) => Vec::new(),
-                // None of the request's ETags can belong to a file, so use a version that no file
-                // has.
+                // The header has ETags, but none in jangada's format, so it matches no file. An
+                // empty list would match every file, so send a version that no file has.
                 Some(Versions::These(versions)) if versions.is_empty() => vec![(Uuid::nil(), 0)],
                 Some(Versions::These(versions)) => versions,
             };
@@ -77,8 +79,9 @@ impl Preconditions {
         command
     }
 
-    /// Evaluates the preconditions for a read that found this version. Returns true if the client
-    /// already has the version, so that the response is 304 Not Modified.
+    /// Evaluates the preconditions for a read that found the version `found`, which was last
+    /// modified on `date`. Returns true if the client already has that version, so that the
+    /// response is 304 Not Modified.
     ///
     /// # Errors
     /// If `If-Match` or `If-Unmodified-Since` does not hold.
@@ -106,22 +109,24 @@ impl Preconditions {
             (Some(since), Some(date)) => date.seconds <= since,
             _ => false,
         };
-        Ok(is_unmodified
-            || self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
+        let has_matching_etag =
+            self.if_none_match.as_ref().is_some_and(|versions| versions.include(found));
+        Ok(is_unmodified || has_matching_etag)
     }
 }
 
-/// Whether `Range` applies: `If-Range` is absent, or names this version by its ETag or by a strong
-/// date.
+/// Returns whether the header `Range` applies. It does if `If-Range` is absent, or names the
+/// version `found` by its ETag or by its date. A date counts only if it is *strong*: its second has
+/// passed, so no later version can have the same date.
 pub(crate) fn if_range_matches(
     headers: &HeaderMap,
     found: Version,
     date: Option<LastModified>,
 ) -> bool {
-    let is_date =
+    let Some(if_range) = headers.get(IF_RANGE) else { return true };
+    let matches_date =
         |date: LastModified| date.is_strong && date_in(headers, &IF_RANGE) == Some(date.seconds);
-    headers.get(IF_RANGE).is_none_or(|tag| tag.as_bytes() == etag(found).as_bytes())
-        || date.is_some_and(is_date)
+    if_range.as_bytes() == etag(found).as_bytes() || date.is_some_and(matches_date)
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use jangada_engine::Client;
 use jangada_engine::internal::prelude::*;
 use jangada_host::internal::preferred_wait;
 
-/// Limits the time for which `client` retries after refusals to the request's `Prefer: wait`, if it
-/// has one.
+/// Applies the request's `Prefer: wait=SECONDS`, if it has one. The returned client retries for at
+/// most that long while the cluster refuses it, for example because there is no leader.
 pub(crate) fn with_wait(client: Client, request: &HttpRequest) -> Client {
     match preferred_wait(request) {
         Some(wait) => client.with_retry_timeout(wait),
@@ -15,7 +15,7 @@ pub(crate) fn with_wait(client: Client, request: &HttpRequest) -> Client {
     }
 }
 
-/// Whether the request prefers a response with the hash of its body.
+/// Returns whether the request has `Prefer: hash`, which asks for the hash of the response's body.
 pub(crate) fn wants_hash(request: &HttpRequest) -> bool {
     let headers = request.headers().get_all("prefer").filter_map(|it| it.to_str().ok());
     headers.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case("hash"))

@@ -66,12 +66,14 @@ const ALWAYS: &[Code] = &[
 /// Errors of the checks of `Host` and `Origin`, which come before all other checks.
 const HOST_CHECKS: &[Code] = &[Code::HostRefused, Code::OriginRefused];
 
+/// The path template of a file. The paths of its actions, such as `/stat`, begin with it.
 pub(super) const FILE: &str = "/v1/files/{name}";
 
 /// Returns all operations but the home page, which is for people.
 pub(super) fn documented() -> impl Iterator<Item = &'static Operation> {
-    let of_cluster = CLUSTER_ROUTES.iter().map(|route| &route.operation);
-    FILE_ROUTES.iter().map(|route| &route.operation).chain(of_cluster).filter(|it| it.path != "/")
+    let file_operations = FILE_ROUTES.iter().map(|route| &route.operation);
+    let cluster_operations = CLUSTER_ROUTES.iter().map(|route| &route.operation);
+    file_operations.chain(cluster_operations).filter(|operation| operation.path != "/")
 }
 
 /// Returns the whole OpenAPI document as JSON.
@@ -182,21 +184,25 @@ fn with_author(mut schema: RefOr<Schema>) -> RefOr<Schema> {
     schema
 }
 
-/// The schema of a file's metadata, with what `Stat` adds to it.
+/// Returns the schema of a file's metadata: the fields of `File`, and the optional fields that a
+/// `stat` response adds to them.
 fn file_with_attributes() -> RefOr<Schema> {
     let mut schema = with_author(File::schema());
     if let RefOr::T(Schema::Object(file)) = &mut schema {
         let ttl = ObjectBuilder::new().schema_type(Type::Integer);
         let ttl = ttl.description(Some("The file's TTL in milliseconds, if it has one."));
         file.properties.insert("ttl_ms".to_owned(), ttl.into());
+
         let parts = ObjectBuilder::new().schema_type(Type::Integer);
         let parts = parts
             .description(Some("The number of parts, if the file came from a multipart upload."));
         file.properties.insert("parts".to_owned(), parts.into());
+
         let layout = ArrayBuilder::new().items(FilePart::schema());
         let layout = layout
             .description(Some("The parts of the file, returned by `stat` with `layout=true`."));
         file.properties.insert("layout".to_owned(), layout.into());
+
         if let RefOr::T(Schema::Object(attributes)) = AttributeFields::schema() {
             file.properties.extend(attributes.properties);
         }
@@ -204,8 +210,8 @@ fn file_with_attributes() -> RefOr<Schema> {
     schema
 }
 
-/// The schema of a membership change, with the constraints that the server checks but the Rust type
-/// cannot express.
+/// Returns the schema of a membership change, with the constraints that the server checks but the
+/// Rust type cannot express.
 fn change_of_members() -> RefOr<Schema> {
     let mut schema = ChangeMembers::schema();
     if let RefOr::T(Schema::Object(change)) = &mut schema
@@ -218,7 +224,7 @@ fn change_of_members() -> RefOr<Schema> {
     schema
 }
 
-/// Adds the schema of a type, and those it refers to.
+/// Adds the schema of a type, and the schemas of the types that it refers to.
 fn add<T: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
     schemas.push((T::name().into_owned(), T::schema()));
     T::schemas(schemas);
@@ -226,6 +232,7 @@ fn add<T: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
 
 /// Converts an operation to its form in the document.
 fn to_openapi(operation: &Operation) -> OperationBuilder {
+    // `GET` and `HEAD` of a file share a name in the route table, but operation IDs must be unique.
     let is_head = operation.method == "HEAD";
     let id = if is_head { "head" } else { operation.name };
     let mut built = OperationBuilder::new().summary(Some(operation.summary)).operation_id(Some(id));
@@ -263,7 +270,7 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
         built = built.request_body(Some(body));
     }
 
-    // Add the responses that the route table lists, and the 304 that a plain read can also get.
+    // Add the responses that the route table lists.
     for (status, description, media) in operation.answers {
         let mut answer = ResponseBuilder::new().description(*description);
         if let Some(media) = *media {
@@ -275,6 +282,8 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
         }
         built = built.response(*status, with_headers(operation, answer, status));
     }
+
+    // A read that has no ETags can still respond with 304, which the route table does not list.
     if only_reads(operation) && !operation.takes(&IF_MATCH) && !operation.is_monitoring {
         let answer = ResponseBuilder::new().description("Only with `If-None-Match: *`");
         built = built.response("304", answer);
@@ -299,11 +308,11 @@ fn only_reads(operation: &Operation) -> bool {
     matches!(operation.method, "GET" | "HEAD")
 }
 
-/// Adds the headers that the response with this status has, besides those of all responses.
+/// Adds to `answer` the entries of `RESPONSE_HEADERS` that the operation sends with this status.
 fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) -> ResponseBuilder {
     let describes_version =
         operation.takes(&IF_MATCH) && matches!(status, "200" | "201" | "206" | "304");
-    let has = |name: &str| match name {
+    let is_sent = |name: &str| match name {
         "ETag" | "X-Jangada-Revision" => describes_version,
         "X-Jangada-Index" => {
             describes_version
@@ -326,7 +335,7 @@ fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) ->
         // The remaining header is `Retry-After`.
         _ => matches!(status, "429" | "503" | "504"),
     };
-    let names = RESPONSE_HEADERS.iter().map(|header| header.name).filter(|name| has(name));
+    let names = RESPONSE_HEADERS.iter().map(|header| header.name).filter(|name| is_sent(name));
     names.fold(answer, |answer, name| {
         answer.header_ref(name, Ref::new(format!("#/components/headers/{name}")))
     })
@@ -334,20 +343,22 @@ fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) ->
 
 /// Returns the error codes that an operation can respond with, grouped by HTTP status.
 fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
+    // A server with a custom state machine refuses the routes that need the file store.
     let needs_files = REFUSED_FILE_ROUTES.find(operation.method, operation.path, "").is_some();
+    // An operation that takes `Prefer: wait` sends a command or a query to the store.
     let uses_store = operation.takes(&PREFER);
-    let changes = !only_reads(operation);
+    let is_change = !only_reads(operation);
+    let has_file_path = operation.path.starts_with(FILE);
     let none: &[Code] = &[];
-    let named = operation.path.starts_with(FILE);
 
     // Each property of the operation contributes a group of error codes.
-    let all = [
+    let groups = [
         operation.codes,
         if uses_store { UNREACHABLE } else { none },
         if needs_files { &[Code::OtherMachine] } else { none },
         if operation.path.contains("{name}") { NAMES } else { none },
-        if named && operation.method != "PUT" { EXISTING } else { none },
-        if changes && uses_store { CHANGES } else { none },
+        if has_file_path && operation.method != "PUT" { EXISTING } else { none },
+        if is_change && uses_store { CHANGES } else { none },
         if operation.takes(&IF_LOCK) { FENCES } else { none },
         if operation.body.is_some() { BODIES } else { none },
         if uses_store && matches!(operation.body, Some(Media::Bytes)) { UPLOADS } else { none },
@@ -355,12 +366,12 @@ fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
         if operation.is_monitoring { none } else { ALWAYS },
         if operation.hosts == Hosts::Any { &[Code::OriginRefused] } else { HOST_CHECKS },
         &[Code::BadRequest],
-        // This document is returned whatever the parameters are.
+        // The route that serves the OpenAPI document ignores its parameters.
         if operation.path == "/openapi.json" { none } else { &[Code::BadParameter] },
     ];
 
     let mut problems: BTreeMap<u16, Vec<String>> = BTreeMap::new();
-    for code in all.into_iter().flatten() {
+    for code in groups.into_iter().flatten() {
         let names = problems.entry(code.status().as_u16()).or_default();
         let name = format!("`{code}`");
         if !names.contains(&name) {
@@ -375,6 +386,7 @@ fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
     problems
 }
 
+/// Returns the schema for the value of a parameter or a header.
 fn value_schema(kind: Kind) -> RefOr<Schema> {
     let schema = match kind {
         Kind::Text => ObjectBuilder::new().schema_type(Type::String),
@@ -425,7 +437,7 @@ fn body_schema(media: Media) -> RefOr<Schema> {
     }
 }
 
-/// The headers of responses, besides those that all have.
+/// The headers that only some responses have.
 const RESPONSE_HEADERS: &[Parameter] = &[
     in_header("ETag", "The version of the file, as `\"UUID.REVISION\"`.", Kind::Text),
     in_header("X-Jangada-Revision", "The revision of the file.", Kind::Number),

@@ -1,5 +1,8 @@
-//! Checks that this server is current, which means that it keeps up with the leader. The watches of
-//! a server that is cut off would stay silent while files change, so they must end.
+//! Checks that this server is *current*, which means that it keeps up with the leader.
+//!
+//! A watch streams the changes that its own server applies. If that server is cut off from the
+//! leader, the stream stays empty although files change, and the client cannot tell. So a server
+//! that is not current refuses new watches (`confirm`), and ends the running ones (`until_lost`).
 
 use std::time::Duration;
 
@@ -12,13 +15,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::FileApi;
 
-/// How long the server may be unready before its watches end. An election should not end them.
+/// How long the server may fail its readiness check before its watches end. This is long enough
+/// that an ordinary election does not end them.
 pub(super) const GRACE: Duration = Duration::from_millis(1500);
 /// How often a server with watches confirms that it is current.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the server's readiness and applied index are polled.
 const TICK: Duration = Duration::from_millis(50);
-/// A query that returns nothing but the index of its answer.
+/// A query with an empty result. It serves to learn the log index at which a query is answered.
 pub(crate) const NOTHING: Query = Query::Changes { after: u64::MAX, limit: 0 };
 
 /// Confirms that the server is current. Returns the index that the leader had applied.
@@ -58,11 +62,11 @@ pub(super) async fn until_lost(api: &FileApi) -> Problem {
 /// Completes when the server stops, or has not been ready for the grace period.
 async fn until_unready(api: &FileApi) -> Problem {
     let admin = &api.shared.admin;
-    let mut ready_at = Instant::now();
+    let mut last_ready = Instant::now();
     loop {
         match admin.ready() {
-            Ok(()) => ready_at = Instant::now(),
-            Err(reasons) if admin.is_stopping() || ready_at.elapsed() >= GRACE => {
+            Ok(()) => last_ready = Instant::now(),
+            Err(reasons) if admin.is_stopping() || last_ready.elapsed() >= GRACE => {
                 return not_current(api, &reasons.join("; "));
             }
             Err(_) => {}
@@ -74,8 +78,10 @@ async fn until_unready(api: &FileApi) -> Problem {
 /// Checks that the server has applied what the leader has, or is making progress towards that.
 /// Returns the leader's applied index.
 ///
-/// Readiness is not enough: a server whose replies are lost still gets heartbeats, but no entries.
+/// The readiness check alone is not enough. If this server's replies to the leader are lost, the
+/// server still gets heartbeats and counts as ready, but it gets no new entries.
 async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
+    // A stale query reports this server's applied index, and a linearizable query the leader's.
     let applied = async |consistency| {
         let done = api.store.reader(consistency).query(NOTHING).await;
         done.map(|done| done.index.0).map_err(|error| error.to_string())
@@ -84,18 +90,19 @@ async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
         while api.shared.admin.ready().is_err() {
             sleep(TICK).await;
         }
-        let before = applied(Consistency::Stale).await?;
-        let leader = applied(Consistency::Linearizable).await?;
+        let own_index = applied(Consistency::Stale).await?;
+        let leader_index = applied(Consistency::Linearizable).await?;
         // If the server is behind, wait until it applies at least one more entry.
-        while before < leader && applied(Consistency::Stale).await? == before {
+        while own_index < leader_index && applied(Consistency::Stale).await? == own_index {
             sleep(TICK).await;
         }
-        Ok(leader)
+        Ok(leader_index)
     };
+
     let limit = api.shared.config.limits.request_timeout;
-    let silent = || format!("the leader has sent no response or no entries for {limit:?}");
-    let followed = timeout(limit, follow).await.unwrap_or_else(|_| Err(silent()));
-    followed.map_err(|reason| not_current(api, &reason))
+    let timed_out = || format!("the leader has sent no response or no entries for {limit:?}");
+    let result = timeout(limit, follow).await.unwrap_or_else(|_| Err(timed_out()));
+    result.map_err(|reason| not_current(api, &reason))
 }
 
 /// Returns the problem that ends or refuses a watch. Its code is not `not_ready`, because clients

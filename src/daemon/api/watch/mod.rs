@@ -5,12 +5,15 @@
 //! accepts more data. A watch that has fallen behind the feed queries the server itself, so a slow
 //! client holds only one page in memory. If the server no longer has the next changes, the watch
 //! sends a `gone` event and ends. Watches also end, and new ones are refused, when the server is
-//! not [current](freshness).
+//! not [current](freshness), which means that it does not keep up with the leader.
 //!
-//! A log index is only valid together with the bootstrap ID, but a browser cannot add that ID when
-//! it reconnects. So a request whose `User-Agent` begins with `Mozilla/` also gets *bookmarks*:
-//! blocks with the ID `INDEX@FOUNDING` and no data. The browser does not show them to the page as
-//! events, but its `EventSource` sends their ID in `Last-Event-ID`.
+//! The ID of an event is a log index, from which a client resumes after it reconnects. A `progress`
+//! event carries only such an index, and also serves as the heartbeat.
+//!
+//! A log index is only valid together with the bootstrap ID (`founding`), but a browser cannot add
+//! that ID when it reconnects. So a request whose `User-Agent` begins with `Mozilla/` also gets
+//! *bookmarks*: blocks with the ID `INDEX@FOUNDING` and no data. The browser does not show them to
+//! the page as events, but its `EventSource` sends their ID in `Last-Event-ID`.
 
 pub(super) mod feed;
 pub(super) mod freshness;
@@ -50,29 +53,32 @@ use super::FileApi;
 /// The body of the response to a watch request: an endless stream of events.
 struct Watch {
     api: Rc<FileApi>,
+    /// A change *matches*, and is sent, only if its file's name begins with this prefix.
     prefix: String,
-    /// All changes up to this index have been handled.
+    /// All changes up to this log index have been sent or skipped.
     position: u64,
     /// How many matching changes of the entry after `position` have already been sent. One entry
     /// can have more changes than are sent at a time.
-    part: usize,
+    sent_of_next_entry: usize,
     /// The latest index that was sent to the client.
     last_sent: u64,
     /// The index that the leader had applied when the watch began.
-    began: u64,
+    leader_index_at_start: u64,
     /// The bootstrap ID, if the client gets bookmarks.
     founding: Option<Uuid>,
     /// The bookmark to send before anything else.
-    opening: Option<String>,
+    first_bookmark: Option<String>,
     feed: Rc<Feed>,
+    /// Reports how far the feed has got, and whether it has ended.
     head: watch::Receiver<Head>,
     /// When the next heartbeat is due, counted from the last data sent.
-    heartbeat: Instant,
-    /// The step that is being waited for.
-    next: Option<Pin<Box<dyn Future<Output = Step>>>>,
+    heartbeat_due: Instant,
+    /// The future of the next step, if it has been polled but has not completed.
+    pending_step: Option<Pin<Box<dyn Future<Output = Step>>>>,
     ended: bool,
     /// The client's token. The watch ends if the token is revoked or changed.
     token: Option<Arc<Token>>,
+    /// Counts this watch towards the limits on the number of watches.
     _permits: WatchPermits,
 }
 
@@ -88,9 +94,9 @@ enum Step {
     End(String),
 }
 
-/// After this many log entries without a matching change, a watch sends the current index. A server
-/// keeps many times as many changes, so that the client can resume from that index at another
-/// server.
+/// After this many log entries without a matching change, a watch sends a `progress` event with the
+/// current index. Otherwise the client's last index could become too old to resume from. Every
+/// server keeps a much longer history than this, so the client can also resume at another server.
 const PROGRESS_ENTRIES: u64 = 1024;
 /// The maximum number of changes that a watch sends at a time, or queries at a time when it is
 /// behind the feed. The number is small because these changes do not count towards the memory limit
@@ -120,8 +126,8 @@ impl FileApi {
         let permits = self.shared.acquire_watch(auth.token.as_deref())?;
         let start = Start::of(request, from, founding)?;
 
-        // Confirm that this server keeps up with the leader, and validate the start against its
-        // log.
+        // Confirm that this server keeps up with the leader, and validate the start against the
+        // log. `last` is the last index that the leader has applied.
         let mut last = freshness::confirm(self).await?;
         // A server that is current knows its bootstrap ID.
         let founding = self.shared.admin.founding();
@@ -140,11 +146,13 @@ impl FileApi {
             return Err(Problem::new(Code::NotYet, detail));
         }
 
-        // If these changes are gone, fail now, while the status of the response can still say so.
+        // Check that the server still has the changes after the start. If they are gone, fail now,
+        // while the HTTP status can still report that.
         let query = Query::Changes { after: start.unwrap_or(last), limit: 0 };
         let reader = self.store.reader(Consistency::Stale);
         let applied = match reader.query(query).await {
-            // The server has just installed a snapshot. A watch without a start begins after that.
+            // The server has just installed a snapshot, which has discarded its history. The client
+            // asked for no particular start, so begin at the server's current index.
             Err(ClientError::Refused(Refusal::HistoryGone { .. })) if start.is_none() => {
                 last = reader.query(Query::Level).await?.index.0;
                 last
@@ -169,24 +177,25 @@ impl FileApi {
 
         let mut watch =
             Watch::new(self, Feed::of(self, applied), prefix, start.unwrap_or(last), permits);
-        watch.began = last;
+        watch.leader_index_at_start = last;
         watch.token = auth.token.clone();
         // Only browsers get bookmarks. Some libraries would show them to programs as events.
         let agent = request.headers().get(USER_AGENT);
         let is_browser = agent.is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"));
         watch.founding = if is_browser { founding } else { None };
-        watch.opening = watch.bookmark();
+        watch.first_bookmark = watch.bookmark();
         if start.is_none() {
-            // Send the starting index at once: if the connection breaks before the first change,
-            // the client must be able to resume from there.
-            watch.heartbeat = Instant::now();
+            // Make a heartbeat due at once, so that the client learns the starting index. It needs
+            // that index to resume if the connection breaks before the first change.
+            watch.heartbeat_due = Instant::now();
             if is_on(Bug::WatchHidesItsStart) {
-                watch.heartbeat += self.shared.config.limits.heartbeat;
+                watch.heartbeat_due += self.shared.config.limits.heartbeat;
             }
         }
 
-        if let Some(requests) = request.conn_data::<Rc<RequestTracker>>() {
-            requests.watch();
+        // Mark the connection as a watch's, so that the watch ends when the client closes its side.
+        if let Some(tracker) = request.conn_data::<Rc<RequestTracker>>() {
+            tracker.watch();
         }
         let mut response = response.body(watch);
         // Close the connection after the watch. It stays marked as a watch's connection, so a later
@@ -214,68 +223,72 @@ impl Watch {
             api: Rc::clone(api),
             prefix,
             position,
-            part: 0,
+            sent_of_next_entry: 0,
             last_sent: position,
-            began: position,
+            leader_index_at_start: position,
             founding: None,
-            opening: None,
+            first_bookmark: None,
             head: feed.head.subscribe(),
             feed,
-            heartbeat: Instant::now() + api.shared.config.limits.heartbeat,
-            next: None,
+            heartbeat_due: Instant::now() + api.shared.config.limits.heartbeat,
+            pending_step: None,
             ended: false,
             token: None,
             _permits: permits,
         }
     }
 
-    /// Waits for the next step: until there are changes, or a heartbeat is due.
+    /// Returns a future that yields the next step, once there are changes or a heartbeat is due.
     fn step(&self) -> Pin<Box<dyn Future<Output = Step>>> {
         let api = Rc::clone(&self.api);
         let feed = Rc::clone(&self.feed);
         let position = self.position;
         let mut head = self.head.clone();
-        let heartbeat = self.heartbeat;
+        let heartbeat_due = self.heartbeat_due;
         let token = self.token.clone();
         Box::pin(async move {
-            if heartbeat <= Instant::now() {
+            if heartbeat_due <= Instant::now() {
                 // The heartbeat is checked first, so that a steady stream of changes that do not
                 // match cannot delay it.
                 return Step::Nothing;
             }
 
             // Wait until the feed moves past this watch, or ends.
-            let news = async {
+            let feed_progress = async {
                 // Cannot fail: the feed keeps the sender.
                 let _ = head.wait_for(|head| head.index > position || head.end.is_some()).await;
             };
-            if tokio::time::timeout_at(heartbeat, news).await.is_err() {
+            if tokio::time::timeout_at(heartbeat_due, feed_progress).await.is_err() {
                 return Step::Nothing;
             }
 
-            // Take the page from the shared feed if possible. That is not possible if a file was
-            // renamed into or out of the token's scope, because only the store can say how such a
-            // rename appears within the scope.
+            // Take the page from the shared feed if possible. A token's *scope* is the set of name
+            // prefixes that it may access. The feed's page is unusable if it has a rename into or
+            // out of that scope, because only the store can say how such a rename appears to the
+            // token.
             let scope = token.as_deref().and_then(Token::scope);
-            let crosses = |it: &Change| {
-                it.index > position && scope.is_some_and(|own| Scope::new(own).is_crossed_by(it))
+            let crosses_scope = |change: &Change| {
+                change.index > position
+                    && scope.is_some_and(|prefixes| Scope::new(prefixes).is_crossed_by(change))
             };
             if let Some(page) = feed.page_after(position)
-                && (scope.is_none() || !page.changes.iter().any(crosses))
+                && (scope.is_none() || !page.changes.iter().any(crosses_scope))
             {
                 return Step::Page(page);
             }
 
-            // Otherwise query the server. A feed that has ended ends the watch only after its last
-            // change.
+            // Otherwise this watch must query the server itself.
             let mut reader = api.store.reader(Consistency::Stale);
             if let Some(scope) = scope {
                 reader = reader.within(scope);
             }
-            let index = head.borrow().index;
-            let end = head.borrow().end.clone();
-            if index <= position
-                && let Some(reason) = end
+
+            // If the feed has ended, end the watch too, but only once it has caught up with the
+            // feed.
+            let feed_index = head.borrow().index;
+            let end_reason = head.borrow().end.clone();
+            if feed_index <= position
+                && let Some(reason) = end_reason
             {
                 return Step::End(reason);
             }
@@ -299,62 +312,26 @@ impl Watch {
                 Err(_) => {
                     // The server is down or busy: do not retry in a busy loop.
                     tokio::time::sleep(POLL_INTERVAL).await;
-                    end.map_or(Step::Nothing, Step::End)
+                    end_reason.map_or(Step::Nothing, Step::End)
                 }
             }
         })
     }
 
-    /// Applies a step, and returns the events to send; empty if no change matches.
+    /// Advances the watch by a step, and returns the text of the events to send. The text is empty
+    /// if there is nothing to send.
     fn render(&mut self, step: &Step) -> String {
         let mut text = String::new();
-        let before = self.last_sent;
+        let previous_index = self.last_sent;
         match step {
-            Step::Page(page) => {
-                let position = self.position;
-                let news = page.changes.iter().filter(|change| change.index > position);
-                // The feed is shared, so it has the changes of all scopes.
-                let scope = self.token.as_deref().and_then(Token::scope).map(Scope::new);
-                let news = news.filter(|it| scope.is_none_or(|own| own.covers(it.name.as_str())));
-                let news: Vec<_> =
-                    news.filter(|change| matches_prefix(change, &self.prefix)).collect();
-
-                // Send at most `PIECE_CHANGES` changes at a time.
-                let end = self.part + PIECE_CHANGES;
-                for (i, change) in news.iter().enumerate().take(end).skip(self.part) {
-                    // All changes of one entry have the same index. It is sent with the last of
-                    // them, so that a client that resumes after it misses none.
-                    if news.get(i + 1).is_none_or(|next| next.index != change.index) {
-                        let _ = writeln!(text, "id: {}", change.index);
-                        self.last_sent = change.index;
-                    }
-                    let json =
-                        serde_json::to_string(&AttributedChange::new(change, &page.attributions));
-                    let json = json.expect("invariant: changes serialize");
-                    let _ = write!(text, "data: {json}\n\n");
-                }
-
-                // If changes are left, stop before the entry of the next one, and remember how many
-                // changes of that entry have been sent.
-                match news.get(end) {
-                    None => {
-                        self.position = page.next;
-                        self.part = 0;
-                    }
-                    Some(next) => {
-                        let first_of_entry =
-                            news.partition_point(|change| change.index < next.index);
-                        self.position = next.index - 1;
-                        self.part = end - first_of_entry;
-                    }
-                }
-            }
+            Step::Page(page) => self.render_changes(page, &mut text),
             Step::Nothing => {}
             Step::Gone(first) => {
                 let _ = write!(text, "event: gone\ndata: {{\"first\":{first}}}\n\n");
                 self.ended = true;
             }
             Step::End(reason) => {
+                // In server-sent events, a line that begins with a colon is a comment.
                 let _ = writeln!(text, ": {reason}");
                 self.ended = true;
             }
@@ -362,9 +339,10 @@ impl Watch {
 
         // Send a progress event as a heartbeat, at the end, after many entries without a match, and
         // when a client that asked for past changes has received all of them.
-        let caught_up = self.last_sent < self.began && self.position >= self.began;
+        let has_just_caught_up = self.last_sent < self.leader_index_at_start
+            && self.position >= self.leader_index_at_start;
         if matches!(step, Step::Nothing | Step::End(_))
-            || caught_up
+            || has_just_caught_up
             || self.position - self.last_sent >= PROGRESS_ENTRIES
         {
             // The event has an empty `data` field. Some clients ignore the ID of an event without
@@ -373,15 +351,64 @@ impl Watch {
             self.last_sent = self.position;
         }
 
-        // An event without an id inherits the previous id. That may be a bookmark's, so reset it to
-        // the plain index that a web page expects.
-        if self.founding.is_some() && (text.starts_with("data:") || matches!(step, Step::Gone(_))) {
-            text.insert_str(0, &format!("event: bookmark\nid: {before}\n\n"));
+        // An event without an ID inherits the last ID in the stream. For a browser, that is a
+        // bookmark's `INDEX@FOUNDING`, so first reset it to the plain index that a web page
+        // expects.
+        let first_event_lacks_id = text.starts_with("data:") || matches!(step, Step::Gone(_));
+        if self.founding.is_some() && first_event_lacks_id {
+            text.insert_str(0, &format!("event: bookmark\nid: {previous_index}\n\n"));
         }
-        if !text.is_empty() {
-            text.extend(self.bookmark());
+        if !text.is_empty()
+            && let Some(bookmark) = self.bookmark()
+        {
+            text.push_str(&bookmark);
         }
         text
+    }
+
+    /// Appends to `text` the events for the next matching changes in `page`, at most
+    /// `PIECE_CHANGES` of them, and advances the watch past those changes.
+    fn render_changes(&mut self, page: &ChangePage, text: &mut String) {
+        // The feed is shared, so its pages also have changes outside this token's scope.
+        let position = self.position;
+        let scope = self.token.as_deref().and_then(Token::scope).map(Scope::new);
+        let matching: Vec<_> = page
+            .changes
+            .iter()
+            .filter(|change| change.index > position)
+            .filter(|change| scope.is_none_or(|scope| scope.covers(change.name.as_str())))
+            .filter(|change| matches_prefix(change, &self.prefix))
+            .collect();
+
+        let end = self.sent_of_next_entry + PIECE_CHANGES;
+        for (i, change) in matching.iter().enumerate().take(end).skip(self.sent_of_next_entry) {
+            // All changes of one log entry have the same index, and a client resumes after the last
+            // ID that it has received. So only the entry's last change gets the ID. Otherwise a
+            // client that is disconnected within the entry would miss the remaining changes.
+            let is_last_of_entry =
+                matching.get(i + 1).is_none_or(|next| next.index != change.index);
+            if is_last_of_entry {
+                let _ = writeln!(text, "id: {}", change.index);
+                self.last_sent = change.index;
+            }
+            let json = serde_json::to_string(&AttributedChange::new(change, &page.attributions));
+            let json = json.expect("invariant: changes serialize");
+            let _ = write!(text, "data: {json}\n\n");
+        }
+
+        match matching.get(end) {
+            None => {
+                self.position = page.next;
+                self.sent_of_next_entry = 0;
+            }
+            // Changes are left. Stop before the log entry of the first unsent change, and remember
+            // how many changes of that entry have been sent.
+            Some(unsent) => {
+                let first_of_entry = matching.partition_point(|change| change.index < unsent.index);
+                self.position = unsent.index - 1;
+                self.sent_of_next_entry = end - first_of_entry;
+            }
+        }
     }
 
     /// Returns a bookmark for the last index sent, or `None` if the client gets no bookmarks.
@@ -405,17 +432,17 @@ impl MessageBody for Watch {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Infallible>>> {
         let this = self.get_mut();
-        if let Some(opening) = this.opening.take() {
-            return Poll::Ready(Some(Ok(opening.into())));
+        if let Some(bookmark) = this.first_bookmark.take() {
+            return Poll::Ready(Some(Ok(bookmark.into())));
         }
 
         loop {
             if this.ended {
                 return Poll::Ready(None);
             }
-            let mut next = this.next.take().unwrap_or_else(|| this.step());
-            let Poll::Ready(step) = next.as_mut().poll(context) else {
-                this.next = Some(next);
+            let mut pending_step = this.pending_step.take().unwrap_or_else(|| this.step());
+            let Poll::Ready(step) = pending_step.as_mut().poll(context) else {
+                this.pending_step = Some(pending_step);
                 return Poll::Pending;
             };
 
@@ -429,7 +456,7 @@ impl MessageBody for Watch {
 
             let text = this.render(&step);
             if !text.is_empty() {
-                this.heartbeat = Instant::now() + this.api.shared.config.limits.heartbeat;
+                this.heartbeat_due = Instant::now() + this.api.shared.config.limits.heartbeat;
                 return Poll::Ready(Some(Ok(text.into())));
             }
         }
@@ -442,13 +469,13 @@ impl Drop for Watch {
     }
 }
 
-/// Whether the name of the changed file begins with `prefix`, or did before a rename.
+/// Returns whether the name of the changed file begins with `prefix`, or did before a rename.
 fn matches_prefix(change: &Change, prefix: &str) -> bool {
-    let before = match &change.kind {
+    let old_name_matches = match &change.kind {
         ChangeKind::Renamed { from } => from.as_str().starts_with(prefix),
         _ => false,
     };
-    before || change.name.as_str().starts_with(prefix)
+    old_name_matches || change.name.as_str().starts_with(prefix)
 }
 
 #[cfg(test)]

@@ -13,8 +13,9 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// Returns the start from the header `Last-Event-ID`, which is `INDEX` or `INDEX@FOUNDING`. The
-    /// query parameters `from` and `founding` supply whatever the header does not.
+    /// Returns the start from the header `Last-Event-ID`, which is `INDEX` or `INDEX@FOUNDING`,
+    /// where `FOUNDING` is a bootstrap ID. The query parameters `from` and `founding` supply
+    /// whatever the header does not.
     pub(super) fn of(
         request: &HttpRequest,
         from: Option<u64>,
@@ -37,10 +38,12 @@ impl Start {
         })
     }
 
-    /// Returns the index. Fails if the request names a bootstrap ID other than the server's `own`.
+    /// Returns the index, or `None` if the request names no index. Fails if the request names a
+    /// bootstrap ID other than `own`, which is the bootstrap ID of this cluster.
     pub(super) fn index_in(self, own: Option<Uuid>) -> Result<Option<u64>, Problem> {
-        let Some(other) = self.founding.filter(|named| Some(*named) != own) else {
-            return Ok(self.index);
+        let other = match self.founding {
+            Some(named) if Some(named) != own => named,
+            _ => return Ok(self.index),
         };
         let detail = format!(
             "the bootstrap ID {other} is not that of this cluster: the cluster has been \

@@ -1,5 +1,9 @@
-//! One task of each worker polls the store for changes, and keeps the latest ones in a [`Feed`].
-//! All watches of the worker read from there, so more watches cause no additional queries.
+//! A *watch* is an HTTP response that streams the changes of files to a client. One task of each
+//! HTTP worker polls the store for changes, and keeps the latest ones in a [`Feed`]. All watches of
+//! the worker read from there, so more watches cause no additional queries.
+//!
+//! The feed ends when nobody reads it any more, or when the server is no longer *current*, which
+//! means that it has stopped keeping up with the leader.
 
 pub(crate) mod subscription;
 
@@ -22,7 +26,9 @@ use subscription::Subscribers;
 pub(crate) struct Feed {
     /// The latest changes, in contiguous pages.
     pages: RefCell<VecDeque<Rc<ChangePage>>>,
+    /// Publishes the feed's progress. The feed runs while this channel has receivers.
     pub(super) head: watch::Sender<Head>,
+    /// The requests that wait for a change of one particular file.
     pub(super) subscribers: Subscribers,
 }
 
@@ -40,10 +46,11 @@ pub(super) struct ChangePage {
     pub(super) after: u64,
     pub(super) next: u64,
     pub(super) changes: Vec<Change>,
+    /// The authors of the log entries in this range.
     pub(super) attributions: Vec<Attribution>,
 }
 
-/// The pause between polls for changes. There is none while the server has more changes ready.
+/// The pause between polls for changes. It is skipped while the server has more changes ready.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long an ending feed may take to fetch the last changes.
 const FINAL_POLLS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -73,17 +80,21 @@ impl Feed {
                 }
             }
         };
-        let lost = tokio::select! {
+        let why_not_current = tokio::select! {
             biased;
             () = poll => None,
             problem = freshness::until_lost(&api) => Some(problem),
         };
+
+        // Detach this feed from the worker, so that the next watch starts a new feed.
         api.feed.take();
-        if let Some(problem) = lost {
-            // Fetch the last changes before the watches end. After a restart, the server has no
-            // changes from before its snapshot, so a client could not resume from an older index.
-            let _ = timeout(FINAL_POLLS_TIMEOUT, async { while self.poll_changes(&api).await {} })
-                .await;
+
+        if let Some(problem) = why_not_current {
+            // Fetch the last changes, so that the watches can send them before they end. The server
+            // may be about to restart. It then has no changes from before its snapshot, so a client
+            // that had missed those changes could not resume its watch.
+            let fetch_remaining = async { while self.poll_changes(&api).await {} };
+            let _ = timeout(FINAL_POLLS_TIMEOUT, fetch_remaining).await;
             self.head.send_modify(|head| head.end = Some(problem.detail.clone()));
             self.subscribers.wake_all();
         }
@@ -98,24 +109,27 @@ impl Feed {
                 let Answer::AttributedChanges { changes, attributions, next } = done.answer else {
                     return false;
                 };
-                if next > after {
+                let has_advanced = next > after;
+                if has_advanced {
                     self.push(ChangePage { after, next, changes, attributions });
                 }
-                after < next && next < done.index.0
+                let applied_index = done.index.0;
+                has_advanced && next < applied_index
             }
             Err(ClientError::Refused(Refusal::HistoryGone { first })) => {
-                // The server has discarded the next changes. Let each watch query for itself.
+                // The server has discarded the next changes, so skip ahead to the oldest changes
+                // that it has. A watch that finds no page in the feed queries the server itself.
                 self.pages.borrow_mut().clear();
                 self.head.send_modify(|head| head.index = first);
                 self.subscribers.wake_all();
                 false
             }
-            // The server is busy. If that persists, the freshness check ends the feed.
+            // The server is busy. If that persists, `freshness::until_lost` ends the feed.
             Err(_) => false,
         }
     }
 
-    /// Appends a page, evicts the oldest one if the feed is full, and wakes those who wait.
+    /// Appends a page, evicts the oldest page if the feed is full, and wakes the waiting requests.
     pub(super) fn push(&self, page: ChangePage) {
         self.head.send_modify(|head| head.index = page.next);
         self.subscribers.wake(&page.changes);
@@ -126,10 +140,11 @@ impl Feed {
         pages.push_back(Rc::new(page));
     }
 
-    /// The page with the first changes after `position`, if it is among the latest.
+    /// Returns the page with the first changes after the log index `position`, or `None` if the
+    /// feed does not have that page.
     pub(super) fn page_after(&self, position: u64) -> Option<Rc<ChangePage>> {
         let pages = self.pages.borrow();
-        let page = pages.partition_point(|page| page.next <= position);
-        pages.get(page).filter(|page| page.after <= position).cloned()
+        let candidate = pages.partition_point(|page| page.next <= position);
+        pages.get(candidate).filter(|page| page.after <= position).cloned()
     }
 }

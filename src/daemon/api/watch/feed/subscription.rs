@@ -1,5 +1,6 @@
 //! Lets a request wait until the file with one name changes, for example until a lock gets a new
-//! holder. Unlike a watch, a subscription is not woken by changes to other files.
+//! holder. The changes come from the worker's `Feed`, the task that polls the store on behalf of
+//! all watches. Unlike a watch, a subscription is not woken by changes to other files.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ pub(crate) struct Subscription {
     feed: Rc<Feed>,
     name: FileName,
     changes: watch::Receiver<()>,
-    /// Keeps the feed running.
+    /// Reports why the feed has ended, if it has. Holding this receiver keeps the feed running.
     head: watch::Receiver<Head>,
 }
 
@@ -33,11 +34,11 @@ impl Subscribers {
     pub(super) fn wake(&self, changes: &[Change]) {
         let by_name = self.0.borrow();
         for change in changes {
-            let before = match &change.kind {
+            let old_name_sender = match &change.kind {
                 ChangeKind::Renamed { from } => by_name.get(from),
                 _ => None,
             };
-            for sender in before.into_iter().chain(by_name.get(&change.name)) {
+            for sender in old_name_sender.into_iter().chain(by_name.get(&change.name)) {
                 sender.send_replace(());
             }
         }
@@ -51,8 +52,10 @@ impl Subscribers {
 }
 
 impl Subscription {
-    /// Subscribes to changes of `name`. A linearizable read after this call either includes a
-    /// change, or the subscription reports it.
+    /// Subscribes to changes of `name`.
+    ///
+    /// A caller that subscribes and then makes a linearizable read misses no change: each change is
+    /// either visible to that read, or reported by the subscription.
     pub(crate) async fn new(api: &Rc<FileApi>, name: &FileName) -> Result<Self, Problem> {
         let applied = api.store.reader(Consistency::Stale).query(NOTHING).await?.index.0;
         let feed = Feed::of(api, applied);
@@ -63,7 +66,7 @@ impl Subscription {
     /// Waits until the name may have changed.
     ///
     /// # Errors
-    /// If the server is no longer current.
+    /// Fails if the feed has ended, because the server no longer keeps up with the leader.
     pub(crate) async fn changed(&mut self) -> Result<(), Problem> {
         // Cannot fail: the feed keeps the sender.
         let _ = self.changes.changed().await;
