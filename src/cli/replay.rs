@@ -33,20 +33,20 @@ pub(crate) struct Arguments {
 /// Opens the console on a scenario or a seed, and returns the console's exit code. Given data
 /// directories, replays their black box recordings instead.
 pub(crate) fn replay(arguments: &Arguments) -> Outcome {
-    let Arguments { run, trace, world, session } = arguments;
+    let Arguments { run: inputs, trace, world, session } = arguments;
 
     // A directory holds the recordings of a real server.
-    if run.iter().any(|run| Path::new(run).is_dir()) {
+    if inputs.iter().any(|input| Path::new(input).is_dir()) {
         if *world != WorldArguments::default() {
             return Err(invalid(
                 "`--profile`, `--servers` and `--minutes` are for a seed, not for recordings: \
                  omit them",
             ));
         }
-        return recordings(run, trace.as_deref());
+        return replay_recordings(inputs, trace.as_deref());
     }
 
-    let [run] = &run[..] else {
+    let [input] = &inputs[..] else {
         return Err(invalid(
             "only one scenario or seed at a time; several arguments must be data directories",
         ));
@@ -58,9 +58,10 @@ pub(crate) fn replay(arguments: &Arguments) -> Outcome {
     }
 
     // A number is a seed, unless a file has that name.
-    let seed = run.to_str().and_then(|text| text.parse().ok());
+    let path = Path::new(input);
+    let seed = input.to_str().and_then(|text| text.parse().ok());
     if let Some(seed) = seed
-        && !Path::new(run).exists()
+        && !path.exists()
     {
         let world = World::expand(seed, world.options());
         let name = format!("seed {seed}");
@@ -73,37 +74,40 @@ pub(crate) fn replay(arguments: &Arguments) -> Outcome {
             "`--profile`, `--servers` and `--minutes` are for a seed, not for a file: omit them",
         ));
     }
-    if jangada_text::is_standard(Path::new(run)) {
+    if jangada_text::is_standard(path) {
         return Err(invalid(
             "the prompt of `replay` needs standard input: name the scenario's file",
         ));
     }
-    let scenario = read_scenario(Path::new(run)).map_err(invalid)?;
-    Ok(console::replay(&scenario, Path::new(run), *session))
+    let scenario = read_scenario(path).map_err(invalid)?;
+    Ok(console::replay(&scenario, path, *session))
 }
 
 /// Replays the black box recordings in these data directories, and prints the report. Exits with 1
 /// if the replay differs from what was recorded.
-fn recordings(folders: &[OsString], trace: Option<&Path>) -> Outcome {
-    let opened = folders.iter().map(|folder| Recording::open(Path::new(folder)));
-    let opened = opened.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+fn replay_recordings(directories: &[OsString], trace_path: Option<&Path>) -> Outcome {
+    let opened = directories.iter().map(|directory| Recording::open(Path::new(directory)));
+    let recordings = opened.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+
+    // Replay the recordings, and write the trace if `--trace` was given.
     let create = |path: &Path| {
         super::streams::create(path)
             .map_err(|error| invalid(format!("cannot write {}: {error}", path.display())))
     };
-
-    let piped = trace.is_some_and(jangada_text::is_standard);
-    let mut trace = trace.map(create).transpose()?;
-    let lines = trace.as_mut().map(|trace| trace as &mut dyn Write);
-    let report = blackbox::replay(&opened, lines).map_err(invalid)?;
-    if let Some(Err(error)) = trace.as_mut().map(Write::flush) {
+    let is_trace_on_stdout = trace_path.is_some_and(jangada_text::is_standard);
+    let mut trace = trace_path.map(create).transpose()?;
+    let trace_writer = trace.as_mut().map(|trace| trace as &mut dyn Write);
+    let report = blackbox::replay(&recordings, trace_writer).map_err(invalid)?;
+    if let Some(trace) = &mut trace
+        && let Err(error) = trace.flush()
+    {
         print_error(&format_args!("the trace is not complete: {error}"));
     }
 
     // Print the report, on standard error if the trace occupies standard output.
-    let machine = folders.iter().find_map(|folder| own_machine(Path::new(folder)));
+    let machine = directories.iter().find_map(|directory| own_machine(Path::new(directory)));
     let machine = machine.map(|name| format!("state machine `{name}`\n")).unwrap_or_default();
-    if piped {
+    if is_trace_on_stdout {
         print_error(&format_args!("{machine}{report}"));
     } else {
         print(format_args!("{machine}{report}\n"));

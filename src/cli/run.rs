@@ -1,5 +1,6 @@
-//! `jangada run` runs scenario files one after the other, each on a new cluster in this process or
-//! of server processes. It can record a trace of the events, and a history of the clients' calls.
+//! `jangada run` runs scenario files one after the other, each on a new cluster. The cluster is a
+//! sandbox in this process, or, with `--cluster`, a set of real server processes. The command can
+//! record a trace of the events, and a history of the clients' calls.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, BufWriter, Write};
@@ -69,7 +70,8 @@ impl Arguments {
     }
 }
 
-/// Runs the scenarios, if all of them are valid.
+/// Runs the scenarios, if all of them are valid. The exit code is 0 if all pass, 1 if one fails,
+/// and 2 if one is invalid.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if arguments.piped_records() > 1 {
         return Err(invalid("only one of --trace and --history can go to standard output"));
@@ -82,39 +84,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
 
     // Check all scenarios before running any, so that all mistakes are reported at once.
-    let mut scenarios = Vec::new();
-    let mut all_valid = true;
-    for path in &files {
-        match read_scenario(path) {
-            Ok(mut scenario) => {
-                // Fill in the defaults, because the header of a trace lists all settings.
-                let servers = arguments.servers.or(scenario.servers);
-                scenario.servers = Some(servers.unwrap_or(Scenario::SERVERS));
-                let seed = arguments.seed.or(scenario.seed);
-                scenario.seed = Some(seed.unwrap_or(Scenario::SEED));
-                // A piped scenario has no directory, so its relative paths start from the current
-                // one.
-                let piped = !path.is_file() || path == Path::new("/dev/stdin");
-                scenarios.push((if piped { Path::new("-") } else { path }, scenario));
-            }
-            Err(failure) => {
-                print_error(&failure);
-                all_valid = false;
-            }
-        }
-    }
-    if arguments.cluster.is_some() {
-        for (path, scenario) in &scenarios {
-            let found = unsupported_lines(scenario, path);
-            for line in &found {
-                print_error(line);
-            }
-            all_valid &= found.is_empty();
-        }
-    }
-    if !all_valid {
+    let Some(scenarios) = read_scenarios(arguments, &files) else {
         return Ok(ExitCode::from(2));
-    }
+    };
 
     // A trace or a history belongs to one cluster.
     let records = [("--trace", &arguments.trace), ("--history", &arguments.history)];
@@ -126,19 +98,21 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
     let trace = arguments.trace.as_deref().map(Trace::create).transpose().map_err(invalid)?;
 
-    // Run every scenario, even after a failure. The exit code is the worst of theirs.
+    // Run every scenario, even after a failure, and exit with the highest of their exit codes.
     let mut worst = 0;
     for (path, scenario) in &scenarios {
-        let took = stopwatch();
+        let elapsed = stopwatch();
         let done = match &arguments.cluster {
             Some(folder) => run_on_processes(arguments, path, scenario, folder),
             None => run_in_sandbox(arguments, path, scenario, trace.clone()),
         };
-        let checked =
-            done.and_then(|inside| check_talk(arguments, path, scenario).map(|()| inside));
+        let checked = done.and_then(|cluster_time| {
+            check_talk(arguments, path, scenario)?;
+            Ok(cluster_time)
+        });
         let code = match checked {
             Ok(cluster_time) => {
-                report(arguments, path, cluster_time, took());
+                report(arguments, path, cluster_time, elapsed());
                 0
             }
             Err(failure) => {
@@ -149,25 +123,71 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         worst = worst.max(code);
     }
 
-    if let Some(Err(error)) = trace.map(|mut trace| trace.flush()) {
+    if let Some(mut trace) = trace
+        && let Err(error) = trace.flush()
+    {
         print_error(&format!("the trace is not complete: {error}"));
         worst = worst.max(1);
     }
     Ok(ExitCode::from(worst))
 }
 
-/// Checks a *talk*: a scenario with captions, for a presentation, that may have alternative
-/// endings. Warns of mistakes in the captions, and runs the endings other than `first`, which has
-/// already run. Does nothing for an ordinary scenario.
+/// Reads the scenario `files`, and returns each scenario with its path. If any scenario is invalid,
+/// prints all mistakes and returns `None`.
+fn read_scenarios<'a>(
+    arguments: &Arguments,
+    files: &'a [PathBuf],
+) -> Option<Vec<(&'a Path, Scenario)>> {
+    let mut scenarios = Vec::new();
+    let mut all_valid = true;
+    for path in files {
+        match read_scenario(path) {
+            Ok(mut scenario) => {
+                // Fill in the defaults, because the header of a trace lists all settings.
+                let servers = arguments.servers.or(scenario.servers);
+                scenario.servers = Some(servers.unwrap_or(Scenario::SERVERS));
+                let seed = arguments.seed.or(scenario.seed);
+                scenario.seed = Some(seed.unwrap_or(Scenario::SEED));
+
+                // A piped scenario is in no directory. Give it the path `-`, so that its relative
+                // paths start from the current directory.
+                let is_piped = !path.is_file() || path == Path::new("/dev/stdin");
+                scenarios.push((if is_piped { Path::new("-") } else { path.as_path() }, scenario));
+            }
+            Err(failure) => {
+                print_error(&failure);
+                all_valid = false;
+            }
+        }
+    }
+
+    // Real server processes support only some of the commands of a scenario.
+    if arguments.cluster.is_some() {
+        for (path, scenario) in &scenarios {
+            let unsupported = unsupported_lines(scenario, path);
+            for line in &unsupported {
+                print_error(line);
+            }
+            all_valid &= unsupported.is_empty();
+        }
+    }
+    if all_valid { Some(scenarios) } else { None }
+}
+
+/// Checks the rest of a *talk*, and does nothing for an ordinary scenario.
+///
+/// A talk is a scenario for a presentation. It has captions, and may have several alternative
+/// endings. `first` is the scenario with its first ending, which has already run. This function
+/// warns of mistakes in the captions, and runs the other endings.
 fn check_talk(arguments: &Arguments, path: &Path, first: &Scenario) -> Result<(), Failure> {
-    // Standard input cannot be read again, and another ending would overwrite the first one's
-    // history.
+    // Skip the check for standard input, which cannot be read again, and with `--history`, because
+    // each ending would overwrite the history of the first.
     if is_standard(path) || arguments.history.is_some() {
         return Ok(());
     }
     let talk = Talk::parse(&jangada_text::read(path, MAX_BYTES as u64).unwrap_or_default());
-    for doubt in talk.doubts() {
-        print_error(&format!("{}: {doubt}", path.display()));
+    for warning in talk.doubts() {
+        print_error(&format!("{}: {warning}", path.display()));
     }
     for ending in talk.other_endings() {
         let ending = Scenario::parse(ending.as_bytes());
@@ -192,8 +212,8 @@ fn run_in_sandbox(
     let done = jangada::actors::run(clock_kind, async {
         let sandbox = Sandbox::start(SandboxOptions {
             trace: trace.map(|trace| Box::new(trace) as Box<dyn Write>),
-            // In real time the monitor is off, unless the scenario needs it to ask about the past
-            // or to switch on a bug.
+            // The invariant monitor always runs in virtual time. In real time it runs only if the
+            // scenario needs it, to ask about the past or to switch on a bug.
             monitor: !arguments.real
                 || scenario.statements().iter().any(|(_, it)| it.needs_sandbox()),
             ..scenario.sandbox()
@@ -212,7 +232,8 @@ fn run_on_processes(
     folder: &Path,
 ) -> Result<Duration, Failure> {
     let SandboxOptions { servers, seed, .. } = scenario.sandbox();
-    let name = path.file_stem().filter(|_| !is_standard(path)).unwrap_or("stdin".as_ref());
+    let stem = if is_standard(path) { None } else { path.file_stem() };
+    let name = stem.unwrap_or("stdin".as_ref());
     let options = LocalClusterOptions {
         folder: expand_home(folder).join(name),
         program: std::env::current_exe().map_err(|error| {
@@ -240,13 +261,14 @@ async fn run_on(
 ) -> Result<Duration, Failure> {
     let clock = cluster.clock();
     let screen = Rc::new(arguments.screen());
-    let over = Rc::new(Cell::new(false));
+    let is_over = Rc::new(Cell::new(false));
 
+    // With `--verbose`, print the servers' events for as long as the scenario runs.
     if arguments.verbose {
         let screen = screen.clone();
-        let over = over.clone();
+        let is_over = is_over.clone();
         watch_notices(cluster.events(), move |line| {
-            if !over.get() {
+            if !is_over.get() {
                 screen.info(line);
             }
         });
@@ -254,17 +276,18 @@ async fn run_on(
 
     let mut runner = Runner::new(cluster, screen, clock_kind);
     let done = runner.run_scenario(scenario, path).await;
-    let inside = Duration::from_nanos(clock.now().as_nanos());
+    let cluster_time = Duration::from_nanos(clock.now().as_nanos());
     let history = arguments.history.as_ref().map(|path| (runner.history(), path));
 
-    // Silence the notices: the shutdown of the servers is not part of the scenario.
-    over.set(true);
+    // Stop printing events, because the shutdown of the servers is not part of the scenario.
+    is_over.set(true);
     runner.end().await;
+
     // Write the history even if the scenario has failed, because that is when it is most useful.
     if let Some(((history, gaps), path)) = history {
         write_history(&history, gaps, path)?;
     }
-    done.map(|()| inside)
+    done.map(|()| cluster_time)
 }
 
 /// Writes the history to `path`. `gaps` is a warning to print if the history is incomplete.
@@ -284,12 +307,12 @@ fn write_history(history: &History, gaps: Option<String>, path: &Path) -> Result
 
 /// Prints how long a scenario took, by the cluster's clock and in real time.
 fn report(arguments: &Arguments, path: &Path, cluster_time: Duration, real_time: Duration) {
-    let inside = cluster_time.as_secs_f64();
-    let outside = real_time.as_secs_f64();
+    let cluster_seconds = cluster_time.as_secs_f64();
+    let real_seconds = real_time.as_secs_f64();
     let times = if arguments.real || arguments.cluster.is_some() {
-        format!("{inside:.1} s")
+        format!("{cluster_seconds:.1} s")
     } else {
-        format!("{inside:.1} s virtual, {outside:.2} s")
+        format!("{cluster_seconds:.1} s virtual, {real_seconds:.2} s")
     };
     arguments.screen().print(&format!("ok   {} ({times})", path.display()));
 }

@@ -34,6 +34,10 @@ pub(crate) struct Arguments {
     cluster: Option<Uuid>,
 }
 
+/// The exit code for a data directory that cannot be used.
+const UNUSABLE_DIRECTORY: u8 = 3;
+
+/// Salvages `old` into the directory `new`, or in place if `new` is not given.
 pub(crate) fn run(Arguments { old, new, cluster, .. }: &Arguments) -> Outcome {
     match new {
         Some(new) => finish("salvage", Ok(salvage(old, new, new, *cluster)?)),
@@ -50,15 +54,16 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
     let draft = data.with_added_extension("salvage-in-progress");
     let aside = data.with_added_extension("old");
     let failed = |error: io::Error| Failure {
-        code: 3,
+        code: UNUSABLE_DIRECTORY,
         why: format!(
             "jangada salvage: cannot replace {}: {error}. Name a new directory instead of --in-place",
             data.display()
         ),
     };
 
-    // An earlier run has already moved the old directory aside. If that run was interrupted between
-    // its two renames, finish it. Otherwise accept its result only if that has the requested UUID.
+    // If `DATA.old` exists, assume that an earlier run has moved the old directory aside. If that
+    // run was interrupted between its two renames, do the second one. Otherwise, report success
+    // only if `data` already belongs to the cluster that `--cluster` names.
     if aside.exists() {
         if !data.exists() && draft.exists() {
             rename(&draft, data).map_err(failed)?;
@@ -73,7 +78,7 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
                      `jangada cluster salvage` instead, with a new directory"
                 );
             }
-            return Err(Failure { code: 3, why });
+            return Err(Failure { code: UNUSABLE_DIRECTORY, why });
         }
         let message = format!(
             "{} is salvaged already; `jangada doctor` tells what to check once the server runs",
@@ -92,8 +97,14 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
     finish("salvage", Ok(format!("{report}\nthe old directory is now {}", aside.display())))
 }
 
-/// Salvages `old` into `new`, and returns the report, in which the new directory is called `name`.
-fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result<String, Failure> {
+/// Salvages `old` into `new`, and returns the report. The report calls the new directory
+/// `final_path`, which differs from `new` if the caller is going to rename it.
+fn salvage(
+    old: &Path,
+    new: &Path,
+    final_path: &Path,
+    cluster: Option<Uuid>,
+) -> Result<String, Failure> {
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
     let is_created_here = !new.exists();
     let Salvaged { salvage, corruption, incidents } =
@@ -112,18 +123,23 @@ fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result
         if !is_created_here || fs::remove_dir_all(new).is_err() {
             why += &format!(". Do not start a server in {}", new.display());
         }
-        return Err(Failure { code: 3, why });
+        return Err(Failure { code: UNUSABLE_DIRECTORY, why });
     }
 
     let machine = machine_note(new);
-    let mut lines =
-        vec![format!("the server with the data directory {}{machine} {salvage}", name.display())];
+    let mut lines = vec![format!(
+        "the server with the data directory {}{machine} {salvage}",
+        final_path.display()
+    )];
     lines.push(take_over_secret(old, new));
     for incident in &incidents {
+        // The new cluster has one member.
         let finding = finding_of(incident, 1);
         lines.push(format!("warning: {}; {}", finding.problem, finding.remedy));
     }
-    lines.extend(corruption_remedy(&corruption).map(|remedy| format!("next: {remedy}")));
+    if let Some(remedy) = corruption_remedy(&corruption) {
+        lines.push(format!("next: {remedy}"));
+    }
     lines.extend(corruption_report(&corruption));
     Ok(lines.join("\n"))
 }

@@ -36,7 +36,9 @@ pub(crate) enum Config {
 
 /// The settings on the command line. The flags are generated from [`KEYS`].
 pub(crate) struct SettingsArguments {
+    /// The configuration file of `--config`.
     file: Option<PathBuf>,
+    /// The value of each flag that was given, by the name of its setting.
     flags: BTreeMap<&'static str, String>,
 }
 
@@ -52,7 +54,8 @@ impl Args for SettingsArguments {
                  standard input",
             );
 
-        // Add a flag for each setting. A setting without a value name is a boolean switch.
+        // Add a flag for each setting. `key.value` is the placeholder for the flag's value in the
+        // help. A setting without one is a boolean switch, whose help shows no default.
         KEYS.iter().fold(command.arg(file), |command, key| {
             let default = key.default.filter(|text| key.value.is_some() && !text.is_empty());
             let help = match default {
@@ -98,12 +101,14 @@ impl SettingsArguments {
 
     /// Warns if the archive settings differ when environment variables are ignored.
     ///
-    /// `jangada cluster env` exports the archive's key for clients. A service will not inherit that
-    /// variable, so a check in the operator's shell could pass although the server cannot start.
+    /// `jangada cluster env` exports a variable with the archive's key, for clients. A server that
+    /// runs as a service does not inherit that variable. So `--check` could pass in the operator's
+    /// shell, although the service cannot start.
     fn warn_if_dependent_on_shell(&self, checked: &config::Config) {
         let Some(file) = self.file.as_deref().filter(|file| !is_stream(file)) else { return };
-        let alone = Layers::new(&self.flags, |_| None, Some(file)).and_then(|it| it.config());
-        if alone.is_ok_and(|alone| alone.archive != checked.archive) {
+        let without_variables =
+            Layers::new(&self.flags, |_| None, Some(file)).and_then(|it| it.config());
+        if without_variables.is_ok_and(|config| config.archive != checked.archive) {
             log::warn!(
                 "JANGADA_ARCHIVE* variables override the archive settings in {}: if the server \
                  will run without them, unset them and check again",
@@ -112,18 +117,26 @@ impl SettingsArguments {
         }
     }
 
-    /// Prints the settings with their origins, even if they are invalid.
+    /// Collects the settings, prints them with their origins, and returns them. Their values are
+    /// not validated, so invalid settings are printed too.
     fn print(&self) -> Result<Layers, ConfigError> {
         self.layers().inspect(|layers| super::print(layers))
     }
 }
 
-/// Serves until the process is stopped.
+/// Runs the server until the process is stopped. With `--check`, only prints and checks the
+/// settings.
 pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let layers = if check { given.print() } else { given.layers() };
     let config = layers.and_then(|layers| Ok((layers.config()?, setting_warnings(&layers))));
-    let standalone = config.as_ref().ok().filter(|(config, _)| is_standalone(config));
-    let standalone_has_archive = standalone.map(|(config, _)| config.archive.is_some());
+
+    // If a standalone server fails, its error message depends on whether it has an archive. Note
+    // that now, because serving consumes the configuration. `None` means that the server is not
+    // standalone.
+    let standalone_has_archive = match &config {
+        Ok((config, _)) if is_standalone(config) => Some(config.archive.is_some()),
+        _ => None,
+    };
 
     let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
@@ -138,7 +151,7 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
             log::warn!("MINIO_DEFAULT_BUCKETS is ignored: list the buckets in JANGADA_BUCKETS");
         }
 
-        // `--check` stops short of serving.
+        // With `--check`, validate the configuration, and do not start the server.
         if check {
             given.warn_if_dependent_on_shell(&config);
             return config.check();
@@ -146,7 +159,9 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         if let Some(note) = super::DEBUG_BUILD_NOTE {
             log::info!("{note}");
         }
-        // A pipe can be read only once, so a reload reuses the settings that came from it.
+
+        // The server calls this closure to reload its settings. If the configuration file is a
+        // pipe, it cannot be read again, so the closure returns the original settings.
         let is_piped = given.file.as_deref().is_some_and(is_stream);
         let piped_config = if is_piped { Some(config.clone()) } else { None };
         config.serve(move || match &piped_config {
@@ -208,6 +223,7 @@ fn warn_of_misspelled_variables() {
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         let Some(key) = name.strip_prefix("JANGADA_") else { continue };
         let key = key.to_ascii_lowercase().replace('_', "-");
+        // Ignore keys of up to five characters, which too easily resemble a setting by chance.
         let meant = jangada_script::internal::nearest(&key, KEYS.iter().map(|it| it.name));
         if let Some(meant) = meant
             && meant != key

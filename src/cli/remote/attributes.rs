@@ -42,6 +42,7 @@ impl AttributeArguments {
     }
 }
 
+/// Parses the value of `--meta` into a lowercase name and a value.
 fn parse_meta(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("write it as NAME=VALUE")?;
     Ok((jangada_text::trim(name).to_ascii_lowercase(), value.to_owned()))

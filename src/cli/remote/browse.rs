@@ -1,5 +1,5 @@
-//! `jangada browse` serves a page with the files, buckets, keys, locks and servers of a cluster, and
-//! opens it in a browser.
+//! `jangada browse` serves a page with the files, buckets, keys, locks and servers of a cluster,
+//! and opens it in a browser.
 
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -36,13 +36,17 @@ impl ClientCommand for Browse {
             }
             status => status.map(|_| "")?,
         };
+
+        // Port 0 lets the operating system choose a free port.
         let port = self.port.unwrap_or(0);
         let failed = |error| Error::Local { what: format!("port {port}"), error };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failed)?;
         let archive = if self.source.is_given() { Some(self.source.open(screen)?) } else { None };
         let page = StorePage::new(client.clone(), archive, listener).map_err(failed)?;
+
         print_result(format!("{}{tab}\n", page.url()).as_bytes())?;
         if !self.no_open {
+            // Other users can read the browser's command line, so pass it a single-use URL.
             open_browser(page.url_for_one_visit() + tab);
         }
         screen.say("the page is served at this address; press Ctrl-C to stop");

@@ -1,5 +1,5 @@
-//! The commands that administer a running cluster: `member` changes the membership, `transfer` moves
-//! the leadership, and `snapshot` makes the servers take snapshots.
+//! The commands that administer a running cluster: `member` changes the membership, `transfer`
+//! moves the leadership, and `snapshot` makes the servers take snapshots.
 
 use clap::Args;
 use jangada::client::{ChangeMembers, Client, Error, Member, Membership, NewMember};
@@ -71,10 +71,12 @@ impl ClientCommand for List {
             screen.print_json(&json!({ "configuration": index, "members": status.members }))?;
             return Ok(());
         }
+
         let titles = ["SERVER", "MEMBERSHIP", "HAS", "ALIVE", "ROUND TRIP", "HTTP", "PEER"];
         let rows =
             status.members.iter().map(|member| row(member, status.id, status.last_log_index));
         screen.print_table(&titles, rows.collect())?;
+
         let source = status.id;
         let index = status.configuration_index;
         screen.say(if status.leader == Some(source) {
@@ -107,12 +109,13 @@ fn row(member: &Member, source: u64, last_log_index: u64) -> Vec<String> {
         if is_source { Some(last_log_index) } else { progress.map(|it| it.match_index) };
     let alive = if is_source { Some(true) } else { progress.map(|it| it.alive) };
     let round_trip = if member.connected { member.round_trip_micros } else { None };
+
     vec![
         format!("S{}", member.id),
         membership.to_owned(),
         or_dash(match_index.map(|index| index.to_string())),
         or_dash(alive.map(|alive| if alive { "yes" } else { "no" }.to_owned())),
-        or_dash(round_trip.map(|it| format!("{:.1} ms", it as f64 / 1000.0))),
+        or_dash(round_trip.map(|micros| format!("{:.1} ms", micros as f64 / 1000.0))),
         or_dash(member.http.clone()),
         or_dash(member.peer.clone()),
     ]
@@ -162,15 +165,19 @@ impl ClientCommand for Set {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let voters = options::List::join(&self.voters);
         let change = ChangeMembers { voters: Some(voters.clone()), ..Default::default() };
-        let before = match client.status().await {
+
+        // Note the current members, in order to warn afterwards about the voters that were dropped.
+        let old_members = match client.status().await {
             // A token may have permission to change the membership, but not to read the status.
             Err(error) if error.code() == "forbidden" => Vec::new(),
             status => status?.members,
         };
+
         let names: Vec<_> = voters.iter().map(|id| format!("S{id}")).collect();
         let what = format!("the voters become {}", names.join(", "));
         self.condition.change(client, screen, change, what).await?;
-        for member in before {
+
+        for member in old_members {
             if member.membership == Membership::Voter && !voters.contains(&member.id) {
                 warn_of_exposure(client, member.id).await;
             }
@@ -179,8 +186,8 @@ impl ClientCommand for Set {
     }
 }
 
-/// Records and prints the finding, if there is one, that secrets are exposed on the disk of the
-/// `removed` server.
+/// Warns that the disk of the `removed` server still holds the cluster's secrets, and records that
+/// for `jangada doctor`. Does nothing if the cluster has neither an S3 port nor an archive.
 async fn warn_of_exposure(client: &Client, removed: u64) {
     if let Some(finding) = record_exposure(client, removed).await {
         print_error(&format!("jangada: warning: {}; {}", finding.problem, finding.remedy));
@@ -200,7 +207,7 @@ impl ClientCommand for Transfer {
 impl ClientCommand for Snapshot {
     /// Makes all reachable servers take a snapshot.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let mut failed = None;
+        let mut first_error_code = None;
         let mut taken = 0;
         for (endpoint, result) in client.snapshots().await {
             match result {
@@ -213,11 +220,12 @@ impl ClientCommand for Snapshot {
                 Err(Error::Unavailable(_)) if screen.uses_default_endpoints() => {}
                 Err(error) => {
                     print_error(&format!("jangada: {endpoint}: {error}"));
-                    failed.get_or_insert(code_of(&error));
+                    first_error_code.get_or_insert(code_of(&error));
                 }
             }
         }
-        match failed {
+
+        match first_error_code {
             Some(code) => Err(Failure::AlreadyReported(code)),
             None if taken == 0 => Err(Error::Unavailable(
                 "no server responds at http://127.0.0.1:3001 to 3005, the default endpoints: \

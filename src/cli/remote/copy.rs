@@ -37,17 +37,21 @@ impl Cp {
         self.preserve || !self.attributes.is_empty()
     }
 
-    /// Returns the attributes for a copy of a file whose attributes are `own`. Returns `None` if no
+    /// Derives the attributes of a copy from the `original` file's attributes. Returns `None` if no
     /// flag affects them: the copy then gets the original's attributes with a new modification
     /// time.
-    fn attributes_of_copy(&self, mut own: Attributes) -> Option<Attributes> {
-        if !self.preserve {
-            own.modified = None;
+    fn attributes_of_copy(&self, mut original: Attributes) -> Option<Attributes> {
+        if !self.changes_attributes() {
+            return None;
         }
-        // The ETag and the checksum describe the content, which may change before the copy is made.
-        own.etag = None;
-        own.checksum = None;
-        self.changes_attributes().then(|| self.attributes.added_to(own))
+        if !self.preserve {
+            original.modified = None;
+        }
+        // Drop the ETag and the checksum. They describe the content as it was when the attributes
+        // were read, and the file may change before the copy is made.
+        original.etag = None;
+        original.checksum = None;
+        Some(self.attributes.added_to(original))
     }
 
     async fn copy_file(&self, client: &Client) -> Result<FileInfo, Error> {
@@ -66,11 +70,14 @@ impl Cp {
     async fn copy_folder(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let [from, to] = [&self.from, &self.to]
             .map(|prefix| StoredFolder::new(client, prefix, Consistency::Linearizable));
+
+        // List both folders, with their symbolic links, and exclude nothing.
         let source = from.list(true, |_| false).await?;
         if source.entries.is_empty() {
             return Err(nothing_below(&self.from).into());
         }
         let dest = to.list(true, |_| false).await?;
+
         let settings = Settings {
             folders: true,
             preserve: self.preserve,
@@ -78,7 +85,7 @@ impl Cp {
             ..Settings::default()
         };
         let report = Report::of_count(screen, "copied", &self.from);
-        let route = Route::Within(&from, &to, &|own| self.attributes_of_copy(own));
+        let route = Route::Within(&from, &to, &|original| self.attributes_of_copy(original));
         route.transfer(&source, dest, settings, &report).await;
         report.finish()
     }
@@ -98,6 +105,7 @@ impl ClientCommand for Cp {
             self.from = folder::prefix(&self.from)?;
             self.to = folder::prefix(&self.to)?;
         } else if self.to.ends_with('/') {
+            // Expand the destination `DIR/` to `DIR/BASENAME`.
             self.to.push_str(self.from.rsplit('/').next().unwrap_or(&self.from));
         }
         self.attributes.check()
@@ -106,7 +114,8 @@ impl ClientCommand for Cp {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let Self { from, to, .. } = self;
         if self.recursive {
-            if from != to && (from.starts_with(to) || to.starts_with(from)) {
+            let is_nested = from != to && (from.starts_with(to) || to.starts_with(from));
+            if is_nested {
                 return Err(Failure::Usage(format!(
                     "cannot copy `{from}` to `{to}`, because one folder is in the other: choose \
                      another destination"

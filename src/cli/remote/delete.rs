@@ -1,5 +1,5 @@
-//! `jangada rm` deletes files and folders, with one request for many files where the cluster allows
-//! that.
+//! `jangada rm` deletes files and folders. It deletes many files with one batch request if the
+//! cluster supports that, and otherwise one by one.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl Rm {
     async fn delete_folders(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         // List the files into one map, because one of the folders may contain another.
         let mut found = BTreeMap::new();
-        let mut failed = None;
+        let mut has_missing_folder = false;
         for name in &self.names {
             let prefix = folder::prefix(name)?;
             let mut is_empty = true;
@@ -50,16 +50,18 @@ impl Rm {
             }
             if is_empty {
                 print_error(&format!("jangada: {}", nothing_below(&prefix)));
-                failed = Some(NOT_FOUND);
+                has_missing_folder = true;
             }
         }
 
-        // Keep the markers of buckets, and point out a bucket that will end with its last file.
+        // Do not delete a bucket's marker, so that the bucket stays. A bucket without a marker or
+        // settings disappears with its last file, so point that out.
         let buckets = self.emptied_buckets(client).await?;
         let mut notes = Vec::new();
         for bucket in buckets {
             let marker = format!("{bucket}/");
-            if found.remove(&marker).is_some() {
+            let has_marker = found.remove(&marker).is_some();
+            if has_marker {
                 notes.push(format!(
                     "the bucket `{bucket}` stays; `jangada bucket delete {bucket}` deletes it"
                 ));
@@ -72,33 +74,35 @@ impl Rm {
         }
 
         let report = Report::of_count(screen, "deleted", "");
-        // Skip locks. Delete in reverse order, so that a folder's marker, which holds its mode, is
-        // deleted after the folder's contents.
+        // Skip locks, which are the files with a TTL. Delete in reverse order, so that a folder's
+        // marker, which holds its permissions, is deleted after the folder's contents.
         let (locks, files): (Vec<_>, Vec<_>) =
             found.values().rev().partition(|it| it.ttl_ms.is_some());
         for lock in &locks {
             report.skip(lock.file.name.as_bytes(), &Reason::TimeToLive);
         }
         delete_listed(client, &files, "", &report).await;
-        let deleted = report.finish();
+        let outcome = report.finish();
+
         if !screen.is_json() {
             for note in &notes {
                 screen.say(note);
             }
         }
-        match failed {
-            Some(code) => Err(Failure::AlreadyReported(code)),
-            None => deleted,
-        }
+        if has_missing_folder { Err(Failure::AlreadyReported(NOT_FOUND)) } else { outcome }
     }
 
-    /// Returns the named folders that S3 clients can use as buckets: none if the server has no S3
-    /// port.
+    /// Returns those folders among the arguments that S3 clients can use as buckets. The result is
+    /// empty if the server has no S3 port.
     async fn emptied_buckets(&self, client: &Client) -> Result<Vec<String>, Failure> {
         let mut buckets = Vec::new();
         for name in &self.names {
             let folder = folder::prefix(name)?;
-            buckets.extend(folder.strip_suffix('/').filter(|it| is_bucket(it)).map(str::to_owned));
+            if let Some(bucket) = folder.strip_suffix('/')
+                && is_bucket(bucket)
+            {
+                buckets.push(bucket.to_owned());
+            }
         }
         if !buckets.is_empty() && client.overview().await?.is_none_or(|it| it.s3.is_none()) {
             buckets.clear();
@@ -138,34 +142,37 @@ impl ClientCommand for Rm {
         Names::wanted(&self.names)
     }
 
-    /// Continues after a file that cannot be deleted, unless the others would fail for the same
-    /// reason.
+    /// Deletes the named files or folders. Continues after a file that cannot be deleted, unless
+    /// the remaining files would fail for the same reason.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if self.recursive {
             return self.delete_folders(client, screen).await;
         }
-        let mut failed = None;
-        let mut shown = Ok(());
+
+        let mut first_error_code = None;
+        let mut print_outcome = Ok(());
         let mut deleted = Vec::new();
         for (name, outcome) in self.delete_files(client).await {
             match outcome {
                 Ok(index) => {
                     deleted.push(name.as_str());
                     let summary = json!({ "name": name, "index": index });
-                    shown = shown.and(screen.show(&summary, format!("deleted {name}")));
+                    print_outcome =
+                        print_outcome.and(screen.show(&summary, format!("deleted {name}")));
                 }
                 Err(error) => {
                     let advice = folder::USE_RECURSIVE;
                     let error = folder::explain_not_found(client, name, error, advice).await;
                     print_error(&format!("jangada: {name}: {error}"));
-                    failed.get_or_insert(code_of(&error));
+                    first_error_code.get_or_insert(code_of(&error));
                 }
             }
         }
         report_ended_buckets(client, screen, &deleted).await;
-        match failed {
+
+        match first_error_code {
             Some(code) => Err(Failure::AlreadyReported(code)),
-            None => shown.map_err(Failure::from),
+            None => print_outcome.map_err(Failure::from),
         }
     }
 }
@@ -191,7 +198,7 @@ async fn delete_batch(client: &Client, names: &[String]) -> Option<Vec<Result<u6
     Some(names.iter().zip(&done.deleted).map(outcome).collect())
 }
 
-/// Whether `outcome` is an error that the remaining deletions would run into as well.
+/// Returns whether `outcome` is an error that the remaining deletions would run into as well.
 fn is_fatal(outcome: &Result<u64, Error>) -> bool {
     outcome.as_ref().is_err_and(affects_all_files)
 }

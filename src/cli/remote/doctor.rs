@@ -11,7 +11,8 @@ use super::{ClientCommand, Failure, Screen, print_result};
 
 #[derive(Args)]
 pub(crate) struct Doctor {
-    /// Dismiss the findings with these names, after you have dealt with them; requires the role `admin`
+    /// Dismiss the findings with these names, after you have dealt with them; requires the role
+    /// `admin`
     #[arg(long, value_name = "NAME", num_args = 1..)]
     dismiss: Vec<String>,
 }
@@ -43,7 +44,8 @@ impl ClientCommand for Doctor {
     }
 }
 
-/// Returns the lines of a finding. Each corrupted file gets a line of its own.
+/// Formats a finding as its problem, followed by its remedy. If the problem is a comma-separated
+/// list of corrupted files, each file is moved to an indented line of its own.
 fn describe(Finding { code, problem, remedy, .. }: &Finding) -> String {
     let problem = match *code {
         "corrupted_files" => problem.replacen(": `", ":\n    `", 1).replace("`, ", "`\n    "),

@@ -39,18 +39,20 @@ impl ClientCommand for Du {
         };
         let consistency = self.reads.consistency();
         let total = client.folder_size(&prefix, None, consistency).await?;
-        // A folder without files still exists if it has a marker, the empty file `NAME/`.
-        if total.files == 0
-            && !prefix.is_empty()
-            && client
-                .list(&prefix, consistency)
-                .next_page()
-                .await?
-                .is_none_or(|page| page.files.is_empty())
-        {
-            print_error(&format!("jangada: there is no folder `{prefix}`; see `jangada ls -d`"));
-            return Err(Failure::AlreadyReported(NOT_FOUND));
+
+        // A folder without files still exists if it has a marker, the empty file `NAME/`. List the
+        // folder to look for that marker.
+        if total.files == 0 && !prefix.is_empty() {
+            let mut list = client.list(&prefix, consistency);
+            let first_page = list.next_page().await?;
+            if first_page.is_none_or(|page| page.files.is_empty()) {
+                print_error(&format!(
+                    "jangada: there is no folder `{prefix}`; see `jangada ls -d`"
+                ));
+                return Err(Failure::AlreadyReported(NOT_FOUND));
+            }
         }
+
         if !screen.is_json() {
             print_row("SIZE", "FILES", "FOLDER")?;
         }
@@ -73,11 +75,12 @@ impl Du {
         while after.is_some() {
             let page =
                 client.folder_size(&prefix, after.as_deref(), self.reads.consistency()).await?;
-            for inner in page.folders {
-                Box::pin(self.print_tree(client, screen, inner, depth - 1)).await?;
+            for subfolder in page.folders {
+                Box::pin(self.print_tree(client, screen, subfolder, depth - 1)).await?;
             }
             after = page.next;
         }
+
         if screen.is_json() {
             return Ok(
                 screen.print_json(&json!({ "folder": prefix, "files": files, "bytes": bytes }))?

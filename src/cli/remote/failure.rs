@@ -37,7 +37,7 @@ impl From<io::Error> for Failure {
 }
 
 impl Failure {
-    /// Whether the failure needs no message.
+    /// Returns whether the command should exit without printing a message for this failure.
     pub(super) fn is_quiet(&self) -> bool {
         self.is_closed_pipe() || matches!(self, Self::AlreadyReported(_))
     }
@@ -48,7 +48,7 @@ impl Failure {
 
     pub(super) fn exit_code(&self) -> u8 {
         match self {
-            // The reader has closed the pipe early, as `head` does.
+            // It is not an error if the reader of the output closes the pipe early, as `head` does.
             _ if self.is_closed_pipe() => 0,
             Self::Client(error) => code_of(error),
             Self::Usage(_) => USAGE,
@@ -75,6 +75,8 @@ pub(super) fn code_of(error: &Error) -> u8 {
                 USAGE
             }
             "outcome_unknown" | "key_forgotten" => UNKNOWN,
+            // Too Many Requests, Bad Gateway, Service Unavailable, Gateway Timeout, and
+            // Insufficient Storage.
             _ if [429, 502, 503, 504, 507].contains(&refusal.status) => UNAVAILABLE,
             _ => FAILED,
         },

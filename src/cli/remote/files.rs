@@ -134,7 +134,7 @@ impl ClientCommand for Ls {
         true
     }
 
-    /// Prints the files page by page, so that any number fits into memory.
+    /// Prints the files page by page, so that the whole listing never has to fit into memory.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if let Some(path) = self.prefix.strip_prefix("s3://") {
             screen.say(format!("a bucket is a top-level folder: write `{path}` without `s3://`"));
@@ -147,8 +147,8 @@ impl ClientCommand for Ls {
         };
 
         let mut out = screen.out();
-        let mut first = true;
-        let json = screen.is_json() && !self.names;
+        let mut is_first_entry = true;
+        let prints_json = screen.is_json() && !self.names;
         while let Some(ListPage { files, folders, .. }) = list.next_page().await? {
             // Merge the page's folders and files into one list, sorted by name.
             let files = files.iter().map(|details| (&details.file.name, Some(details)));
@@ -158,8 +158,8 @@ impl ClientCommand for Ls {
             for (name, details) in entries {
                 if self.names {
                     writeln!(out, "{name}")?;
-                } else if json {
-                    out.write_all(if first { b"[\n" } else { b",\n" })?;
+                } else if prints_json {
+                    out.write_all(if is_first_entry { b"[\n" } else { b",\n" })?;
                     let written = match details {
                         Some(details) => serde_json::to_writer(&mut out, details),
                         None => serde_json::to_writer(
@@ -169,18 +169,18 @@ impl ClientCommand for Ls {
                     };
                     written.map_err(io::Error::from)?;
                 } else {
-                    if first {
+                    if is_first_entry {
                         writeln!(out, "{}", self.row(COLUMNS.map(str::to_owned), "NAME"))?;
                     }
                     writeln!(out, "{}", self.row(cells(details), name))?;
                 }
-                first = false;
+                is_first_entry = false;
             }
         }
 
-        if json {
+        if prints_json {
             // Close the array. If there were no entries, it has not been opened yet.
-            writeln!(out, "{}]", if first { "[" } else { "\n" })?;
+            writeln!(out, "{}]", if is_first_entry { "[" } else { "\n" })?;
         }
         out.flush()?;
         Ok(())
@@ -190,12 +190,12 @@ impl ClientCommand for Ls {
 impl Ls {
     /// Formats one line of the table, from the values for [`COLUMNS`] and the name.
     fn row(&self, [size, revision, mode, modified, kind]: [String; 5], name: &str) -> String {
-        let more = if self.long {
+        let long_columns = if self.long {
             format!("{mode:<4}  {modified:<20}  {kind:<24}  ")
         } else {
             String::new()
         };
-        escape_control(&format!("{size:>12}  {revision:>8}  {more}{name}")).into_owned()
+        escape_control(&format!("{size:>12}  {revision:>8}  {long_columns}{name}")).into_owned()
     }
 }
 
@@ -204,6 +204,7 @@ impl Ls {
 fn cells(details: Option<&FileDetails>) -> [String; 5] {
     let cells = details.map(|FileDetails { file, attributes, .. }| {
         let modified = attributes.modified.map(|time| Timestamp::from_seconds(time.seconds()));
+        // Drop the parameters of a content type such as `text/html; charset=utf-8`.
         let kind = attributes.content_type.as_deref().and_then(|it| it.split([';', ' ']).next());
         [
             Some(file.size.to_string()),
@@ -266,8 +267,8 @@ impl ClientCommand for Mv {
         };
         let done = match renamed {
             Ok(done) => done,
-            // The server's own message would advise deleting the destination, which is the same
-            // file.
+            // The user is renaming a file to its own name. Replace the server's message, which
+            // would advise deleting the destination, and thus the file itself.
             Err(Error::Refused(refusal))
                 if refusal.code == "name_exists" && self.old == self.new =>
             {
@@ -290,13 +291,14 @@ impl ClientCommand for Mv {
 }
 
 /// Renames a folder, and returns the log index of the change. Refuses if the folder contains a
-/// lock, because the holder would lose the renamed lock, and another client could acquire it.
+/// lock: renaming the lock would take it from the client that holds it, and let another client
+/// acquire it.
 async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Error> {
     let prefix = format!("{old}/");
     let mut files = Vec::new();
     let mut list = client.list(&prefix, Consistency::Linearizable);
-    // Look for locks. The listing can stop at `MAX_FOLDER` files, because the cluster refuses to
-    // rename a larger folder anyway.
+    // Look for locks, which are the files with a TTL. The listing can stop at `MAX_FOLDER` files,
+    // because the cluster refuses to rename a larger folder anyway.
     while files.len() <= MAX_FOLDER {
         match list.next_page().await {
             Ok(Some(page)) => files.extend(page.files),
@@ -370,7 +372,8 @@ impl ClientCommand for Stat {
         writeln!(out, "version   {}", file.version())?;
         writeln!(out, "index     {}", file.index)?;
 
-        // Print only those attributes that the file has.
+        // Print only the attributes that the file has: first the attributes with a single value,
+        // then the user metadata, and then the tags.
         let attributes = stat.attributes;
         let tags =
             attributes.tags().into_iter().map(|(key, value)| ("tag", format!("{key}={value}")));

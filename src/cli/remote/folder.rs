@@ -1,4 +1,5 @@
-//! Checks the names of stored folders, and explains when a user has named one in place of a file.
+//! Validates the names of stored folders, and improves the error message when a user passes a
+//! folder to a command that expects a file.
 
 use jangada::actors::Consistency;
 use jangada::client::{Client, Error};
@@ -22,7 +23,7 @@ pub(super) async fn explain_not_found(
         return error;
     }
     let prefix = format!("{}/", name.trim_end_matches('/'));
-    // A stale read is enough, and works without a leader.
+    // The listing only improves a message, so a stale read is enough. It works without a leader.
     match client.list(&prefix, Consistency::Stale).next().await {
         Ok(files) if !files.is_empty() => absent(format!("`{name}` is a folder: {advice}")),
         _ => error,

@@ -49,15 +49,16 @@ pub(crate) struct Revoke {
 
 impl ClientCommand for Create {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let mut wanted = KeyRequest::new(&self.name);
+        let mut request = KeyRequest::new(&self.name);
         let split = |lists: &[String]| -> Vec<String> {
             lists.iter().flat_map(|list| jangada_text::list(list)).map(String::from).collect()
         };
-        wanted.read = split(&self.read);
-        wanted.write = split(&self.write);
-        wanted.admin = split(&self.admin);
-        wanted.check().map_err(Failure::Usage)?;
-        let key = client.create_key(&wanted).await?;
+        request.read = split(&self.read);
+        request.write = split(&self.write);
+        request.admin = split(&self.admin);
+        request.check().map_err(Failure::Usage)?;
+
+        let key = client.create_key(&request).await?;
         let printed = if screen.is_json() {
             screen.print_json(&key)
         } else {
@@ -71,8 +72,9 @@ impl ClientCommand for Create {
             ));
         }
 
-        // Point out missing buckets that the key cannot create itself, which takes `--admin`.
-        for bucket in wanted.read.iter().chain(&wanted.write).filter(|it| *it != "*") {
+        // Point out the buckets of `--read` and `--write` that do not exist. The buckets of
+        // `--admin` need no note, because the key can create them.
+        for bucket in request.read.iter().chain(&request.write).filter(|it| *it != "*") {
             let details = client.bucket_details(bucket).await;
             if details.is_err_and(|it| it.code() == "no_such_file") && !screen.is_json() {
                 screen.say(format!("jangada: the bucket `{bucket}` does not exist yet"));

@@ -35,14 +35,14 @@ pub(crate) struct Uploads {
 
 impl ClientCommand for Limits {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let mut new = NewLimits::default();
-        new.file_bytes = self.file_size;
-        new.store_bytes = self.store_size;
-        new.files = self.files;
-        let limits = if new == NewLimits::default() {
+        let mut change = NewLimits::default();
+        change.file_bytes = self.file_size;
+        change.store_bytes = self.store_size;
+        change.files = self.files;
+        let limits = if change == NewLimits::default() {
             client.limits().await?
         } else {
-            client.set_limits(&new).await?
+            client.set_limits(&change).await?
         };
         if let Some(file_size) = self.file_size {
             warn_if_tight("file-size", file_size, 0);
@@ -51,7 +51,8 @@ impl ClientCommand for Limits {
             warn_if_tight("store-size", store_size, limits.used_bytes);
         }
 
-        // Find the disk with the least free space. A server of an older version has no checkup.
+        // Find the disk with the least free space, from the server's health report (`checkup`).
+        // Ignore an error, because older releases do not provide that report.
         let fullest_disk = client
             .checkup()
             .await
@@ -59,9 +60,9 @@ impl ClientCommand for Limits {
             .and_then(|it| it.room.into_iter().min_by_key(|(_, bytes)| *bytes));
 
         if screen.is_json() {
-            let mut all = json!(limits);
-            all["free_bytes"] = fullest_disk.map(|(_, bytes)| bytes).into();
-            return Ok(screen.print_json(&all)?);
+            let mut summary = json!(limits);
+            summary["free_bytes"] = fullest_disk.map(|(_, bytes)| bytes).into();
+            return Ok(screen.print_json(&summary)?);
         }
 
         let size = |bytes| ByteSize(bytes).to_string();
@@ -96,8 +97,9 @@ impl ClientCommand for Uploads {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let uploads = client.uploads(&self.prefix).await?;
         if self.abort {
-            // With releases up to 0.1.2, users dismiss a finding of `doctor` by aborting the upload
-            // that records it. That command must keep working.
+            // Clients up to 0.1.2 record an unfinished procedure, such as a restore, as an upload
+            // whose name begins with `MARKER_PREFIX`. Their users abort that upload to dismiss the
+            // finding of `jangada doctor`. That command must keep working, so dismiss the finding.
             if let Some(name_prefix) = self.prefix.strip_prefix(MARKER_PREFIX) {
                 dismiss_procedures(client, name_prefix).await?;
             }
@@ -109,12 +111,13 @@ impl ClientCommand for Uploads {
             }
             return Ok(screen.show(&uploads, format!("{} aborted", uploads.len()))?);
         }
+
         if screen.is_json() {
             return Ok(screen.print_json(&uploads)?);
         }
-        let rows = uploads.into_iter().map(|it| {
-            let began = it.began.unwrap_or_else(|| "-".to_owned());
-            vec![it.bytes.to_string(), it.parts.to_string(), began, it.name]
+        let rows = uploads.into_iter().map(|upload| {
+            let began = upload.began.unwrap_or_else(|| "-".to_owned());
+            vec![upload.bytes.to_string(), upload.parts.to_string(), began, upload.name]
         });
         Ok(screen.print_table(&["SIZE", "PARTS", "BEGAN", "NAME"], rows.collect())?)
     }
@@ -125,10 +128,11 @@ impl ClientCommand for Uploads {
 async fn dismiss_procedures(client: &Client, name_prefix: &str) -> Result<(), Error> {
     for finding in client.diagnose().await? {
         let is_procedure = matches!(finding.code, "unfinished" | "secrets_exposed");
-        if let Some(name) = finding.name.filter(|it| is_procedure && it.starts_with(name_prefix)) {
+        let Some(name) = finding.name else { continue };
+        if is_procedure && name.starts_with(name_prefix) {
             match client.dismiss(&name).await {
-                // A token without this permission can still abort the upload that records the
-                // procedure.
+                // The token may not dismiss findings. Go on, because it can still abort the upload
+                // that records the procedure.
                 Err(error) if error.code() == "forbidden" => {}
                 dismissed => _ = dismissed?,
             }

@@ -152,19 +152,20 @@ pub(crate) trait ClientCommand: Args {
         Ok(())
     }
 
-    /// Whether [`prepare`](Self::prepare) reads standard input.
+    /// Returns whether [`prepare`](Self::prepare) reads standard input.
     fn reads_standard_input(&self) -> bool {
         false
     }
 
-    /// Whether the command only prints. Then signals keep their default action, which ends the
-    /// program even while it is blocked on standard output.
+    /// Returns whether the command only prints, and changes nothing. If so, signals keep their
+    /// default action, so that Ctrl+C ends the program even while it is blocked on standard output.
     fn only_prints(&self) -> bool {
         false
     }
 
-    /// Whether the command contacts a cluster. If not, the connection options are ignored, so that
-    /// the command works even if the cluster, its token file and its CA certificate are lost.
+    /// Returns whether the command contacts a cluster. If not, the connection options are ignored,
+    /// so that the command works even if the cluster, its token file and its CA certificate are
+    /// lost.
     fn uses_cluster(&self) -> bool {
         true
     }
@@ -175,31 +176,35 @@ pub(crate) trait ClientCommand: Args {
         None
     }
 
-    /// Whether the shared code must not catch SIGINT and SIGTERM, and leave them to the command.
+    /// Returns whether SIGINT and SIGTERM are left to the command. If not, the shared code catches
+    /// them, prints that the command was interrupted, and exits.
     fn handles_signals(&self) -> bool {
         self.only_prints()
     }
 
-    /// The file names that the command uses. The user is told of stored names that look the same,
-    /// but differ in their Unicode form.
+    /// Returns the file names that the command uses. Afterwards, the shared code warns of stored
+    /// names that look the same, but differ in their Unicode form.
     fn names(&self) -> Names<'_> {
         Names::default()
     }
 
-    /// The file or folder that the command writes. Afterwards, the user is told if the bucket's
-    /// settings make it public or will expire it.
+    /// Returns the file or folder that the command writes, if any. Afterwards, the shared code
+    /// prints a note if the bucket's settings make it public or will expire it.
     fn written(&self) -> Option<Written<'_>> {
         None
     }
 
-    /// Whether the command may take hours, so that it reports its progress even without a terminal.
+    /// Returns whether the command may take hours. If so, its progress is logged periodically when
+    /// there is no terminal to show a progress bar.
     fn logs_progress(&self) -> bool {
         false
     }
 
+    /// Performs the command, and prints its results to `screen`.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure>;
 }
 
+/// Runs a client command to its end, and returns the exit code of the process.
 pub(crate) fn run(remote: Remote) -> ExitCode {
     match remote {
         Remote::File(command) => command.run(),
@@ -240,8 +245,8 @@ impl<T: ClientCommand> WithOptions<T> {
         self.run_fenced(None)
     }
 
-    /// Runs the command, prints its error if it fails, and returns the exit code. With a `fence`,
-    /// every change requires that this lock is still held.
+    /// Runs the command, prints its error if it fails, and returns the exit code. `fence` is the
+    /// fencing token of `--if-lock`: the cluster accepts changes only while that lock is held.
     fn run_fenced(mut self, fence: Option<LockToken>) -> ExitCode {
         let outcome = self.try_run(fence);
         match outcome {
@@ -256,7 +261,9 @@ impl<T: ClientCommand> WithOptions<T> {
     }
 
     fn try_run(&mut self, fence: Option<LockToken>) -> Result<(), Failure> {
-        if self.options.standard_inputs() + usize::from(self.command.reads_standard_input()) > 1 {
+        let stdin_readers =
+            self.options.standard_inputs() + usize::from(self.command.reads_standard_input());
+        if stdin_readers > 1 {
             let reason = "`-` is given more than once, but standard input can be read only once: \
                  use a file for the other arguments";
             return Err(Failure::Usage(reason.to_owned()));
@@ -294,12 +301,12 @@ impl<T: ClientCommand> WithOptions<T> {
                 done = run => done,
                 signal = options::signal(), if !self.command.handles_signals() => {
                     let signal = signal?;
-                    let in_doubt = if client.is_in_doubt() {
+                    let outcome_note = if client.is_in_doubt() {
                         "; it is not known whether the change was made"
                     } else {
                         ""
                     };
-                    let advice = self.command.resumption().unwrap_or(in_doubt.to_owned());
+                    let advice = self.command.resumption().unwrap_or(outcome_note.to_owned());
                     print_error(&format!("jangada: interrupted{advice}"));
                     options::exit_by_signal(signal)
                 }

@@ -12,7 +12,7 @@ use jangada::actors::Consistency;
 use jangada::client::{self, DEFAULT_ENDPOINTS, Endpoint, Precondition};
 use jangada::files::LockToken;
 use jangada::script::parse_duration;
-use tokio::signal::unix::{SignalKind, signal as on};
+use tokio::signal::unix::{self, SignalKind};
 use uuid::Uuid;
 
 use super::failure::Failure;
@@ -31,7 +31,8 @@ pub(super) struct Options {
     #[arg(long, value_name = "FILE", env = "JANGADA_TOKEN_FILE")]
     token_file: Option<PathBuf>,
     /// How long to keep trying, as in `500ms`, `30s`, `2m`; a transfer that makes progress is not
-    /// aborted. Without this flag, a command gives up early if all servers refuse connections [default: 30s]
+    /// aborted. Without this flag, a command gives up early if all servers refuse connections
+    /// [default: 30s]
     #[arg(long, value_name = "TIME", env = "JANGADA_TIMEOUT", value_parser = parse_timeout)]
     timeout: Option<Duration>,
     /// The output format
@@ -87,8 +88,12 @@ pub(super) struct Fence {
 pub(super) struct List<T>(Vec<T>);
 
 impl<T: Clone> List<T> {
-    pub(super) fn parse(text: &str, item: fn(&str) -> Result<T, String>) -> Result<Self, String> {
-        let items: Vec<_> = jangada_text::list(text).map(item).collect::<Result<_, _>>()?;
+    /// Parses a non-empty list, with `parse_item` for each item.
+    pub(super) fn parse(
+        text: &str,
+        parse_item: fn(&str) -> Result<T, String>,
+    ) -> Result<Self, String> {
+        let items: Vec<_> = jangada_text::list(text).map(parse_item).collect::<Result<_, _>>()?;
         if items.is_empty() { Err("the list is empty".to_owned()) } else { Ok(Self(items)) }
     }
 
@@ -123,7 +128,7 @@ impl ConsistencyArguments {
 }
 
 impl Options {
-    /// Whether no endpoints were given.
+    /// Returns whether no endpoints were given.
     pub(super) fn uses_default_endpoints(&self) -> bool {
         self.endpoints.is_empty()
     }
@@ -132,7 +137,7 @@ impl Options {
         self.timeout.unwrap_or(client::Options::default().timeout)
     }
 
-    /// Whether the user has set a timeout.
+    /// Returns whether the user has set a timeout.
     pub(super) fn has_timeout(&self) -> bool {
         self.timeout.is_some()
     }
@@ -152,9 +157,12 @@ impl Options {
         };
         let token = client::read_token(self.token_file.as_deref())
             .map_err(|error| Failure::Usage(error.to_string()))?;
-        let authority = self.cacert.clone();
-        let timeout = self.timeout();
-        Ok(client::Options { endpoints, authority, token, timeout })
+        Ok(client::Options {
+            endpoints,
+            authority: self.cacert.clone(),
+            token,
+            timeout: self.timeout(),
+        })
     }
 }
 
@@ -167,17 +175,18 @@ pub(super) fn default_client() -> client::Options {
 /// Waits for SIGINT or SIGTERM, and returns the signal's number. SIGHUP is not caught: after a
 /// hangup nobody would read a message, and the signal must stay ignored under `nohup`.
 pub(super) async fn signal() -> io::Result<i32> {
-    let mut interrupt = on(SignalKind::interrupt())?;
-    let mut terminate = on(SignalKind::terminate())?;
+    let mut interrupt = unix::signal(SignalKind::interrupt())?;
+    let mut terminate = unix::signal(SignalKind::terminate())?;
     Ok(tokio::select! {
         _ = interrupt.recv() => libc::SIGINT,
         _ = terminate.recv() => libc::SIGTERM,
     })
 }
 
-/// Ends the program by raising a caught signal again, with its default action. A shell aborts an
-/// interrupted script only if the running command was killed by the signal. An exit code does not
-/// have that effect.
+/// Ends the program by raising a caught signal again, with its default action.
+///
+/// An exit code would not be enough: after Ctrl+C, a shell aborts a script only if the running
+/// command was killed by the signal.
 #[expect(unsafe_code, reason = "signal dispositions are set through libc")]
 pub(super) fn exit_by_signal(signal: i32) -> ! {
     // SAFETY: both functions take plain numbers, and with `SIG_DFL` no handler of this program
@@ -198,6 +207,8 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Parses the value of `--if-revision`: a version `UUID.N`, a revision `N`, or 0 for "the file must
+/// not exist".
 fn parse_precondition(text: &str) -> Result<Precondition, String> {
     let wrong = || format!("`{text}` is not a revision: write a number, or UUID.NUMBER");
     match text.split_once('.') {
@@ -220,7 +231,7 @@ const NO_VERSION: &str = "every put creates a new file, whose revisions begin at
 pub(super) fn parse_put_precondition(text: &str) -> Result<Precondition, String> {
     match parse_precondition(text)? {
         Precondition::Revision(_) => Err(NO_VERSION.to_owned()),
-        rule => Ok(rule),
+        precondition => Ok(precondition),
     }
 }
 

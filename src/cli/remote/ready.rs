@@ -30,7 +30,8 @@ impl ClientCommand for Ready {
                 for (endpoint, error) in unready {
                     print_error(&format!("jangada: {endpoint} is not ready: {error}"));
                 }
-                // Docker reserves all other exit codes of a health check.
+                // Exit with 1, and not with `UNAVAILABLE`: Docker allows a health check only the
+                // exit codes 0 and 1.
                 return Err(Failure::AlreadyReported(super::FAILED));
             }
             sleep(POLL_INTERVAL).await;

@@ -42,18 +42,21 @@ impl Tree {
     ) -> Result<Self, Failure> {
         let prefix = folder::prefix(name)?;
         let found = Side::walk(&RealFileSystem, dir, &prefix, links, |_| false)?;
-        let mut wrong = String::new();
+
+        let mut invalid_names = String::new();
         for (path, reason) in &found.left_out {
             if let Reason::BadName(why) = reason {
-                wrong += &format!("\n{:?}: {why}", dir.join(OsStr::from_bytes(path)));
+                invalid_names += &format!("\n{:?}: {why}", dir.join(OsStr::from_bytes(path)));
             }
         }
-        if !wrong.is_empty() {
+        if !invalid_names.is_empty() {
             return Err(Failure::Usage(format!(
                 "nothing was stored, because these file names are not valid in the file store; \
-                 rename the files:{wrong}"
+                 rename the files:{invalid_names}"
             )));
         }
+
+        // The paths of directories end in `/`.
         let names = found.entries.keys().map(|path| format!("{prefix}{path}"));
         let names = names.filter(|name| preserve || !name.ends_with('/')).collect();
         Ok(Self { dir: dir.to_owned(), prefix, names, found, preserve, links })
@@ -81,9 +84,10 @@ impl Tree {
         };
         let report = Report::of_count(screen, "stored", &self.prefix);
 
-        // List the destination. If that fails, no file is tried.
+        // List the destination. If that fails, report every file as not tried.
         let dest = match stored.list(self.links, |_| false).await {
-            // A token may have permission to write but not to list. Treat the folder as empty.
+            // A token may have permission to write but not to list. Treat the folder as empty, and
+            // overwrite whatever exists there, unless `--no-replace` was given.
             Err(error) if error.code() == "forbidden" => {
                 stored.replaces_unseen = !settings.no_replace;
                 Ok(Side::default())
@@ -119,18 +123,21 @@ pub(super) async fn get(
     links: bool,
 ) -> Result<(), Failure> {
     let prefix = folder::prefix(name)?;
-    let last = name.trim_end_matches('/').rsplit('/').next().unwrap_or(name);
-    let dir = dest.unwrap_or(Path::new(last));
+    let base_name = name.trim_end_matches('/').rsplit('/').next().unwrap_or(name);
+    let dir = dest.unwrap_or(Path::new(base_name));
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
     let stored = StoredFolder::new(client, &prefix, consistency);
     let local = LocalFolder::new(&RealFileSystem, dir);
+
+    // List the stored folder, and then only the local paths that the download can touch.
     let source = stored.list(links, |_| false).await?;
     if source.entries.is_empty() {
         return Err(nothing_below(&prefix).into());
     }
-    let dest = Side::walk_along(&RealFileSystem, &source, dir, &prefix, links)?;
+    let existing = Side::walk_along(&RealFileSystem, &source, dir, &prefix, links)?;
+
     let settings = Settings { preserve, folders: true, ..Settings::default() };
     let report = Report::of_count(screen, "fetched", &prefix);
-    Route::Down(&stored, &local).transfer(&source, dest, settings, &report).await;
+    Route::Down(&stored, &local).transfer(&source, existing, settings, &report).await;
     report.finish()
 }

@@ -23,6 +23,7 @@ pub(super) struct Report<'a> {
     style: Style<'a>,
     bar: ProgressBar,
     changes: RefCell<Vec<Change>>,
+    /// The total number of bytes that `changes` have transferred.
     bytes: Cell<u64>,
     skipped: RefCell<Vec<(String, Reason)>>,
     failures: RefCell<Vec<Failed>>,
@@ -31,6 +32,7 @@ pub(super) struct Report<'a> {
     is_stopped: Cell<bool>,
 }
 
+/// How much a report says about the files that were changed.
 #[derive(Clone, Copy)]
 enum Style<'a> {
     /// Each change is listed, as by `sync`.
@@ -66,7 +68,7 @@ const COUNTED: [(Reason, &str); 4] = [
 ];
 
 impl<'a> Report<'a> {
-    /// A report that lists each change.
+    /// Creates a report that lists each change.
     pub(super) fn of_changes(screen: &'a Screen, dry_run: bool) -> Self {
         Self::new(screen, "sync", Style::Changes { dry_run })
     }
@@ -91,6 +93,7 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Prints and records the failure of one path.
     fn fail_with(&self, path: &[u8], error: String, exit_code: u8) {
         self.bar.suspend(|| print_error(&format!("jangada: {}: {error}", self.name(path))));
         self.failures.borrow_mut().push(Failed { path: shown(path), error, exit_code });
@@ -103,6 +106,8 @@ impl<'a> Report<'a> {
     /// Prints the result. The exit code is that of the first failure.
     pub(super) fn finish(self) -> Result<(), Failure> {
         self.bar.finish_and_clear();
+
+        // Print one message for each reason whose files were not named individually.
         for (reason, what) in &COUNTED {
             let count = self.skipped_for(reason);
             if count > 0 {
@@ -114,13 +119,16 @@ impl<'a> Report<'a> {
         let (mut summary, mut message) = self.summary();
         let mut skipped = self.skipped.into_inner();
         skipped.sort_by(|a, b| a.0.cmp(&b.0));
+        // The message's count of skipped files omits those that the user has excluded, and those
+        // that lack only some attributes. The JSON lists them all.
         let is_notable = |it: &Reason| !matches!(it, Reason::Excluded | Reason::AttributesNotKept);
         let count = skipped.iter().filter(|(_, reason)| is_notable(reason)).count();
         if count > 0 {
             let _ = write!(message, ", {count} skipped");
         }
 
-        let skipped = skipped.iter().map(|(path, it)| json!({ "path": path, "reason": it.code() }));
+        let skipped =
+            skipped.iter().map(|(path, reason)| json!({ "path": path, "reason": reason.code() }));
         let failures = self.failures.into_inner();
         summary["skipped"] = skipped.collect();
         summary["failures"] = json!(failures);
@@ -132,7 +140,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// The counts, as JSON and as a message.
+    /// Returns the numbers of changed and failed files, as JSON and as a message.
     fn summary(&self) -> (Value, String) {
         let changes = self.changes.borrow();
         let failed = self.failures.borrow().len();
@@ -143,8 +151,11 @@ impl<'a> Report<'a> {
                 let done = copied + deleted;
                 // A failure of the transferred folder itself does not count as a file.
                 let failed = self.failures.borrow().iter().filter(|it| it.path != TOP).count();
-                let of = done + failed + self.skipped_for(&Reason::NotTried);
-                (json!({ "files": done, "of": of }), format!("{verb} {done} of {}", files(of)))
+                let total = done + failed + self.skipped_for(&Reason::NotTried);
+                (
+                    json!({ "files": done, "of": total }),
+                    format!("{verb} {done} of {}", files(total)),
+                )
             }
             Style::Changes { dry_run } => {
                 let bytes = self.bytes.get();
@@ -152,18 +163,19 @@ impl<'a> Report<'a> {
                     "copied": copied, "bytes": bytes, "updated": updated, "deleted": deleted,
                     "failed": failed, "dry_run": dry_run, "changes": *changes,
                 });
-                let mood = if dry_run { "dry run, nothing was changed: " } else { "" };
+                let dry_run_note = if dry_run { "dry run, nothing was changed: " } else { "" };
                 let message = format!(
-                    "{mood}{copied} copied ({bytes} bytes), {updated} updated, {deleted} deleted, \
-                     {failed} failed"
+                    "{dry_run_note}{copied} copied ({bytes} bytes), {updated} updated, \
+                     {deleted} deleted, {failed} failed"
                 );
                 (summary, message)
             }
         }
     }
 
+    /// Counts the files that were skipped for `reason`.
     fn skipped_for(&self, reason: &Reason) -> usize {
-        self.skipped.borrow().iter().filter(|(_, own)| own == reason).count()
+        self.skipped.borrow().iter().filter(|(_, recorded)| recorded == reason).count()
     }
 
     /// Formats a relative path for a message, with the prefix and with control characters escaped.
@@ -211,7 +223,9 @@ impl Reporter for Report<'_> {
         self.is_stopped.set(self.is_stopped.get() || affects_all_files(error));
         let exit_code = code_of(error);
         let error = error.to_string();
-        // The error is printed only for the first path.
+
+        // All paths have the same error, so print it only for the first, and just record the
+        // others.
         self.fail_with(first.as_bytes(), error.clone(), exit_code);
         let failed =
             |path: &&str| Failed { path: path.to_string(), error: error.clone(), exit_code };
@@ -253,7 +267,8 @@ impl Reporter for Report<'_> {
     }
 }
 
-/// A path as text. A byte that is not UTF-8 is written like `\xE9`.
+/// Converts a relative path to text. The empty path becomes `./`, and a byte that is not UTF-8 is
+/// written like `\xE9`.
 fn shown(path: &[u8]) -> String {
     let mut text = String::from(if path.is_empty() { TOP } else { "" });
     for chunk in path.utf8_chunks() {

@@ -31,30 +31,29 @@ pub(crate) struct Screen {
     pub(super) timeout: Duration,
     /// Whether the user has set `timeout`, so that it is not the default.
     pub(super) has_timeout: bool,
-    /// The latest progress bar, and whether it counts bytes.
+    /// The latest progress bar, for `log_progress`, and whether it counts bytes instead of files.
     bar: RefCell<Option<(WeakProgressBar, bool)>>,
 }
 
 /// A transfer of fewer bytes than this shows no progress bar.
-const SMALL: u64 = 1 << 20;
+const MIN_BYTES_FOR_BAR: u64 = 1 << 20;
 /// The size of the buffer for standard output.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// After this time, the user is told what a command waits for.
-const LONG: Duration = Duration::from_secs(3);
-/// The time between two checks whether a command has waited that long.
+const LONG_WAIT: Duration = Duration::from_secs(3);
+/// The time between two checks whether a command has waited for `LONG_WAIT`.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between two lines that report progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// A path through which standard output can be opened again.
-const OUT: &str = "/dev/fd/1";
+const STDOUT_PATH: &str = "/dev/fd/1";
 
 impl Screen {
     pub(super) fn new(options: &Options) -> Self {
-        let default_endpoints = options.uses_default_endpoints();
         Self {
             json: options.output == Output::Json,
             quiet: options.quiet,
-            default_endpoints,
+            default_endpoints: options.uses_default_endpoints(),
             timeout: options.timeout(),
             has_timeout: options.has_timeout(),
             bar: RefCell::default(),
@@ -69,12 +68,13 @@ impl Screen {
         self.quiet
     }
 
-    /// Whether no endpoints were given. Some of the default ones may not exist.
+    /// Returns whether no endpoints were given. The default endpoints are only guesses, so some of
+    /// them may have no server.
     pub(super) fn uses_default_endpoints(&self) -> bool {
         self.default_endpoints
     }
 
-    /// Standard output, buffered.
+    /// Returns a buffered writer for standard output.
     pub(super) fn out(&self) -> BufWriter<Stdout> {
         BufWriter::with_capacity(BUFFER_BYTES, io::stdout())
     }
@@ -87,7 +87,8 @@ impl Screen {
         }
     }
 
-    /// Prints one result: `data` as JSON on standard output, or `message` on standard error.
+    /// Prints one result: with `-o json`, `data` on standard output, and otherwise `message` on
+    /// standard error.
     pub(super) fn show(&self, data: &impl Serialize, message: impl Display) -> io::Result<()> {
         if self.json {
             return self.print_json(data);
@@ -114,18 +115,20 @@ impl Screen {
         if self.quiet || !io::stderr().is_terminal() {
             return pending().await;
         }
-        let mut last = String::new();
-        // There are at most two messages: which server does not answer, and then the reason for a
-        // retry. Each server may give a different reason.
+
+        // Print at most two messages: which server does not answer, and then the reason for a
+        // retry. Without a limit the messages could go on, because each server may give a different
+        // reason.
+        let mut last_message = String::new();
         for _ in 0..2 {
-            last = loop {
+            last_message = loop {
                 sleep(POLL_INTERVAL).await;
-                match client.waiting_for(LONG) {
-                    Some(what) if what != last => break what,
+                match client.waiting_for(LONG_WAIT) {
+                    Some(message) if message != last_message => break message,
                     _ => {}
                 }
             };
-            self.say(format_args!("jangada: {last}; still trying"));
+            self.say(format_args!("jangada: {last_message}; still trying"));
         }
         pending().await
     }
@@ -137,8 +140,9 @@ impl Screen {
             sleep(PROGRESS_INTERVAL).await;
             let Some((bar, counts_bytes)) = self.bar.borrow().clone() else { continue };
             let Some(bar) = bar.upgrade().filter(|it| !it.is_finished()) else { continue };
-            let [done, total] = [bar.position(), bar.length().unwrap_or(0)]
-                .map(|it| if counts_bytes { HumanBytes(it).to_string() } else { it.to_string() });
+            let [done, total] = [bar.position(), bar.length().unwrap_or(0)].map(|amount| {
+                if counts_bytes { HumanBytes(amount).to_string() } else { amount.to_string() }
+            });
             let seconds = bar.elapsed().as_secs();
             match bar.position() {
                 0 => self.say(format_args!("{}: started {seconds} s ago", bar.message())),
@@ -148,11 +152,11 @@ impl Screen {
         pending().await
     }
 
-    /// After a long wait for the lock `name`, prints its holder, if standard error is a terminal.
+    /// After a long wait for the lock `name`, prints who holds it, if standard error is a terminal.
     /// Never returns.
     pub(super) async fn report_holder<T>(&self, client: &Client, name: &str) -> T {
         if !self.quiet && io::stderr().is_terminal() {
-            sleep(LONG).await;
+            sleep(LONG_WAIT).await;
             if let Ok(Some(Holder { value, .. })) = client.holder(name).await {
                 self.say(format_args!("jangada: `{name}` is held by `{value}`; waiting"));
             }
@@ -165,32 +169,35 @@ impl Screen {
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
         table.set_header(titles.to_vec());
-        let numeric = |column: usize| {
+
+        // A column is numeric if all of its cells, other than `-`, begin with a digit.
+        let is_numeric = |column: usize| {
             let mut cells = rows.iter().filter_map(|row| row.get(column)).filter(|it| *it != "-");
             cells.all(|cell| cell.starts_with(|first: char| first.is_ascii_digit()))
         };
-        let numeric: Vec<_> = (0..titles.len()).map(numeric).collect();
+        let right_aligned: Vec<_> = (0..titles.len()).map(is_numeric).collect();
         table.add_rows(rows);
-        for (column, numeric) in table.column_iter_mut().zip(numeric) {
+        for (column, is_right_aligned) in table.column_iter_mut().zip(right_aligned) {
             column.set_padding((0, 2));
-            if numeric {
+            if is_right_aligned {
                 column.set_cell_alignment(CellAlignment::Right);
             }
         }
+
         let lines = table.lines().map(|line| escape_control(line.trim_end()).into_owned() + "\n");
         print_result(lines.collect::<String>().as_bytes())
     }
 
-    /// A progress bar for `total` bytes. It is visible only on a terminal.
+    /// Returns a progress bar for `total` bytes, labelled `what`. It is visible only on a terminal.
     pub(super) fn bytes(&self, what: &str, total: u64) -> ProgressBar {
-        if self.quiet || total < SMALL {
+        if self.quiet || total < MIN_BYTES_FOR_BAR {
             return ProgressBar::hidden();
         }
         let template = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
         self.bar(what, Some(total), template)
     }
 
-    /// A progress bar for files, whose number is set later.
+    /// Returns a progress bar that counts files, labelled `what`. The caller sets the total later.
     pub(super) fn files(&self, what: &str) -> ProgressBar {
         if self.quiet {
             return ProgressBar::hidden();
@@ -215,14 +222,16 @@ impl Screen {
 /// # Errors
 /// If standard output is not a pipe, or cannot be watched.
 async fn closed_pipe() -> io::Result<()> {
-    // Check the type first: opening a socket again fails with the same error as a pipe without a
-    // reader.
-    if !fs::metadata(OUT)?.file_type().is_fifo() {
+    // Make sure that standard output is a pipe. Opening a socket fails with ENXIO too, which would
+    // be mistaken below for a pipe without a reader.
+    if !fs::metadata(STDOUT_PATH)?.file_type().is_fifo() {
         return Err(io::ErrorKind::Unsupported.into());
     }
-    // Open it again, because waiting needs a non-blocking descriptor, and standard output must
-    // block.
-    let pipe = match pipe::OpenOptions::new().open_sender(OUT) {
+
+    // Open the pipe a second time. Waiting needs a non-blocking descriptor, but standard output
+    // itself must stay blocking.
+    let pipe = match pipe::OpenOptions::new().open_sender(STDOUT_PATH) {
+        // ENXIO means that the reader has already closed the pipe.
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NXIO) => return Ok(()),
         pipe => pipe?,
     };

@@ -1,4 +1,8 @@
 //! `jangada status` shows the servers of a running cluster, and their problems.
+//!
+//! The command asks every endpoint for its status, its feature level and its *checkup*, which is a
+//! server's diagnostic report. It prints one row for each server, and fails if the statuses reveal
+//! a problem, such as an unreachable member, a full disk or the lack of a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,9 +32,9 @@ struct Details {
     /// The status of the archive, and the clock reading in milliseconds of the leader that reported
     /// it.
     archive: Option<(ArchiveStatus, i64)>,
-    /// The free space of each server.
+    /// The free disk space of each server, by server ID.
     free_bytes: BTreeMap<u64, u64>,
-    /// What is public in each bucket.
+    /// A description of the public access of each bucket that has any, by bucket name.
     public: Result<BTreeMap<String, String>, Error>,
 }
 
@@ -43,17 +47,18 @@ struct Overview {
     /// Whether some server runs a custom state machine.
     has_machines: bool,
     /// The members that were asked and did not respond.
-    silent: BTreeSet<u64>,
+    unresponsive: BTreeSet<u64>,
     /// The exit code for the first endpoint that has failed.
-    failed: Option<u8>,
+    first_error_code: Option<u8>,
 }
 
 impl ClientCommand for Status {
-    /// Shows the status of every server that answers, and lists those that should but do not.
+    /// Shows the status of every server that answers, and lists the members that do not answer.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (all, levels, checkups) =
+        let (statuses, levels, checkups) =
             tokio::join!(client.statuses(), client.levels(), client.checkups());
-        let answers: Vec<_> = all.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
+        let answers: Vec<_> =
+            statuses.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
         let levels: Vec<_> = levels.into_iter().map(|(_, level)| level.ok()).collect();
         let checkups: Vec<_> = checkups.into_iter().filter_map(|(_, it)| it.ok()).collect();
         let has_leader = answers.iter().any(|it| it.leader.is_some());
@@ -71,7 +76,7 @@ impl ClientCommand for Status {
                 || (refuses_token && answers.is_empty())
         };
         let mut overview = Overview::default();
-        for ((endpoint, status), level) in all.iter().zip(levels) {
+        for ((endpoint, status), level) in statuses.iter().zip(levels) {
             let address = endpoint.to_string();
             match status {
                 Ok(status) => overview.add_server(address, status, level, current, &details),
@@ -83,10 +88,15 @@ impl ClientCommand for Status {
             }
         }
 
-        // Members that were added later may be missing from the endpoints. Only a request
-        // would show whether they speak HTTPS, so their addresses have no scheme.
-        for member in current.iter().filter(|it| answers.iter().all(|status| status.id != it.id)) {
-            let was_asked = all.iter().any(|(endpoint, _)| is_at(member, &endpoint.to_string()));
+        // Add a row for each member that is not among the endpoints, for example because it joined
+        // later. Its address is shown without a scheme, since only a request would reveal whether
+        // it uses HTTPS.
+        for member in current {
+            if answers.iter().any(|status| status.id == member.id) {
+                continue;
+            }
+            let was_asked =
+                statuses.iter().any(|(endpoint, _)| is_at(member, &endpoint.to_string()));
             if !was_asked && let Some(address) = member.http.clone() {
                 let row = row_without_status(format!("S{}", member.id), "not asked", address);
                 overview.rows.push(row);
@@ -95,14 +105,14 @@ impl ClientCommand for Status {
         overview.print(screen, &details)?;
 
         if answers.is_empty() {
-            if screen.uses_default_endpoints() && overview.failed.is_none() {
+            if screen.uses_default_endpoints() && overview.first_error_code.is_none() {
                 screen.say(
                     "jangada: no server responds at http://127.0.0.1:3001 to 3005, the default \
                      endpoints: start a cluster with `jangada cluster up`, or set --endpoints or \
                      JANGADA_ENDPOINTS",
                 );
             }
-            return Err(Failure::AlreadyReported(overview.failed.unwrap_or(UNAVAILABLE)));
+            return Err(Failure::AlreadyReported(overview.first_error_code.unwrap_or(UNAVAILABLE)));
         }
 
         // The cluster's problems decide the exit code. Missing data is only a warning, because a
@@ -110,7 +120,7 @@ impl ClientCommand for Status {
         if let Some(warning) = &details.missing_data {
             print_error(&format!("jangada: warning: {warning}"));
         }
-        let troubles = troubles(&answers, current, &overview.silent);
+        let troubles = troubles(&answers, current, &overview.unresponsive);
         for trouble in &troubles {
             screen.say(trouble);
         }
@@ -132,24 +142,26 @@ impl Details {
         let free_bytes =
             checkups.iter().filter_map(|it| Some((it.status.id, it.disk.free_bytes?))).collect();
 
-        // If no endpoint reports the archive, ask the leader, which may not be among them.
+        // Only the leader reports the archive's status. If no endpoint has done so, ask the leader
+        // directly, since it may not be among the endpoints.
         let mut settings = checkups.iter().filter_map(|it| it.shared_settings.get("archive"));
         let has_archive = settings.any(|it| it != "off");
         let mut leader = None;
         if has_archive && checkups.iter().all(|it| it.archive.is_none()) {
             leader = client.checkup_of_leader().await.unwrap_or_default();
         }
+        // If several servers believe that they lead, trust the one with the highest term.
         let archivers = checkups.iter().chain(&leader).filter(|it| it.archive.is_some());
         let archiver = archivers.max_by_key(|it| it.status.term);
         let archive = archiver.and_then(|it| Some((it.archive.clone()?, it.clock_ms)));
 
         // Look up the public buckets. Without a leader, only a stale read can succeed.
-        let has_settings = levels
+        let supports_bucket_settings = levels
             .iter()
             .flatten()
             .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
         let consistency = if has_leader { Consistency::Linearizable } else { Consistency::Stale };
-        let public = if has_settings && missing_data.is_none() {
+        let public = if supports_bucket_settings && missing_data.is_none() {
             buckets::public_buckets(client, consistency).await
         } else {
             Ok(BTreeMap::new())
@@ -160,7 +172,7 @@ impl Details {
 }
 
 impl Overview {
-    /// Adds a server that has responded.
+    /// Adds a server that has responded. `current` lists the cluster's current members.
     fn add_server(
         &mut self,
         address: String,
@@ -169,8 +181,8 @@ impl Overview {
         current: &[Member],
         details: &Details,
     ) {
-        let number = level.as_ref().map(|it| it.level);
-        let mut entry = json!({ "endpoint": address, "status": status, "level": number });
+        let feature_level = level.as_ref().map(|it| it.level);
+        let mut entry = json!({ "endpoint": address, "status": status, "level": feature_level });
         match &details.public {
             Ok(public) if public.is_empty() => {}
             Ok(public) => entry["public"] = json!(public),
@@ -178,7 +190,7 @@ impl Overview {
         }
 
         // Feature levels do not apply to a custom state machine, so show its name.
-        let mut level_or_machine = number.map(|number| number.to_string());
+        let mut level_or_machine = feature_level.map(|number| number.to_string());
         if let Some(name) = level.and_then(|it| it.machine) {
             level_or_machine = Some(name.escape_debug().to_string());
             entry["machine"] = name.into();
@@ -198,10 +210,10 @@ impl Overview {
     fn add_failure(&mut self, address: String, error: &Error, current: &[Member]) {
         let id = current.iter().find(|it| is_at(it, &address)).map(|it| it.id);
         let refuses = matches!(error, Error::Refused(_));
-        if !refuses {
-            self.silent.extend(id);
+        if !refuses && let Some(id) = id {
+            self.unresponsive.insert(id);
         }
-        self.failed.get_or_insert(code_of(error));
+        self.first_error_code.get_or_insert(code_of(error));
 
         let role = if refuses { "refuses" } else { "no answer" };
         let server = id.map_or_else(|| "-".to_owned(), |id| format!("S{id}"));
@@ -255,7 +267,7 @@ fn current_members<'a>(answers: &[&'a jangada::client::Status]) -> &'a [Member] 
     latest.map_or(&[], |it| &it.members)
 }
 
-/// Whether this is the URL of the member's HTTP server.
+/// Returns whether `url` is the URL of the member's HTTP server, with any scheme.
 fn is_at(member: &Member, url: &str) -> bool {
     member.http.as_ref().is_some_and(|http| url.ends_with(&format!("//{http}")))
 }
@@ -271,8 +283,9 @@ fn status_row(
 ) -> Vec<String> {
     let leader = status.leader.map_or_else(|| "-".to_owned(), |it| format!("S{it}"));
     let numbers = [status.commit_index, status.last_applied, status.snapshot_index];
-    let gone = !current.is_empty() && current.iter().all(|member| member.id != status.id);
-    let role = if gone { "no member" } else { status.role.as_str() };
+    let is_non_member = !current.is_empty() && current.iter().all(|member| member.id != status.id);
+    let role = if is_non_member { "no member" } else { status.role.as_str() };
+
     let mut row = vec![format!("S{}", status.id), role.to_owned()];
     row.extend([status.term.to_string(), leader]);
     row.extend(numbers.map(|number| number.to_string()));
@@ -282,7 +295,8 @@ fn status_row(
     row
 }
 
-/// The table row of a server that has not answered.
+/// Returns the table row of a server that has not answered. The eight columns from TERM to FREE are
+/// dashes.
 fn row_without_status(server: String, role: &str, address: String) -> Vec<String> {
     let mut row = vec![server, role.to_owned()];
     row.extend(std::iter::repeat_n("-".to_owned(), 8));
@@ -290,26 +304,26 @@ fn row_without_status(server: String, role: &str, address: String) -> Vec<String
     row
 }
 
-/// Lists the problems of the cluster, as far as the servers that answered know them. `silent` are
-/// the members that were asked and did not answer.
+/// Lists the problems of the cluster, as far as the servers that answered know them. `unresponsive`
+/// are the members that were asked and did not answer.
 fn troubles(
     answers: &[&jangada::client::Status],
     current: &[Member],
-    silent: &BTreeSet<u64>,
+    unresponsive: &BTreeSet<u64>,
 ) -> Vec<String> {
     let mut troubles = Vec::new();
 
     // Report the servers that refuse to connect to each other. Usually both servers of a pair
     // report the same refusal, so list it only once.
-    let mut pairs = BTreeSet::new();
+    let mut reported_pairs = BTreeSet::new();
     for status in answers {
         for member in &status.members {
-            let one = status.id;
-            let other = member.id;
-            if let Some(why) = &member.refusal
-                && pairs.insert((one.min(other), one.max(other)))
-            {
-                troubles.push(format!("S{one} has no connection to S{other}: {why}"));
+            let Some(why) = &member.refusal else { continue };
+            let reporter = status.id;
+            let peer = member.id;
+            let is_new_pair = reported_pairs.insert((reporter.min(peer), reporter.max(peer)));
+            if is_new_pair {
+                troubles.push(format!("S{reporter} has no connection to S{peer}: {why}"));
             }
         }
     }
@@ -319,26 +333,32 @@ fn troubles(
         troubles.push(format!("the disk of S{id} is full: delete files, or enlarge it"));
     }
 
-    // Find the members that are unreachable. A refused connection counts as contact, since it was
-    // reported above.
+    // Find the members that are unreachable. Treat a refused connection as reaching the member, so
+    // that the refusal is not reported a second time.
     let reaches = |status: &jangada::client::Status, id: u64| {
         let mut members = status.members.iter();
         members.any(|member| member.id == id && (member.connected || member.refusal.is_some()))
     };
-    let is_settled = |status: &&jangada::client::Status| status.uptime_seconds >= SETTLING_SECONDS;
+    let had_time_to_connect =
+        |status: &&jangada::client::Status| status.uptime_seconds >= SETTLING_SECONDS;
     for id in current.iter().map(|member| member.id) {
-        // Every server is connected to itself, which says nothing about the others.
+        // Separate the member's own answer from those of the other servers. Every server reports
+        // that it reaches itself, so only the other answers count for `is_reached`.
         let (own, others): (Vec<&_>, Vec<&_>) =
             answers.iter().copied().partition(|status| status.id == id);
         let is_reached = others.iter().any(|status| reaches(status, id));
         if own.is_empty() && !is_reached {
             troubles.push(format!("S{id} is down, or cut off from all servers that respond"));
-        } else if silent.contains(&id) {
-            // The server may have begun to hang a moment ago.
+        } else if unresponsive.contains(&id) {
+            // The server may have begun to hang a moment ago, so that its peers have not noticed
+            // yet.
             troubles.push(format!(
                 "S{id} does not respond to this client, although other servers reach it"
             ));
-        } else if !is_reached && own.iter().any(is_settled) && others.iter().any(is_settled) {
+        } else if !is_reached
+            && own.iter().any(had_time_to_connect)
+            && others.iter().any(had_time_to_connect)
+        {
             troubles.push(format!(
                 "S{id} responds, but is cut off from all other servers that respond"
             ));

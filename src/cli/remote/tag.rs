@@ -1,4 +1,5 @@
-//! `jangada tag` replaces the tags of a file, by which the expiry rules of a bucket can select it.
+//! `jangada tag` replaces the tags of a file. A bucket's expiry rules can select files by their
+//! tags.
 
 use clap::Args;
 use jangada::client::Client;
@@ -27,7 +28,7 @@ impl ClientCommand for Tag {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let pairs = self.tags.iter().filter_map(|tag| tag.split_once('='));
         let tags: Tags = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        // An argument without `=` or with a repeated key has not added a tag.
+        // Fewer tags than arguments means that an argument lacks `=`, or repeats a key.
         if tags.len() < self.tags.len() {
             return Err(Failure::Usage(
                 "invalid tags: write each tag as KEY=VALUE, and use each key once".to_owned(),

@@ -74,21 +74,23 @@ pub(crate) fn with_prefixes(roles: &str, prefixes: &[String]) -> String {
 
 impl ClientCommand for Create {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let roles = with_prefixes(&self.roles, &self.prefixes);
         let name = &self.name;
-        let roles = Vec::from_iter(jangada_text::list(&roles));
+        let role_list = with_prefixes(&self.roles, &self.prefixes);
+        let roles = Vec::from_iter(jangada_text::list(&role_list));
         let token = client.create_token(name, &roles, self.rate).await?;
+
         let printed = if screen.is_json() {
             screen.print_json(&json!({ "name": name, "token": token }))
         } else {
             print_result(format!("{token}\n").as_bytes())
         };
-        Ok(printed.inspect_err(|_| {
+        if printed.is_err() {
             print_error(&format!(
                 "jangada: the token was created but could not be printed, so it is lost: revoke \
                  `{name}`, and create it again"
             ));
-        })?)
+        }
+        Ok(printed?)
     }
 }
 

@@ -138,6 +138,28 @@ impl Source {
     }
 }
 
+/// Returns the name under which the local file `path` is stored in `folder`: the folder, which is
+/// empty or ends in `/`, followed by the file's base name. Fails for standard input.
+fn name_in_folder(folder: &str, path: &Path) -> Result<String, Failure> {
+    // A path such as `.` has no base name until it is resolved.
+    let resolved = path.canonicalize().unwrap_or_default();
+    let is_stdin = path == Path::new(STANDARD);
+    let base_name = if is_stdin { None } else { path.file_name().or(resolved.file_name()) };
+    let base_name = base_name.ok_or_else(|| {
+        Failure::Usage(format!(
+            "cannot derive a file name from this input; give a name to store it under: \
+             jangada put FILE {folder}NAME"
+        ))
+    })?;
+    let text = base_name.to_str().ok_or_else(|| {
+        Failure::Usage(format!(
+            "the file name {} is not UTF-8: give a NAME to store it under",
+            base_name.display()
+        ))
+    })?;
+    Ok(format!("{folder}{text}"))
+}
+
 impl ClientCommand for Put {
     fn written(&self) -> Option<Written<'_>> {
         let name = match &self.tree {
@@ -177,25 +199,13 @@ impl ClientCommand for Put {
 
         // If NAME is missing or is a folder, append the local file's base name. With `-r`, a given
         // NAME stays as it is, because all files are stored below it anyway.
-        let is_folder = |name: &String| name.ends_with('/') && !self.recursive;
-        if self.name.as_ref().is_none_or(is_folder) {
+        let needs_base_name = match &self.name {
+            Some(name) => name.ends_with('/') && !self.recursive,
+            None => true,
+        };
+        if needs_base_name {
             let folder = self.name.as_deref().unwrap_or_default();
-            // A path such as `.` has no base name until it is resolved.
-            let full = path.canonicalize().unwrap_or_default();
-            let base_name = if is_stdin { None } else { path.file_name().or(full.file_name()) };
-            let base_name = base_name.ok_or_else(|| {
-                Failure::Usage(format!(
-                    "cannot derive a file name from this input; give a name to store it under: \
-                     jangada put FILE {folder}NAME"
-                ))
-            })?;
-            let text = base_name.to_str().ok_or_else(|| {
-                Failure::Usage(format!(
-                    "the file name {} is not UTF-8: give a NAME to store it under",
-                    base_name.display()
-                ))
-            })?;
-            self.name = Some(format!("{folder}{text}"));
+            self.name = Some(name_in_folder(folder, path)?);
         }
 
         if self.recursive {
@@ -204,8 +214,8 @@ impl ClientCommand for Put {
             return Ok(());
         }
         if self.preserve {
-            let found = path.metadata().map_err(|error| local_error(path, error))?;
-            self.time_and_mode = TimeAndMode::of_local(&found.into());
+            let metadata = path.metadata().map_err(|error| local_error(path, error))?;
+            self.time_and_mode = TimeAndMode::of_local(&metadata.into());
         }
         self.source.prepare()
     }
@@ -227,15 +237,18 @@ impl ClientCommand for Put {
         if let Some(tree) = &self.tree {
             return tree.put(client, screen, &options).await;
         }
+
         let name = self.name.as_deref().unwrap_or_default();
         let content = self.source.content();
         let options = with_guessed_type(options, name);
         let bar = screen.bytes(name, content.size());
-        let shown = bar.clone();
-        let stored =
-            client.put_with(name, content, &options, move |sent| shown.set_position(sent)).await;
+        let bar_handle = bar.clone();
+        let stored = client
+            .put_with(name, content, &options, move |sent| bar_handle.set_position(sent))
+            .await;
         bar.finish_and_clear();
         let file = stored?;
+
         let size = file.size;
         let revision = file.revision;
         let word = if file.replaced.is_some() { "replaced" } else { "stored" };
@@ -257,6 +270,7 @@ impl ClientCommand for Append {
         if self.name == STANDARD {
             return Err(Failure::Usage(format!("`-` is standard input, and {APPEND_ORDER}")));
         }
+        // If the local file is missing, the user may have swapped the arguments, so add a hint.
         self.source.prepare().map_err(|failure| match failure {
             Failure::Client(Error::Local { what, error })
                 if error.kind() == io::ErrorKind::NotFound =>
@@ -276,11 +290,12 @@ impl ClientCommand for Append {
         let name = &self.name;
         let content = self.source.content();
         let bar = screen.bytes(name, content.size());
-        let shown = bar.clone();
-        let progress = move |sent| shown.set_position(sent);
+        let bar_handle = bar.clone();
+        let progress = move |sent| bar_handle.set_position(sent);
         let done = client.append(name, content, self.condition.precondition(), progress).await;
         bar.finish_and_clear();
         let done = done?;
+
         let added = done.added;
         let size = done.size;
         let revision = done.revision;
@@ -291,10 +306,13 @@ impl ClientCommand for Append {
 }
 
 impl ReadArguments {
-    fn reading(&self) -> ReadOptions {
-        let at = self.at;
-        let range = self.range.clone();
-        ReadOptions { at, range, consistency: self.reads.consistency(), version: None }
+    fn options(&self) -> ReadOptions {
+        ReadOptions {
+            at: self.at,
+            range: self.range.clone(),
+            consistency: self.reads.consistency(),
+            version: None,
+        }
     }
 }
 
@@ -310,46 +328,42 @@ impl ClientCommand for Get {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if self.recursive {
             let dest = self.dest.as_deref();
-            let reads = self.part.reads.consistency();
+            let consistency = self.part.reads.consistency();
             if dest.is_some_and(is_standard_output) {
                 let reason =
                     "-r downloads into a directory, not to standard output: name a directory";
                 return Err(Failure::Usage(reason.to_owned()));
             }
             let Self { name, preserve, links, .. } = self;
-            return recursive::get(client, screen, name, reads, dest, *preserve, *links).await;
+            return recursive::get(client, screen, name, consistency, dest, *preserve, *links)
+                .await;
         }
 
+        // Refuse to save `NAME/` as a local file, and suggest `-r`. That name may exist as the
+        // folder's marker, an empty file, but the user means the folder.
         if self.name.ends_with('/') && !self.only_prints() {
-            // `NAME/` may exist as the folder's marker, an empty file, but the user means the
-            // folder.
             let absent = nothing_below(&self.name);
-            return Err(folder::explain_not_found(
-                client,
-                &self.name,
-                absent,
-                folder::USE_RECURSIVE,
-            )
-            .await
-            .into());
+            let advice = folder::USE_RECURSIVE;
+            let error = folder::explain_not_found(client, &self.name, absent, advice).await;
+            return Err(error.into());
         }
 
         // Choose the local path. In a directory, the file keeps its base name. A destination that
         // ends in `/` is a directory even if it does not exist yet.
-        let last = self.name.rsplit('/').next().unwrap_or(&self.name);
+        let base_name = self.name.rsplit('/').next().unwrap_or(&self.name);
         let ends_in_slash = |dest: &&Path| dest.as_os_str().as_bytes().ends_with(b"/");
-        let into = self.dest.as_deref().filter(ends_in_slash);
+        let dir_to_create = self.dest.as_deref().filter(ends_in_slash);
         let dest = match &self.dest {
             Some(dest) if is_standard_output(dest) => {
-                return print(client, screen, &self.name, self.part.reading()).await;
+                return print(client, screen, &self.name, self.part.options()).await;
             }
-            Some(dest) if into.is_some() || dest.is_dir() => dest.join(last),
+            Some(dest) if dir_to_create.is_some() || dest.is_dir() => dest.join(base_name),
             Some(dest) => dest.clone(),
-            None => PathBuf::from(last),
+            None => PathBuf::from(base_name),
         };
 
         // Start the download first, so that no directory is created for a file that does not exist.
-        let mut download = match client.read(&self.name, self.part.reading()).await {
+        let mut download = match client.read(&self.name, self.part.options()).await {
             Ok(download) => download,
             Err(error) => {
                 let advice = folder::USE_RECURSIVE;
@@ -357,9 +371,9 @@ impl ClientCommand for Get {
                 return Err(error.into());
             }
         };
-        if let Some(into) = into {
-            fs::create_dir_all(into)
-                .map_err(|error| Error::Local { what: into.display().to_string(), error })?;
+        if let Some(dir) = dir_to_create {
+            fs::create_dir_all(dir)
+                .map_err(|error| Error::Local { what: dir.display().to_string(), error })?;
         }
         let bar = screen.bytes(&self.name, download.length());
         let saved = save(&mut download, &dest, self.preserve, |length| bar.inc(length)).await;
@@ -368,7 +382,7 @@ impl ClientCommand for Get {
 
         let length = download.length();
         let hash = download.hash();
-        // The name of a local file need not be UTF-8.
+        // JSON needs UTF-8, which a local path need not be, so convert the path lossily.
         let path = dest.to_string_lossy();
         let summary = serde_json::json!({
             "name": self.name, "path": path, "size": length, "hash": hash.to_string(),
@@ -392,7 +406,7 @@ impl ClientCommand for Cat {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         for name in &self.names {
-            print(client, screen, name, self.part.reading()).await?;
+            print(client, screen, name, self.part.options()).await?;
         }
         Ok(())
     }
@@ -403,10 +417,11 @@ async fn print(
     client: &Client,
     screen: &Screen,
     name: &str,
-    reading: ReadOptions,
+    options: ReadOptions,
 ) -> Result<(), Failure> {
-    let mut download = client.read(name, reading).await?;
+    let mut download = client.read(name, options).await?;
     let mut out = screen.out();
+    // The outer error comes from the download, and the inner one from standard output.
     copy(&mut download, &mut out, |_| {}).await??;
     out.flush()?;
     Ok(())
@@ -432,17 +447,17 @@ async fn save(
     destination.commit(time_and_mode).map_err(failed)
 }
 
-/// Whether `dest` names standard output.
+/// Returns whether `dest` names standard output.
 ///
 /// `/dev/stdout` must not be treated as an ordinary path. If standard output is redirected to a
-/// file, it is a link to that file, and a download would replace all that the shell has written
-/// there.
+/// file, `/dev/stdout` is a link to that file. A download would replace the file, and lose whatever
+/// the shell has already written to it.
 pub(super) fn is_standard_output(dest: &Path) -> bool {
     [STANDARD, "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&dest)
 }
 
-/// Whether `path` exists, and is neither a regular file nor a directory: a pipe or a device, for
-/// example.
+/// Returns whether `path` exists, and is neither a regular file nor a directory: a pipe or a
+/// device, for example.
 pub(super) fn is_stream(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
 }
@@ -450,8 +465,8 @@ pub(super) fn is_stream(path: &Path) -> bool {
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
     let wrong = || format!("`{text}` is not a range: write it like 0..100, 100.. or ..100");
     let (start, end) = text.split_once("..").ok_or_else(wrong)?;
-    let number = |text: &str, open: u64| match text {
-        "" => Ok(open),
+    let number = |text: &str, default: u64| match text {
+        "" => Ok(default),
         text => text.parse().map_err(|_| wrong()),
     };
     let range = number(start, 0)?..number(end, u64::MAX)?;

@@ -1,5 +1,6 @@
 //! Warns the user about *Unicode variants*: file names that look the same, but differ in Unicode
-//! normalization.
+//! normalization. For example, `é` can be one code point, or `e` followed by a combining accent.
+//! The file store treats these as different names. `jangada_text` calls such variants *twins*.
 //!
 //! The check is only a hint after a command has finished, so it uses stale reads and ignores
 //! errors.
@@ -67,11 +68,12 @@ impl<'a> Names<'a> {
             warn(&variant);
         }
 
-        // Only names with more than one Unicode form can have variants.
+        // Check the files of a written folder. Keep only the names that have more than one Unicode
+        // form, and index them by their composed form (NFC), which all variants have in common.
         let Some((prefix, names)) = self.tree else { return };
         let names = names.iter().filter(|name| !twins::spellings(name).is_empty());
-        let given: BTreeMap<_, _> = names.map(|name| (twins::composed(name), name)).collect();
-        if given.is_empty() {
+        let written: BTreeMap<_, _> = names.map(|name| (twins::composed(name), name)).collect();
+        if written.is_empty() {
             return;
         }
 
@@ -81,7 +83,9 @@ impl<'a> Names<'a> {
             let mut list = client.list(&prefix, Consistency::Stale);
             while let Some(files) = list.next().await.ok().filter(|files| !files.is_empty()) {
                 let is_variant = |name: &&String| {
-                    given.get(&*twins::composed(name)).is_some_and(|own| own != name)
+                    written
+                        .get(&*twins::composed(name))
+                        .is_some_and(|written_name| written_name != name)
                 };
                 for variant in files.iter().map(|file| &file.name).filter(is_variant) {
                     warn(variant);
@@ -91,10 +95,12 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Returns the name of a stored file that is a Unicode variant of `name`. With `or_below`, or if
-/// `name` ends in `/`, a file in a folder whose name is such a variant counts too.
-async fn find(client: &Client, name: &str, or_below: bool) -> Option<String> {
-    let accepts_folder = or_below || name.ends_with('/');
+/// Returns the name of a stored file that is a Unicode variant of `name`, if there is one.
+///
+/// If `may_be_folder` is set or `name` ends in `/`, this also looks for a folder whose name is a
+/// variant, and returns the name of a file in that folder.
+async fn find(client: &Client, name: &str, may_be_folder: bool) -> Option<String> {
+    let accepts_folder = may_be_folder || name.ends_with('/');
     for variant in twins::spellings(name) {
         let files = client.list(&variant, Consistency::Stale).next().await.ok()?;
         let is_match = |found: &String| match found.strip_prefix(variant.trim_end_matches('/')) {

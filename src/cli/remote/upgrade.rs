@@ -34,14 +34,18 @@ impl ClientCommand for Upgrade {
                 }
             }
         }
+
+        // The newest level that either the responding server or this program knows.
         let newest = cluster.understands.max(FeatureLevel::NEWEST.get());
         if self.raise {
             let level = self.to.unwrap_or(newest);
             client.raise_level(level).await?;
+            // The cluster may already have been above the requested level.
             let level = level.max(cluster.level);
             let message = format!("the cluster is at feature level {level}");
             return Ok(screen.show(&json!({ "level": level }), message)?);
         }
+
         if screen.is_json() {
             return Ok(screen.print_json(&cluster)?);
         }
@@ -61,8 +65,8 @@ impl Upgrade {
         cluster: &ClusterLevel,
         versions: &MachineVersions,
     ) -> Result<(), Failure> {
-        let MachineVersions { machine, in_force, members, .. } = versions;
-        let newest = members.iter().filter_map(|it| it.version).fold(*in_force, u32::max);
+        let MachineVersions { machine, in_force: active, members, .. } = versions;
+        let newest = members.iter().filter_map(|it| it.version).fold(*active, u32::max);
 
         // Raise the version. That should also raise an outdated edition (the rules by which a
         // SQLite database applies entries), so check afterwards that it did.
@@ -84,21 +88,21 @@ impl Upgrade {
                 );
                 return Err(Error::Unavailable(why).into());
             }
-            let version = version.max(*in_force);
+            let version = version.max(*active);
             let message = format!("version {version} of `{machine}` is active");
             return Ok(screen.show(&json!({ "machine": machine, "in_force": version }), message)?);
         }
 
         if screen.is_json() {
-            let mut all = json!(cluster);
-            all["versions"] = json!(versions);
-            return Ok(screen.print_json(&all)?);
+            let mut report = json!(cluster);
+            report["versions"] = json!(versions);
+            return Ok(screen.print_json(&report)?);
         }
 
-        let row = |it: &MemberVersion| {
+        let row = |member: &MemberVersion| {
             vec![
-                format!("S{}", it.id),
-                it.version.map_or_else(|| "-".to_owned(), |it| it.to_string()),
+                format!("S{}", member.id),
+                member.version.map_or_else(|| "-".to_owned(), |version| version.to_string()),
             ]
         };
         screen.print_table(&["NODE", "VERSION"], members.iter().map(row).collect())?;
@@ -106,17 +110,18 @@ impl Upgrade {
         // Say whether the version can be raised, and which members prevent that.
         let obstacle = |MemberVersion { id, version, .. }: &MemberVersion| match version {
             None => Some(format!("S{id} does not serve")),
-            Some(own) => (*own < newest).then(|| format!("S{id} runs version {own}")),
+            Some(version) if *version < newest => Some(format!("S{id} runs version {version}")),
+            Some(_) => None,
         };
         let obstacles = members.iter().filter_map(obstacle).collect::<Vec<_>>().join(", ");
-        let outlook = if *in_force == newest {
+        let outlook = if *active == newest {
             ", the newest that a member is known to run".to_owned()
         } else if obstacles.is_empty() {
             format!("; `jangada upgrade --raise` takes it to {newest}")
         } else {
             format!(", and cannot rise to {newest} yet: {obstacles}")
         };
-        screen.say(format!("version {in_force} of `{machine}` is active{outlook}"));
+        screen.say(format!("version {active} of `{machine}` is active{outlook}"));
         if let Some(edition) = versions.outdated_edition {
             screen.say(format!(
                 "edition {edition} is active, which is not the newest: run `jangada upgrade \
@@ -127,6 +132,8 @@ impl Upgrade {
     }
 }
 
+/// Returns a member's table row: its ID, the newest feature level that it supports, and whether the
+/// responding server is connected to it.
 fn row(member: &MemberLevel) -> Vec<String> {
     let understands = member.understands.map_or_else(|| "-".to_owned(), |it| it.to_string());
     let connected = if member.connected { "yes" } else { "no" };

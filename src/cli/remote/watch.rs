@@ -30,7 +30,7 @@ pub(crate) struct Watch {
     long: bool,
 }
 
-/// A change as JSON.
+/// One line of JSON output: a change, its author, and the cluster's bootstrap ID (`founding`).
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
@@ -46,8 +46,8 @@ impl ClientCommand for Watch {
         true
     }
 
-    /// Ends as soon as the reader closes standard output, instead of noticing that only when the
-    /// next change is printed.
+    /// Prints changes, and ends as soon as the reader of standard output closes the pipe. A failed
+    /// write would reveal that too, but only at the next change, which may never come.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         tokio::select! {
             done = self.print_changes(client, screen) => done,
@@ -63,8 +63,9 @@ impl Watch {
         let mut watch = client.watch(self.from, &self.prefix).await?;
         let mut out = screen.out();
         let mut count = 0;
-        // Beyond `--limit`, still finish the current log entry, so that `--from` can resume after
-        // it.
+
+        // One log entry can change several files. Print all of its changes even if that exceeds
+        // `--limit`, because `--from` can only resume after a whole entry.
         while self.limit.is_none_or(|limit| count < limit) || watch.is_within_entry() {
             let change = watch.next().await?;
             if screen.is_json() {
@@ -88,13 +89,14 @@ impl Watch {
     }
 }
 
+/// Formats a change as one line of text output.
 fn line(change: &Change) -> String {
     let Change { index, kind, name, revision, .. } = change;
-    let more = match change {
+    let detail = match change {
         Change { from: Some(from), .. } => format!(", it was {from}"),
         Change { added: Some(added), .. } => format!(", {added} bytes more"),
         Change { size: Some(size), .. } => format!(", {size} bytes"),
         _ => String::new(),
     };
-    format!("{index:>8}  {kind:<8}  {name} (revision {revision}{more})")
+    format!("{index:>8}  {kind:<8}  {name} (revision {revision}{detail})")
 }

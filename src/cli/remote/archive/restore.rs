@@ -1,4 +1,10 @@
 //! `jangada archive restore` restores a restore point into a cluster or a local directory.
+//!
+//! The command chooses a point, finds the requested files in it, and then either extracts them into
+//! the directory of `--to`, or restores them into the cluster with the code of `jangada restore`.
+//!
+//! The destination cluster may write to the same archive. Its *own series* is the series of the
+//! restore points that it has written there.
 
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
@@ -59,32 +65,23 @@ impl ClientCommand for Restore {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        // Choose the restore point. With several series, the cluster's own series matters.
         let points = self.choice.points(&self.choice.source.open(screen)?).await?;
-        let own = if self.uses_cluster() && points.series.len() > 1 {
-            series_of(client).await?
-        } else {
-            None
-        };
-        let point = match self.point_of_rebuild(&points, own.as_deref(), client).await? {
-            Some(point) => self.choice.announce(&points, point, screen),
-            None => {
-                let wants_part = self.prefix.is_some();
-                let own = own.as_deref().map(|series| Own { series, wants_part });
-                self.choice.choose(&points, own, screen)?
-            }
-        };
+        let point = self.choose_point(&points, client, screen).await?;
         self.chosen.get_or_init(|| point.summary.id.clone());
 
         if point.machine().is_some() && self.prefix.is_none() {
             return self.restore_machine(&point, client, screen).await;
         }
 
-        // Restore the files into a local directory, or else into the cluster.
+        // Find the requested files. `loss` is a message about data that the point has lost to
+        // corruption, such as files whose names are unknown. It fails the command at the end, after
+        // everything else has been restored.
         let mut found = files_of(&point, self.prefix.as_deref(), screen).await?;
         let loss = found.loss.take();
         let corrupted = found.corrupted_on_server().await;
         let corrupted = corrupted.map_err(|error| self.with_resumption(error))?;
+
+        // Restore the files into a local directory, or else into the cluster.
         let restored = match &self.to {
             Some(dir) => self.extract(&found, dir, screen).await,
             None => {
@@ -102,7 +99,9 @@ impl ClientCommand for Restore {
                     );
                 }
 
-                // Do not give another cluster access that a later restore point has revoked.
+                // Restoring credentials or public buckets grants access to files. If the point
+                // comes from a different cluster, leave out the access that later points show to
+                // have been revoked.
                 let mut buckets = found.settings.iter().flat_map(|it| it.buckets.values());
                 let grants_access =
                     self.rules.credentials || buckets.any(BucketSettings::is_public);
@@ -117,8 +116,8 @@ impl ClientCommand for Restore {
                 }
 
                 let bar = screen.bytes("restore", total_bytes(&found));
-                let counted = bar.clone();
-                let backup = found.into_backup(Arc::new(move |bytes| counted.inc(bytes))).await?;
+                let progress = bar.clone();
+                let backup = found.into_backup(Arc::new(move |bytes| progress.inc(bytes))).await?;
                 let source = (&self.rules.select(backup), "the restore point");
                 let origin = Origin {
                     point: Some(&point.summary.id),
@@ -130,7 +129,8 @@ impl ClientCommand for Restore {
             }
         };
 
-        // Point to earlier versions of corrupted files, and say how to resume after an error.
+        // If some files failed, say where to find earlier versions of the corrupted ones. After an
+        // outage, say how to resume.
         if matches!(restored, Err(Failure::AlreadyReported(_))) {
             print_earlier_versions(&point, &Vec::from_iter(corrupted.into_keys())).await;
         }
@@ -143,34 +143,65 @@ impl ClientCommand for Restore {
 }
 
 impl Restore {
-    /// If this command repeats the restore into a new cluster, returns the point that the earlier
-    /// run used. The latest point would be wrong, because the new cluster may since have written
-    /// points of its own, which have only some of the files.
-    async fn point_of_rebuild<'a>(
+    /// Chooses the point to restore, and tells the user which one it is.
+    async fn choose_point(
+        &self,
+        points: &Points,
+        client: &Client,
+        screen: &Screen,
+    ) -> Result<Point, Failure> {
+        // If several clusters have written to the archive, the choice depends on which series
+        // belongs to the destination cluster.
+        let own_series = if self.uses_cluster() && points.series.len() > 1 {
+            series_of(client).await?
+        } else {
+            None
+        };
+        if let Some(point) =
+            self.point_of_earlier_run(points, own_series.as_deref(), client).await?
+        {
+            return Ok(self.choice.announce(points, point, screen));
+        }
+
+        let wants_part = self.prefix.is_some();
+        let own = own_series.as_deref().map(|series| Own { series, wants_part });
+        self.choice.choose(points, own, screen)
+    }
+
+    /// Guesses whether this command repeats a restore into a new cluster, and if so, returns the
+    /// point that the earlier run used. The latest point would be wrong, because the new cluster
+    /// may since have written points of its own, which have only some of the files.
+    ///
+    /// `own_series` is the destination cluster's series. Without it, there is no guess.
+    async fn point_of_earlier_run<'a>(
         &self,
         points: &'a Points,
-        own: Option<&str>,
+        own_series: Option<&str>,
         client: &Client,
     ) -> Result<Option<&'a Point>, Error> {
-        // Guess only for a full restore without `--at` or `--series`. A guess must never replace a
-        // file.
+        // Guess only for a full restore without `--at` or `--series`. Never guess with `--replace`,
+        // where a wrong guess would overwrite files.
         let may_guess = self.prefix.is_none() && !self.choice.is_explicit() && !self.rules.replace;
-        let Some(own) = own else { return Ok(None) };
+        let Some(own_series) = own_series else { return Ok(None) };
         if !may_guess {
             return Ok(None);
         }
 
-        // An interrupted restore leaves a record in the cluster, which names its point.
+        // An interrupted restore leaves a record (a *procedure*) in the cluster, which names its
+        // point. Ignore the records of tokens without the role `admin`, whose names contain
+        // `OWNER`. Use the result only if exactly one record names a point of another cluster.
         let mut unfinished = client.unfinished_procedures().await?;
         unfinished.retain(|it| it.name.starts_with(RESTORE_PROCEDURE) && !it.name.contains(OWNER));
-        let named = unfinished.iter().filter_map(|procedure| points.named(&procedure.point));
-        if let [point] = Vec::from_iter(named.filter(|point| point.series() != own))[..] {
+        let recorded = unfinished.iter().filter_map(|procedure| points.named(&procedure.point));
+        if let [point] = Vec::from_iter(recorded.filter(|point| point.series() != own_series))[..] {
             return Ok(Some(point));
         }
 
-        // No earlier run is unfinished. Fall back to the recent predecessor only if credentials are
-        // being restored.
-        Ok(recent_predecessor(points, own).filter(|_| self.rules.credentials))
+        // The records identify no point. With `--credentials`, assume that a cluster whose series
+        // is less than a day old is still being rebuilt, and use the point that a restore would
+        // have chosen before that series began.
+        let predecessor = recent_predecessor(points, own_series);
+        Ok(if self.rules.credentials { predecessor } else { None })
     }
 
     /// Appends instructions for resuming the restore to an outage error.
@@ -185,7 +216,7 @@ impl Restore {
 
     /// Restores the files into a local directory, and prints a summary.
     async fn extract(&self, found: &Files, dir: &Path, screen: &Screen) -> Result<(), Failure> {
-        let (written, Extracted { stored, present, failed }) = if self.rules.dry_run {
+        let (would_write, Extracted { stored, present, failed }) = if self.rules.dry_run {
             plan_extraction(found, dir, self.rules.replace).await
         } else {
             let bar = screen.bytes("restore", total_bytes(found));
@@ -205,7 +236,7 @@ impl Restore {
             failed.iter().map(|(name, error)| json!({ "name": name, "error": error.to_string() }));
         let errors = Vec::from_iter(errors);
         if self.rules.dry_run {
-            dry_run(screen, &written, present, &[], json!({ "failed": errors }))?;
+            dry_run(screen, &would_write, present, &[], json!({ "failed": errors }))?;
         } else {
             screen.show(
                 &json!({ "stored": stored, "present": present, "failed": errors }),
@@ -213,12 +244,16 @@ impl Restore {
             )?;
         }
 
-        // Exit with the failures' code if they all have the same one.
+        // If all failures have the same exit code, exit with that code, and otherwise with
+        // `FAILED`.
         let code = failed
             .values()
             .map(code_of)
-            .reduce(|one, other| if one == other { one } else { FAILED });
-        code.map_or(Ok(()), |code| Err(Failure::AlreadyReported(code)))
+            .reduce(|common, code| if common == code { common } else { FAILED });
+        match code {
+            Some(code) => Err(Failure::AlreadyReported(code)),
+            None => Ok(()),
+        }
     }
 
     /// Downloads a custom state machine's restore point as a backup. Keeps that backup in the
@@ -251,7 +286,8 @@ impl Restore {
         let file = downloaded.map_err(|error| self.with_resumption(error))?;
         let source = MachineSource::open(file.path())?;
 
-        // The download is kept for the next attempt until the cluster has accepted it.
+        // Without `--to`, restore the download into the cluster, and only then delete it. If the
+        // restore fails, the next attempt can reuse the download.
         if self.to.is_none() {
             self.rules.restore_machine(client, screen, &source).await?;
             return Ok(file.close().map_err(failed)?);
@@ -288,7 +324,7 @@ async fn follows_salvage(client: &Client, point: &Point) -> Result<bool, Error> 
     Ok(incidents.any(|it| it.kind == IncidentKind::ArchiveIsNewer && it.detail == point.summary.id))
 }
 
-/// Whether a cluster has started empty, and serves no files until a restore begins.
+/// Returns whether the cluster has started empty, and serves no files until a restore begins.
 async fn waits_for_restore(client: &Client) -> bool {
     let leader = client.checkup_of_leader().await.ok().flatten();
     leader.is_some_and(|it| it.warnings.iter().any(|warning| warning.starts_with(DATA_MISSING)))

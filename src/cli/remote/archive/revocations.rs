@@ -1,5 +1,8 @@
-//! Keeps `jangada archive restore` from giving a new cluster access that was revoked after the chosen
-//! restore point.
+//! Keeps `jangada archive restore` from giving a new cluster access that was revoked after the
+//! chosen restore point.
+//!
+//! For example, an access key leaks on Tuesday and is revoked. Restoring Monday's point would make
+//! the key valid again. So the chosen point's settings are compared with those of later points.
 
 use jangada_archive::internal::{Point, Points};
 use jangada_client::internal::{LaterState, StoreSettings};
@@ -19,7 +22,9 @@ pub(super) async fn keep_later_revocations(
     rules: &RestoreRules,
 ) {
     for last in points.series.iter().filter_map(|series| series.last()) {
-        let (whose, is_later) = if last.series() == chosen.series() {
+        // Within one series, every other point is earlier than the last. Across series, only the
+        // timestamps give an order.
+        let (later_origin, is_later) = if last.series() == chosen.series() {
             (LaterState::SameCluster, last.summary.id != chosen.summary.id)
         } else {
             (LaterState::Successor, last.summary.time_ms > chosen.summary.time_ms)
@@ -30,8 +35,8 @@ pub(super) async fn keep_later_revocations(
         }
 
         let id = &last.summary.id;
-        let later = match last.settings().await {
-            Ok(later) => later,
+        let later_settings = match last.settings().await {
+            Ok(later_settings) => later_settings,
             Err(error) => {
                 print_error(&format!(
                     "jangada: warning: the revocations in {id} are unknown: {error}"
@@ -42,13 +47,13 @@ pub(super) async fn keep_later_revocations(
 
         let mut revoked = Vec::new();
         if rules.credentials {
-            revoked.extend(settings.revoke_tokens_as_in(&later));
+            revoked.extend(settings.revoke_tokens_as_in(&later_settings));
         }
         if rules.credentials && !rules.replace {
-            revoked.extend(settings.revoke_keys_as_in(&later, whose));
+            revoked.extend(settings.revoke_keys_as_in(&later_settings, later_origin));
         }
         if !rules.replace {
-            revoked.extend(settings.limit_public_access_as_in(&later, whose));
+            revoked.extend(settings.limit_public_access_as_in(&later_settings, later_origin));
         }
         for access in revoked {
             print_error(&format!(

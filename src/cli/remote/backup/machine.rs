@@ -31,6 +31,8 @@ impl Input {
         let failed = |error| Error::Local { what: what.clone(), error };
         (&file).take(length as u64).read_to_end(&mut consumed).map_err(failed)?;
         let is_of_machine = consumed == MachineBackup::BEGINNING;
+
+        // Rewind a regular file. A pipe cannot be rewound, so its first bytes stay in `consumed`.
         if file.metadata().map_err(failed)?.is_file() {
             let consumed_length = std::mem::take(&mut consumed).len();
             file.seek_relative(-(consumed_length as i64)).map_err(failed)?;
@@ -73,8 +75,8 @@ pub(super) fn report_sound(
     Ok(screen.show(&summary, format!("{what} is intact, and has {}", contents(backup)))?)
 }
 
-/// Prints what [`restore`] would do, for `--dry-run`. This does not check that the nodes can read
-/// the saved state, which only they can tell.
+/// Prints what [`restore`] would do, for `--dry-run`. This checks that the cluster responds, but
+/// not that its nodes can read the saved state, because only the nodes can decode it.
 pub(super) async fn describe_restore(
     client: &Client,
     screen: &Screen,
@@ -103,11 +105,17 @@ pub(super) async fn restore(
     let done = client.restore_machine(source, replace, |sent| bar.set_position(sent)).await;
     bar.finish_and_clear();
     let restored = done?;
+
     let index = restored.index;
-    let in_force = restored.version;
-    let origin =
-        if *version < in_force { format!(", migrated from {version}") } else { String::new() };
-    let message =
-        format!("`{machine}` was restored at index {index}; version {in_force} is active{origin}");
+    let active_version = restored.version;
+    let migration_note = if *version < active_version {
+        format!(", migrated from {version}")
+    } else {
+        String::new()
+    };
+    let message = format!(
+        "`{machine}` was restored at index {index}; version {active_version} is \
+         active{migration_note}"
+    );
     Ok(screen.show(&restored, message)?)
 }

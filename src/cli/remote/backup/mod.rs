@@ -1,6 +1,10 @@
 //! `jangada backup` saves a cluster's state to a directory or a stream, and `jangada restore`
 //! restores it. The client library does the work; this module opens the files and shows the
 //! progress.
+//!
+//! A backup of the file store is a directory or a tar file. In this module, `archive` means such a
+//! tar file, or the stream that a backup is written to, and not the cluster's continuous archive. A
+//! custom state machine has its own backup format, which the submodule `machine` handles.
 
 mod machine;
 pub(super) mod report;
@@ -90,8 +94,8 @@ pub(super) struct RestoreRules {
     pub(super) dry_run: bool,
 }
 
-/// Where the data of a restore comes from, if that is a restore point in the archive. The restore
-/// of a backup uses the default values.
+/// Describes the restore point that `jangada archive restore` reads from. `jangada restore` reads a
+/// backup instead, and passes the default value.
 #[derive(Default)]
 pub(super) struct Origin<'a> {
     /// The ID of the restore point.
@@ -100,7 +104,8 @@ pub(super) struct Origin<'a> {
     pub(super) is_same_cluster: bool,
     /// Whether the restore point is later than the data from which the destination was salvaged.
     pub(super) is_after_salvage: bool,
-    /// Whether the restore point lacks files whose names were lost too.
+    /// Whether the restore point has lost data that cannot be listed, such as files whose names are
+    /// unknown.
     pub(super) has_lost_files: bool,
 }
 
@@ -138,14 +143,16 @@ impl RestoreRules {
         }
     }
 
-    /// Restores a backup whose settings have been [selected](Self::select), and reports the result.
-    /// `what` names the backup in messages. If the source reports the bytes that it downloads,
-    /// `fetched` is the progress bar that it reports to.
+    /// Restores a backup of the file store, and reports the result.
+    ///
+    /// The caller must have passed `source` through [`Self::select`]. `what` names the backup in
+    /// messages. `download_bar` is the progress bar on which `source` counts the bytes that it
+    /// downloads, if it downloads any.
     pub(super) async fn restore_files(
         &self,
         (client, screen): (&Client, &Screen),
         (source, what): (&BackupSource, &str),
-        fetched: Option<&ProgressBar>,
+        download_bar: Option<&ProgressBar>,
         origin: Origin<'_>,
     ) -> Result<(), Failure> {
         let expired = match self.expired {
@@ -153,11 +160,9 @@ impl RestoreRules {
             Some(ExpiredFlag::Keep) => Expired::Keep,
             Some(ExpiredFlag::Delete) => Expired::Delete,
         };
-        let replace = self.replace;
-        let credentials = self.credentials;
         let options = RestoreOptions {
-            replace,
-            credentials,
+            replace: self.replace,
+            credentials: self.credentials,
             is_origin: origin.is_same_cluster,
             is_after_salvage: origin.is_after_salvage,
             partial: self.partial,
@@ -182,31 +187,39 @@ impl RestoreRules {
 
         // Carry out the plan. Progress counts bytes if the source reports them, and otherwise
         // files.
-        let bar = match fetched {
-            Some(bytes) => {
-                bytes.reset();
-                bytes.set_length(plan.files().map(|(entry, _)| entry.size).sum());
+        let file_bar = match download_bar {
+            Some(bar) => {
+                bar.reset();
+                bar.set_length(plan.files().map(|(entry, _)| entry.size).sum());
                 ProgressBar::hidden()
             }
             None => screen.files("restore"),
         };
+        // Record in the cluster that a restore has begun, so that `jangada doctor` can report it if
+        // it is interrupted.
         let procedure = Procedure::of_restore(client, source.backup(), origin.point);
         if plan.files().next().is_some() || self.credentials {
             procedure.begin().await;
         }
-        let done = client.carry_out(plan, progress_on(&bar)).await;
-        fetched.unwrap_or(&bar).finish_and_clear();
+        let done = client.carry_out(plan, progress_on(&file_bar)).await;
+        download_bar.unwrap_or(&file_bar).finish_and_clear();
         let (mut done, credentials) = done?;
 
         // The cluster keeps the restore on record as unfinished if anything was not restored.
         let refused = credentials.as_ref().map_or(0, |it| it.refused.len());
         let is_incomplete = source.backup().corruption().is_some() || origin.has_lost_files;
         procedure.end_restore(&done, refused + usize::from(is_incomplete)).await;
+
         // With `--credentials`, the report must not list the access keys as left out.
         if credentials.is_some() {
             done.left_out.keys = Some(Vec::new());
         }
-        let credentials_outcome = credentials.map_or(Ok(()), |it| report::credentials(&it));
+
+        // Print every part of the report, even if an earlier part returns a failure.
+        let credentials_outcome = match credentials {
+            Some(restored) => report::credentials(&restored),
+            None => Ok(()),
+        };
         report::restore(screen, &done)
             .and(credentials_outcome)
             .and(report::require_complete(source.backup()))
@@ -236,7 +249,7 @@ impl Backup {
     async fn run_for_machine(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let consistency = self.reads.consistency();
         let bar = screen.bytes("backup", 0);
-        // The size is not known before the end.
+        // The total size is unknown until the end, so the bar's length grows with its position.
         let progress = |bytes| {
             bar.set_length(bytes);
             bar.set_position(bytes);
@@ -252,6 +265,7 @@ impl Backup {
         };
         bar.finish_and_clear();
         let backup = done?;
+
         if consistency == Consistency::Stale {
             print_error(
                 &"jangada: a stale backup contains only what one node has applied, and may \
@@ -302,6 +316,8 @@ impl ClientCommand for Backup {
     }
 
     fn prepare(&mut self) -> Result<(), Failure> {
+        // Verify a backup that is a single file or a stream. `run` prints the result, and verifies
+        // a directory with a backup of the file store.
         if self.verify {
             let Some(input) = open_input(&self.dir)? else { return Ok(()) };
             let is_of_machine = input.is_of_machine;
@@ -322,7 +338,7 @@ impl ClientCommand for Backup {
         } else {
             return Ok(());
         };
-        self.archive = Some((no_terminal(file, &what)?, what));
+        self.archive = Some((reject_terminal(file, &what)?, what));
         Ok(())
     }
 
@@ -341,8 +357,8 @@ impl ClientCommand for Backup {
             };
         }
 
-        // Back up the file store. A cluster with a custom state machine refuses that, and gets its
-        // own kind of backup.
+        // Try to back up the file store. If the cluster refuses because it runs a custom state
+        // machine, back up that state machine instead.
         let bar = screen.files("backup");
         let done = self.write(client, &bar).await;
         bar.finish_and_clear();
@@ -353,6 +369,19 @@ impl ClientCommand for Backup {
             done => done?,
         };
 
+        self.report_file_backup(client, screen, &backup).await
+    }
+}
+
+impl Backup {
+    /// Prints the summary of a finished `backup` of the file store. Fails if the backup may be
+    /// stale or is incomplete, although it has been written.
+    async fn report_file_backup(
+        &self,
+        client: &Client,
+        screen: &Screen,
+        backup: &client::Backup,
+    ) -> Result<(), Failure> {
         let count = backup.files.len();
         let index = backup.index;
         let dir =
@@ -361,6 +390,9 @@ impl ClientCommand for Backup {
         let summary = json!({ "index": index, "files": count, "bytes": bytes });
         let message = format!("{dir} has {} as of index {index}: {bytes} bytes", files(count));
         self.show(screen, &summary, message)?;
+
+        // Only an admin can save keys and tokens. Try to list the tokens to find out whether the
+        // client has that role.
         if !screen.is_json()
             && self.reads.consistency() != Consistency::Stale
             && client.tokens().await.is_err_and(|it| it.code() == "forbidden")
@@ -368,14 +400,13 @@ impl ClientCommand for Backup {
             screen.say("keys and tokens are not saved, because this token lacks the role `admin`");
         }
 
-        // The backup is written, but the command fails if it may be stale or is incomplete.
         let stale = backup.staleness().map(|why| {
             format!(
                 "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server \
                  has only its last snapshot; `jangada salvage` saves everything on its disk"
             )
         });
-        // A warning has already named each corrupted file.
+        // This message omits the corrupted files, because a warning has already named each of them.
         let corrupted = backup.corruption().map(|_| {
             format!(
                 "{dir} is incomplete, because files are corrupted on the server. Keep your \
@@ -404,16 +435,19 @@ impl ClientCommand for Restore {
 
     fn prepare(&mut self) -> Result<(), Failure> {
         match open_input(&self.dir)? {
+            // A directory with a backup of the file store, which `run` opens.
             None => {}
+            // A tar file with a backup of the file store.
             Some(Input { is_of_machine: false, consumed, file, what }) => {
                 self.archive =
                     Some(self.rules.select(BackupSource::archive_after(&consumed, file, &what)?));
             }
             // The backup of a custom state machine, from a stream that cannot be opened again.
             Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
-                let (all, what) = pipe.into_reader();
-                self.machine = Some(MachineSource::new(Content::from_reader(all, what)?)?);
+                let (reader, what) = pipe.into_reader();
+                self.machine = Some(MachineSource::new(Content::from_reader(reader, what)?)?);
             }
+            // The backup of a custom state machine, in a regular file or a directory.
             Some(_) => self.machine = Some(MachineSource::open(&self.dir)?),
         }
         Ok(())
@@ -454,11 +488,11 @@ fn open_input(path: &Path) -> Result<Option<Input>, Failure> {
         return Ok(Input::in_folder(path)?);
     };
     let what = jangada_text::name(path).into_owned();
-    Ok(Some(Input::new(no_terminal(file, &what)?, what)?))
+    Ok(Some(Input::new(reject_terminal(file, &what)?, what)?))
 }
 
 /// Returns the opened `file`, or an error if opening has failed or the file is a terminal.
-fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {
+fn reject_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {
     match file.map_err(|error| Error::Local { what: what.to_owned(), error })? {
         file if file.is_terminal() => Err(Failure::Usage(format!(
             "{what} is a terminal, but a backup is binary data: use a pipe or a file"
@@ -469,8 +503,8 @@ fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {
 
 /// Returns a callback that shows on `bar` the number of finished files and the total.
 pub(super) fn progress_on(bar: &ProgressBar) -> impl Fn(usize, usize) {
-    move |done, of| {
-        bar.set_length(of as u64);
+    move |done, total| {
+        bar.set_length(total as u64);
         bar.set_position(done as u64);
     }
 }

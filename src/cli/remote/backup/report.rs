@@ -1,5 +1,9 @@
 //! Prints the final report of `jangada restore` and `backup --verify`: what was done, what failed,
 //! and what the backup does not restore.
+//!
+//! In the client library's reports, a *doubt* is a message that says why a backup may differ from
+//! the cluster that it was taken from, for example because its manifest was edited. An *obstacle*
+//! says why the destination cluster is going to refuse some files, settings or credentials.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -18,7 +22,7 @@ use super::super::{Failure, Screen, print_error};
 use crate::cli::remote::screen::files;
 
 /// The most names that one message lists. JSON output lists all of them.
-const EXAMPLES: usize = 3;
+const MAX_NAMES_SHOWN: usize = 3;
 
 /// Prints the result of `backup --verify` for the backup named `what`. Fails if the backup is
 /// corrupted or incomplete.
@@ -39,7 +43,10 @@ pub(super) fn verification(
         warn(format!("{what} is incomplete: {why}"));
     }
 
-    let is_sound = found.is_sound() && backup.corruption().is_none();
+    // A backup fails verification in two ways: it has changed since it was written, or it has
+    // always lacked files that were corrupted on the server.
+    let is_unchanged = found.is_sound();
+    let is_sound = is_unchanged && backup.corruption().is_none();
     let count = backup.files.len();
     let index = backup.index;
     let bytes = backup.files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
@@ -49,7 +56,7 @@ pub(super) fn verification(
     });
     let message = if is_sound {
         format!("{what} is intact: {} as of index {index}, {bytes} bytes", files(count))
-    } else if found.is_sound() {
+    } else if is_unchanged {
         format!(
             "{what} failed verification: it has {} intact, but lacks others. Keep your earlier \
              backups",
@@ -93,7 +100,7 @@ pub(super) fn credentials(done: &RestoredCredentials) -> Result<(), Failure> {
 
 /// Prints the warnings about a plan, both in a dry run and before a real restore.
 pub(super) fn warnings(screen: &Screen, plan: &RestorePlan<'_>) {
-    // A plan that will be refused has no effects to warn about.
+    // If obstacles prevent the restore, it changes nothing, so there is nothing to warn about.
     if plan.require_no_obstacle().is_err() {
         return;
     }
@@ -137,15 +144,18 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
         lines.extend(after.iter().filter(|it| !before.contains(it)).map(|it| format!("  + {it}")));
     }
     lines.extend(plan.credential_effects().iter().map(|it| format!("afterwards, {it}")));
-    let more = json!({
+
+    let json_details = json!({
         "failed": failed, "configured_buckets": buckets, "unconfigured_buckets": unconfigured_buckets,
         "credentials": plan.credential_effects(), "rules": plan.effects, "doubts": doubts,
         "obstacles": plan.obstacles,
     });
-    dry_run(screen, &written, *present, &lines, more)?;
+    dry_run(screen, &written, *present, &lines, json_details)?;
 
     plan.require_no_obstacle()?;
     outcome(&plan.report)?;
+
+    // With `--partial`, obstacles do not prevent the restore, but it would still be incomplete.
     let Some(obstacle) = plan.obstacles.first() else { return Ok(()) };
     screen.say(format!("the restore would be incomplete: {obstacle}"));
     Err(Failure::AlreadyReported(FAILED))
@@ -155,29 +165,35 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
 ///
 /// `written` has the name of each file that would be written, and whether it would replace an
 /// existing file. `present` counts the files that are already there. The rest of the plan is given
-/// twice: as `lines` for text output, and as the object `more` for JSON output.
+/// twice: as `lines` for text output, and as the object `summary` for JSON output.
 pub(in crate::cli) fn dry_run(
     screen: &Screen,
     written: &[(&str, bool)],
     present: usize,
     lines: &[String],
-    mut more: Value,
+    mut summary: Value,
 ) -> Result<(), Failure> {
-    let names =
-        |replacing| Vec::from_iter(written.iter().filter(|it| it.1 == replacing).map(|it| it.0));
+    let names = |replacing: bool| {
+        let selected = written.iter().filter(|(_, replaces)| *replaces == replacing);
+        Vec::from_iter(selected.map(|(name, _)| *name))
+    };
     if screen.is_json() {
-        more["dry_run"] = true.into();
-        more["present"] = present.into();
-        more["store"] = names(false).into();
-        more["replace"] = names(true).into();
-        return Ok(screen.print_json(&more)?);
+        summary["dry_run"] = true.into();
+        summary["present"] = present.into();
+        summary["store"] = names(false).into();
+        summary["replace"] = names(true).into();
+        return Ok(screen.print_json(&summary)?);
     }
+
     let mut out = screen.out();
     for (name, replaces) in written {
         writeln!(out, "{} {}", if *replaces { "replace" } else { "store" }, escape_control(name))?;
     }
-    lines.iter().try_for_each(|line| writeln!(out, "{}", escape_control(line)))?;
+    for line in lines {
+        writeln!(out, "{}", escape_control(line))?;
+    }
     out.flush()?;
+
     let count = files(written.len());
     let replaced = names(true).len();
     screen.say(format!("would restore {count}, replacing {replaced}; {present} already there"));
@@ -191,7 +207,8 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         warn(doubt);
     }
 
-    // Warn of what the restored files lack, grouped by what is missing, and say why.
+    // Some files have their content, but lack saved attributes. List those files by attribute, and
+    // explain the cause: either the file existed already, or the cluster is too old.
     let mut lacking = BTreeMap::<_, Vec<_>>::new();
     for loss in &report.losses {
         for what in &loss.lacks {
@@ -249,14 +266,15 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
     outcome(report)
 }
 
+/// Names the `buckets` whose settings could not be restored, each with its error.
 fn print_unconfigured(buckets: &[FailedFile]) {
     for FailedFile { name, error, .. } in buckets {
         warn(format!("not restored: the settings of the bucket `{name}`: {error}"));
     }
 }
 
-/// Returns an error if anything was not restored. Its exit code is that of the individual failures
-/// if they all agree, and otherwise the general `FAILED`.
+/// Returns an error if anything was not restored, or if the backup was corrupted or edited. If all
+/// failures have the same exit code, the error has that code, and otherwise the general `FAILED`.
 fn outcome(report: &RestoreReport) -> Result<(), Failure> {
     let mut codes =
         report.failed.iter().chain(&report.unconfigured_buckets).map(|file| code_of(&file.error));
@@ -269,18 +287,21 @@ fn outcome(report: &RestoreReport) -> Result<(), Failure> {
     }
 }
 
-/// Describes what the saved cluster had and the restore leaves out, one line for each kind. A
-/// `None` in `found` means that the backup does not record whether the cluster had any.
+/// Describes the locks, unfinished uploads, access keys and limits that the saved cluster had, but
+/// that the restore leaves out. Returns one line for each of these kinds. If a field of `found` is
+/// `None`, the backup does not record whether the cluster had anything of that kind.
 fn left_out(found: &LeftOut) -> impl Iterator<Item = String> {
-    let named = |kind: &str, names: &Option<Vec<String>>| match names {
+    let line_for = |kind: &str, names: &Option<Vec<String>>| match names {
         None => Some(format!("{kind}, if there were any")),
-        Some(names) => (!names.is_empty()).then(|| format!("the {kind} {}", some_of(names))),
+        Some(names) if names.is_empty() => None,
+        Some(names) => Some(format!("the {kind} {}", some_of(names))),
     };
     let limits = match found.limits {
         None => Some("limits, if they were changed".to_owned()),
         Some(NewLimits { file_bytes, store_bytes, files, .. }) => {
             let all = [("file-size", file_bytes), ("store-size", store_bytes), ("files", files)];
-            let flags = all.into_iter().filter_map(|(flag, it)| Some(format!(" --{flag} {}", it?)));
+            let flags =
+                all.into_iter().filter_map(|(flag, limit)| Some(format!(" --{flag} {}", limit?)));
             let flags: String = flags.collect();
             if flags.is_empty() {
                 None
@@ -289,13 +310,13 @@ fn left_out(found: &LeftOut) -> impl Iterator<Item = String> {
             }
         }
     };
-    let all = [
-        named("locks", &found.locks),
-        named("unfinished uploads", &found.uploads),
-        named("access keys", &found.keys).map(|keys| keys + " (see --credentials)"),
+    let lines = [
+        line_for("locks", &found.locks),
+        line_for("unfinished uploads", &found.uploads),
+        line_for("access keys", &found.keys).map(|keys| keys + " (see --credentials)"),
         limits,
     ];
-    all.into_iter().flatten()
+    lines.into_iter().flatten()
 }
 
 fn print_failures(failed: &[FailedFile]) {
@@ -316,7 +337,7 @@ fn warn(message: impl std::fmt::Display) {
 /// Lists the first few `names` for a message, and counts the rest.
 pub(in crate::cli) fn some_of(names: &[impl AsRef<str>]) -> String {
     let first: Vec<_> =
-        names.iter().take(EXAMPLES).map(|it| format!("`{}`", it.as_ref())).collect();
+        names.iter().take(MAX_NAMES_SHOWN).map(|it| format!("`{}`", it.as_ref())).collect();
     match names.len() - first.len() {
         0 => first.join(", "),
         more => format!("{} and {more} more (`-o json` names all)", first.join(", ")),

@@ -9,6 +9,7 @@ use serde_json::Value;
 /// The size limit of the settings file for `--from`, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 
+/// Parses a bucket name. Accepts the form `s3://media/` as well as `media`.
 pub(super) fn parse_name(text: &str) -> Result<String, String> {
     let name = text.trim_start_matches("s3://").trim_end_matches('/');
     if name.is_empty() || name.contains('/') {
@@ -18,11 +19,14 @@ pub(super) fn parse_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses a name prefix. A trailing `*` is dropped, so `*` alone selects all files. It also
-/// confirms that text which looks like a list is meant as one prefix.
+/// Parses a name prefix. A trailing `*` is dropped, so `*` alone selects all files.
+///
+/// Text that looks like a list, such as `a/,b/`, is rejected as a likely mistake. A user who really
+/// means one such prefix can write `a/,b/*`.
 pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
     let prefix = text.strip_suffix('*').unwrap_or(text);
-    if prefix == text && has_several_folders(text) {
+    let ends_with_star = text.ends_with('*');
+    if !ends_with_star && has_several_folders(text) {
         return Err("that looks like several prefixes: repeat the flag for each. If it is one \
                     prefix, end it with `*`"
             .to_owned());
@@ -51,14 +55,17 @@ pub(super) fn parse_origin(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses an expiry rule of the form `[PREFIX=]DAYS`. `place` is the rule's position among the
+/// Parses an expiry rule of the form `[PREFIX=]DAYS`. `position` is the rule's position among the
 /// `--expire` flags, from 1, and becomes part of its ID.
-pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String> {
+pub(super) fn parse_rule(position: usize, text: &str) -> Result<ExpiryRule, String> {
     let (prefix, days) = text.rsplit_once('=').unwrap_or(("*", text));
-    // Reject a list of rules. Otherwise `a/=1,b/=2` would be one rule, for the prefix `a/=1,b/`.
-    let ends_rule = |rest: &str| rest.split_once([',', ';']).and_then(|it| parse_days(it.0));
-    let is_list =
-        has_several_folders(prefix) || prefix.split('=').any(|it| ends_rule(it).is_some());
+
+    // Reject a list of rules. Otherwise `a/=1,b/=2` would be one rule, for the prefix `a/=1,b/`. A
+    // number of days before a separator, such as `1,`, gives the list away.
+    let has_days_before_separator = |part: &str| {
+        part.split_once([',', ';']).is_some_and(|(before, _)| parse_days(before).is_some())
+    };
+    let is_list = has_several_folders(prefix) || prefix.split('=').any(has_days_before_separator);
     if is_list && !prefix.ends_with('*') {
         return Err(format!(
             "--expire: `{}` looks like several rules: repeat the flag for each. If it is one \
@@ -66,6 +73,7 @@ pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String>
             text.escape_debug()
         ));
     }
+
     let (Ok(prefix), Some(days)) = (parse_prefix(prefix), parse_days(days)) else {
         return Err(format!(
             "--expire: write `{}` in the form `30` or `tmp/=7`, in days",
@@ -73,17 +81,18 @@ pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String>
         ));
     };
     let mut rule = ExpiryRule::default();
-    rule.id = format!("expire-{place}");
+    rule.id = format!("expire-{position}");
     rule.prefix = prefix;
     rule.days = Some(days);
     Ok(rule)
 }
 
-/// Whether `text` looks like a list of folders, such as `a/,b/`.
+/// Returns whether `text` looks like a list of folders, such as `a/,b/`.
 fn has_several_folders(text: &str) -> bool {
     ["/,", "/;", "/ "].iter().any(|it| text.contains(it))
 }
 
+/// Parses a number of days, written as `7` or `7d`.
 fn parse_days(text: &str) -> Option<u32> {
     let text = jangada_text::trim(text);
     text.strip_suffix('d').unwrap_or(text).parse().ok()
@@ -113,6 +122,8 @@ fn is_none(text: &str) -> bool {
 /// bucket description with a member `settings`.
 pub(super) fn read_settings(path: &Path) -> Result<BucketChange, String> {
     let text = jangada_text::read(path, MAX_FILE).map_err(|error| error.to_string())?;
+    // Pasted text may contain non-ASCII blanks, which JSON rejects. If parsing fails, try again
+    // with plain spaces in their place.
     let json = serde_json::from_str(&text)
         .or_else(|_| serde_json::from_str(&jangada_text::plain_blanks(&text)));
     let settings = json.map(|json: Value| json.get("settings").cloned().unwrap_or(json));
@@ -121,9 +132,11 @@ pub(super) fn read_settings(path: &Path) -> Result<BucketChange, String> {
 
     // Reject a rule that never deletes anything, unless it came from an S3 lifecycle configuration.
     // Such a rule may apply only to noncurrent object versions, which the file store does not keep.
-    let is_idle =
-        |rule: &ExpiryRule| rule.days.or(rule.upload_days).is_none() && rule.date.is_none();
-    if change.expiry.iter().flatten().any(is_idle) && !change.s3_wording.contains_key("lifecycle") {
+    let deletes_nothing = |rule: &ExpiryRule| {
+        rule.days.is_none() && rule.upload_days.is_none() && rule.date.is_none()
+    };
+    let is_from_s3 = change.s3_wording.contains_key("lifecycle");
+    if change.expiry.iter().flatten().any(deletes_nothing) && !is_from_s3 {
         return Err("an expiry rule needs `days`, `date` or `upload_days`".to_owned());
     }
     Ok(change)

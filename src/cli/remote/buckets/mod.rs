@@ -1,5 +1,7 @@
-//! `jangada bucket` creates, shows and deletes buckets, and changes their settings. `jangada status`
-//! uses it to say what is public.
+//! `jangada bucket` creates, shows and deletes buckets, and changes their settings.
+//!
+//! This module also exports helpers with which other commands describe buckets. For example,
+//! `jangada status` lists the buckets that have public access.
 
 mod flags;
 mod report;
@@ -121,8 +123,8 @@ impl BucketCommand {
 }
 
 impl Set {
-    /// Shows the bucket after a change. The change has been made, so a failure to read the bucket,
-    /// as with a token that may not read, is not an error.
+    /// Shows the bucket after a change. Reading the bucket can fail, for example if the token may
+    /// not read it. That does not fail the command, because the change has already been made.
     async fn report(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bucket = match client.bucket_details(&self.name).await {
             Ok(bucket) if screen.is_json() => return Ok(screen.print_json(&bucket)?),
@@ -138,8 +140,8 @@ impl Set {
             screen.say(line);
         }
 
-        // Point out likely mistakes: a prefix that repeats the bucket's name, a list or a boolean
-        // given as one prefix, and a tight quota.
+        // Point out likely mistakes: a prefix that repeats the bucket's name, a prefix that looks
+        // like a list or a boolean (`--public true`), and a quota that leaves no room for writes.
         let BucketSettings { public_read, public_list, expiry, .. } = &bucket.settings;
         let name = &self.name;
         let mut prefixes =
@@ -149,9 +151,9 @@ impl Set {
                 "prefixes are relative to the bucket, so `{prefix}` means {name}/{prefix}"
             ));
         }
-        let mut new = self.public.iter().chain(&self.public_list).flatten();
+        let mut given_prefixes = self.public.iter().chain(&self.public_list).flatten();
         if let Some(prefix) =
-            new.find(|it| it.contains([',', ' ']) || jangada_text::boolean(it).is_ok())
+            given_prefixes.find(|it| it.contains([',', ' ']) || jangada_text::boolean(it).is_ok())
         {
             screen.say(format!(
                 "`{prefix}` is one prefix: repeat the flag for several, or use '*' or --private"
@@ -163,19 +165,20 @@ impl Set {
         Ok(())
     }
 
-    /// Awaits `change`, and names the files that the new expiry rules delete. Those files are
-    /// looked up before the change, because the rules may delete them immediately.
+    /// Awaits `request`, which creates or configures the bucket. Then names the files that the new
+    /// expiry rules delete, and shows the bucket. The files are looked up before the request,
+    /// because the rules may delete them immediately.
     async fn apply(
         &self,
         client: &Client,
         screen: &Screen,
-        change: impl Future<Output = Result<(), Error>>,
+        request: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Failure> {
         let effects = match self.change.expiry.as_deref() {
             Some([_, ..]) => effects_of_change(client, &self.name, (*self.change).clone()).await,
             _ => Ok(Default::default()),
         };
-        change.await?;
+        request.await?;
         match effects {
             Ok(effects) => print_effects(screen, &effects, false),
             // The bucket did not exist before, so it has no files to expire.
@@ -204,7 +207,9 @@ impl Set {
         }
         change.public_read = self.public.clone().or(change.public_read);
         change.public_list = self.public_list.clone().or(change.public_list);
-        change.public_acls = self.public_acls.then_some(true).or(change.public_acls);
+        if self.public_acls {
+            change.public_acls = Some(true);
+        }
         change.quota = self.quota.or(change.quota);
         if let Some(lists) = &self.cors {
             let origins = unless_none(lists).iter().flat_map(|list| jangada_text::list(list));
@@ -217,7 +222,7 @@ impl Set {
             change.expiry = Some(
                 (1..)
                     .zip(unless_none(rules))
-                    .map(|(place, rule)| parse_rule(place, rule))
+                    .map(|(position, rule)| parse_rule(position, rule))
                     .collect::<Result<_, _>>()?,
             );
         }
@@ -282,19 +287,21 @@ impl ClientCommand for Show {
 
 impl ClientCommand for List {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        // A bucket need not have settings, so add the top-level folders that are buckets too.
         let configured = client.configured_buckets(Consistency::Linearizable).await?;
-        let mut all: BTreeMap<_, _> =
+        let mut buckets: BTreeMap<_, _> =
             configured.into_iter().map(|it| (it.name.clone(), it)).collect();
-        let mut top = client.list_level("", Consistency::Linearizable);
-        while let Some(page) = top.next_page().await? {
+
+        // Add the buckets that have no settings: every top-level folder with a valid bucket name.
+        let mut top_level = client.list_level("", Consistency::Linearizable);
+        while let Some(page) = top_level.next_page().await? {
             for name in page.folders.iter().map(|folder| folder.trim_end_matches('/')) {
-                if is_bucket(name) && !all.contains_key(name) {
+                if is_bucket(name) && !buckets.contains_key(name) {
                     match client.bucket_details(name).await {
-                        // A token's scope may cover only a part of a bucket.
+                        // Skip a bucket that cannot be read, as when the token's scope covers only
+                        // a part of it.
                         Err(error) if matches!(error.code(), "no_such_file" | "forbidden") => {}
                         found => {
-                            all.insert(name.to_owned(), found?);
+                            buckets.insert(name.to_owned(), found?);
                         }
                     }
                 }
@@ -302,7 +309,7 @@ impl ClientCommand for List {
         }
 
         if screen.is_json() {
-            return Ok(all.values().try_for_each(|bucket| screen.print_json(bucket))?);
+            return Ok(buckets.values().try_for_each(|bucket| screen.print_json(bucket))?);
         }
 
         let row = |Bucket { name, files, bytes, settings, .. }| {
@@ -316,7 +323,7 @@ impl ClientCommand for List {
         };
         Ok(screen.print_table(
             &["NAME", "FILES", "SIZE", "QUOTA", "PUBLIC"],
-            all.into_values().map(row).collect(),
+            buckets.into_values().map(row).collect(),
         )?)
     }
 }

@@ -1,4 +1,8 @@
 //! Describes a bucket's settings, and their effect on the files that a command writes.
+//!
+//! A bucket's settings can make files public, or delete them after some days. A user who uploads a
+//! file may not know that, so commands such as `put`, `cp` and `restore` print a note. `jangada
+//! bucket` uses the same descriptions to show the settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -28,6 +32,7 @@ pub(in crate::cli) async fn public_buckets(
     Ok(all.filter(|it| it.settings.is_public()).map(|it| (it.name, public(&it.settings))).collect())
 }
 
+/// Returns the time on this host's clock, in whole seconds.
 pub(in crate::cli) fn now() -> Timestamp {
     Timestamp::from_seconds(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed())
 }
@@ -49,7 +54,8 @@ impl Written<'_> {
         }
         match client.with_timeout(TIMEOUT).effects_on(self.name, now()).await {
             Ok(Some(effects)) => print_effects(screen, &effects, self.was_stored),
-            // A rule may have deleted the file already.
+            // The folder cannot be listed, or the file is gone, perhaps because a rule has already
+            // deleted it. Warn of the rules that could apply.
             Ok(None) => warn_of_expiry(client, self.name).await,
             Err(Error::Refused(_)) => {}
             Err(error) => {
@@ -71,10 +77,14 @@ pub(in crate::cli) async fn report_ended_buckets(client: &Client, screen: &Scree
     let client = client.with_timeout(TIMEOUT);
     let buckets = names.iter().filter_map(|name| Some(name.split_once('/')?.0));
     for bucket in BTreeSet::from_iter(buckets.filter(|bucket| is_bucket(bucket))) {
-        let has_ended =
+        let is_gone =
             client.bucket_details(bucket).await.is_err_and(|it| it.code() == "no_such_file");
-        if has_ended && client.overview().await.is_ok_and(|it| it.is_some_and(|it| it.s3.is_some()))
-        {
+        if !is_gone {
+            continue;
+        }
+        let has_s3_port =
+            matches!(client.overview().await, Ok(Some(overview)) if overview.s3.is_some());
+        if has_s3_port {
             screen.say(format!(
                 "the bucket `{bucket}` has ended with its last file; `jangada bucket create {bucket}` \
                  keeps it for S3 clients"
@@ -83,7 +93,8 @@ pub(in crate::cli) async fn report_ended_buckets(client: &Client, screen: &Scree
     }
 }
 
-/// Returns what the rules of a bucket do to its files after a change of its settings.
+/// Predicts which files of `bucket` would be public or would expire, if `change` were applied to
+/// its settings.
 pub(super) async fn effects_of_change(
     client: &Client,
     bucket: &str,
@@ -117,6 +128,7 @@ pub(in crate::cli) fn print_effects(
         let BucketEffects { settings, public: readable, listed, expired, expiring, first_expiry } =
             effects;
 
+        // Name the publicly readable files, or else the files whose names are publicly listed.
         let shown = if readable.count > 0 { readable } else { listed };
         if shown.count > 0 {
             let note = format!(
@@ -126,23 +138,26 @@ pub(in crate::cli) fn print_effects(
             if may_have_been_private { print_error(&note) } else { screen.say(note) }
         }
 
+        // Name the files that have already expired, or else those that will. `{:.10}` cuts the
+        // timestamp down to its date.
         let Some((date, rule)) = first_expiry else { continue };
-        let start = format!("the bucket {name} deletes {}", expiry(rule));
+        let rule_text = format!("the bucket {name} deletes {}", expiry(rule));
         match expired.count {
             0 => screen.say(format!(
-                "jangada: {start}: that includes {expiring}, from {:.10} on",
+                "jangada: {rule_text}: that includes {expiring}, from {:.10} on",
                 format_time(*date)
             )),
             _ => print_error(&format!(
-                "jangada: warning: {start}, counted from their modification times: that includes \
-                 {expired}, usually within an hour. To keep a file, move it elsewhere, or change \
-                 the rule with `jangada bucket set`"
+                "jangada: warning: {rule_text}, counted from their modification times: that \
+                 includes {expired}, usually within an hour. To keep a file, move it elsewhere, or \
+                 change the rule with `jangada bucket set`"
             )),
         }
     }
 }
 
-/// Names the rules that delete old files below a prefix, if the files themselves cannot be examined.
+/// Warns of each rule that may delete old files whose names begin with `prefix`. This is the
+/// fallback for when the files themselves cannot be examined.
 async fn warn_of_expiry(client: &Client, prefix: &str) {
     let Some((name, rest)) = prefix.split_once('/') else { return };
     let rules = expiry_rules(client, prefix).await;
@@ -178,7 +193,8 @@ async fn expiry_rules(client: &Client, name: &str) -> Vec<ExpiryRule> {
         found => return found.unwrap_or_default().settings.expiry,
     }
 
-    // The token may not read the whole bucket. A plan request still reveals the rules for `name`.
+    // The token lacks permission to read the whole bucket. Ask the server instead to plan (dry-run)
+    // a write of `name`: the response includes the rules that apply to that name.
     let request = PlanRequest { stored: Some(name.to_owned()), ..PlanRequest::default() };
     let mut plan = client.plan(&request, now()).await.unwrap_or_default();
     plan.rules.remove(bucket).unwrap_or_default().expiry
@@ -205,6 +221,7 @@ pub(in crate::cli) fn describe_settings(settings: &BucketSettings) -> Vec<String
     lines.iter().map(labelled).collect()
 }
 
+/// Formats one line of `bucket show`, with the label padded to a fixed width.
 fn labelled((label, text): &(&str, String)) -> String {
     format!("{label:<8}{}", escape_control(text))
 }
@@ -215,15 +232,17 @@ pub(super) fn quota(settings: &BucketSettings) -> String {
 
 /// Describes what anonymous clients can read or list in a bucket.
 pub(super) fn public(settings: &BucketSettings) -> String {
-    let mut all =
+    let mut grants =
         Vec::from_iter(settings.public_read.iter().map(|prefix| selection("files", prefix)));
-    all.extend(settings.public_acls.then(|| "files with the ACL public-read".to_owned()));
-    if settings.lets_everybody_list("") {
-        all.push(selection("names", ""));
-    } else {
-        all.extend(settings.public_list.iter().map(|prefix| selection("names", prefix)));
+    if settings.public_acls {
+        grants.push("files with the ACL public-read".to_owned());
     }
-    if all.is_empty() { "nothing".to_owned() } else { all.join(", ") }
+    if settings.lets_everybody_list("") {
+        grants.push(selection("names", ""));
+    } else {
+        grants.extend(settings.public_list.iter().map(|prefix| selection("names", prefix)));
+    }
+    if grants.is_empty() { "nothing".to_owned() } else { grants.join(", ") }
 }
 
 /// Describes the `things` whose names begin with `prefix`, such as "the files tmp/*".
@@ -237,9 +256,14 @@ fn expiry(rule: &ExpiryRule) -> String {
 
     let mut filters = vec![selection("files", &rule.prefix)];
     filters.extend(rule.tags.iter().map(|(key, value)| format!("tagged {key}={value}")));
-    filters.extend(rule.larger_than.map(|size| format!("above {}", ByteSize(size))));
-    filters.extend(rule.smaller_than.map(|size| format!("below {}", ByteSize(size))));
+    if let Some(size) = rule.larger_than {
+        filters.push(format!("above {}", ByteSize(size)));
+    }
+    if let Some(size) = rule.smaller_than {
+        filters.push(format!("below {}", ByteSize(size)));
+    }
 
+    // A rule can delete files, unfinished uploads, or both.
     let date = rule.date.map(|date| format!("from {}", format_time(Timestamp::from_seconds(date))));
     let when = rule.days.map(after).or(date);
     let files = when.map(|when| format!("{} {when}", filters.join(" ")));

@@ -18,7 +18,7 @@ pub(super) enum Order {
     /// Run this command with this fencing token. The command is not among the watchdog's
     /// arguments, because `pkill -f COMMAND` would then kill the watchdog, too.
     Start { command: Vec<OsString>, token: String, deadline: Deadline },
-    /// The lock has been renewed.
+    /// Kill the job at this new deadline instead, because the lock has been renewed.
     Extend(Deadline),
     /// Send SIGTERM to all processes of the job.
     Terminate,
@@ -29,9 +29,13 @@ pub(super) enum Order {
 /// What the watchdog tells the wrapper about the command.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Report {
+    /// The command is running, with this process ID.
     Started { process: i32 },
+    /// The command could not be started. `is_missing` is set if its program was not found.
     NotStarted { is_missing: bool, reason: String },
+    /// This signal, such as SIGTSTP, has suspended the command.
     Stopped { signal: i32 },
+    /// The command has ended. Other processes of the job may still be running.
     Ended(Exit),
 }
 
@@ -47,8 +51,9 @@ pub(super) enum Exit {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Deadline(Duration);
 
-// Both conversions read the clocks in such an order that a pause between the two readings makes
-// the deadline earlier.
+// Each conversion reads two clocks, and the process may be paused between the readings. Both read
+// the clock of their result first. A pause then makes the deadline earlier, which is safe, whereas
+// a later deadline could let the job outlive its lock.
 impl From<Instant> for Deadline {
     fn from(instant: Instant) -> Self {
         Self(system_clock() + instant.saturating_duration_since(Instant::now()))
@@ -76,8 +81,8 @@ impl Channel {
         let _ = self.0.get_mut().write_all(&line(message)).await;
     }
 
-    /// Sends a short message, or drops it if the socket is full. Neither process may wait for the
-    /// other one, which could be stopped.
+    /// Sends a short message without waiting, and drops it if the socket is full. Waiting could
+    /// take forever, because the other process may be suspended.
     pub(super) fn post(&mut self, message: &impl Serialize) {
         let _ = rustix::io::write(self.0.get_ref().get_ref(), &line(message));
     }
@@ -90,6 +95,7 @@ impl Channel {
     }
 }
 
+/// Encodes `message` as one line of JSON.
 fn line(message: &impl Serialize) -> Vec<u8> {
     let mut line = serde_json::to_vec(message).expect("invariant: the messages contain no maps");
     line.push(b'\n');

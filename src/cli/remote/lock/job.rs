@@ -1,5 +1,8 @@
-//! Lets `jangada lock` (the wrapper) start, signal and stop its job through the watchdog process.
-//! The job is the user's command and all processes that it starts.
+//! Lets `jangada lock` start, signal and stop the user's command.
+//!
+//! The *wrapper* is the `jangada lock` process, which holds the lock and runs this code. The *job*
+//! is the user's command and all processes that it starts. The *watchdog* is a child of the wrapper
+//! that starts the job, and kills it if the wrapper dies or does not renew the lock in time.
 //!
 //! The wrapper's process group keeps the terminal until the command tries to use it and is stopped
 //! by SIGTTIN or SIGTTOU. Until then, Ctrl+C still reaches the calling script, and a pager later in
@@ -35,7 +38,7 @@ pub(super) struct Watchdog {
     channel: Channel,
     /// The descendants that the wrapper had before it started the watchdog, such as the `tee` of a
     /// shell's `> >(tee log)`. They are not part of the job.
-    earlier: Vec<Pid>,
+    prior_descendants: Vec<Pid>,
     /// Whether the watchdog may have started the command. If so, it must not be killed before the
     /// job has ended.
     has_job: bool,
@@ -43,7 +46,9 @@ pub(super) struct Watchdog {
 
 /// Why a command was not started.
 pub(super) enum StartError {
+    /// The command could not be executed. `is_missing` is set if its program was not found.
     Command { is_missing: bool, reason: String },
+    /// The watchdog had exited before it was asked to start the command.
     WatchdogEnded,
 }
 
@@ -59,20 +64,24 @@ pub(super) struct Job {
 impl Watchdog {
     /// Starts the watchdog process, which then waits for a command to run.
     pub(super) fn start() -> io::Result<Self> {
-        let earlier = processes::descendants(&[]).into_iter().flatten().map(|it| it.id).collect();
+        let prior_descendants =
+            processes::descendants(&[]).into_iter().flatten().map(|it| it.id).collect();
         // If the watchdog is killed, the job's processes are reparented to the wrapper.
         processes::adopt_orphans();
 
         // The watchdog inherits its end of the socket pair, so clear that end's close-on-exec flag.
-        let (ours, theirs) = UnixStream::pair()?;
-        fcntl_setfd(&theirs, FdFlags::empty())?;
+        let (wrapper_end, watchdog_end) = UnixStream::pair()?;
+        fcntl_setfd(&watchdog_end, FdFlags::empty())?;
+
+        // The watchdog is this same program, started under a special name. Its argument is the file
+        // descriptor of its socket.
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0(OsStr::from_bytes(watchdog::NAME.to_bytes()));
         // The watchdog gets its own process group, so that a signal which stops or kills the
         // wrapper's group does not reach it.
-        command.arg(theirs.as_raw_fd().to_string()).process_group(0);
-        let channel = Channel::new(ours)?;
-        Ok(Self { process: command.spawn()?, channel, earlier, has_job: false })
+        command.arg(watchdog_end.as_raw_fd().to_string()).process_group(0);
+        let channel = Channel::new(wrapper_end)?;
+        Ok(Self { process: command.spawn()?, channel, prior_descendants, has_job: false })
     }
 
     /// Makes the watchdog start the command. The job is killed at `deadline`, unless that is
@@ -90,6 +99,8 @@ impl Watchdog {
         }
         self.has_job = true;
         self.channel.send(&Order::Start { command, token, deadline: deadline.into() }).await;
+
+        // Wait for the watchdog to report the command's process ID.
         let group = loop {
             match timeout(RESUME_INTERVAL, self.channel.receive()).await {
                 Ok(Some(Report::Started { process })) => break Pid::from_raw(process),
@@ -111,6 +122,7 @@ impl Watchdog {
         Ok(Job { group, deadline, watchdog: self })
     }
 
+    /// Sends `order` without waiting, and resumes the watchdog in case it was stopped.
     fn order(&mut self, order: &Order) {
         self.channel.post(order);
         self.resume();
@@ -138,6 +150,7 @@ impl Job {
         self.deadline
     }
 
+    /// Moves the time at which the watchdog kills the job, after the lock has been renewed.
     pub(super) fn extend(&mut self, deadline: Instant) {
         self.deadline = deadline;
         self.watchdog.order(&Order::Extend(deadline.into()));
@@ -176,13 +189,16 @@ impl Job {
 
     /// Waits until no process of the job is left. This method is cancel safe.
     pub(super) async fn ended(&mut self) {
+        // Wait for the watchdog to exit, which closes the channel. It exits successfully only after
+        // the whole job has ended.
         while self.watchdog.channel.receive::<Report>().await.is_some() {}
         if self.watchdog.process.wait().is_ok_and(|status| status.success()) {
             return;
         }
+
         // The watchdog was killed, so the wrapper has to kill and reap the job's processes itself.
         loop {
-            processes::signal_all(self.group, &self.watchdog.earlier, Signal::KILL);
+            processes::signal_all(self.group, &self.watchdog.prior_descendants, Signal::KILL);
             sleep(KILL_INTERVAL).await;
             while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
             if self.survivors().is_empty() && !processes::is_group_left(self.group) {
@@ -194,7 +210,7 @@ impl Job {
     /// Lists the processes of the job that have not ended.
     pub(super) fn survivors(&self) -> Vec<Process> {
         let watchdog = Pid::from_child(&self.watchdog.process);
-        let all = processes::descendants(&self.watchdog.earlier).into_iter().flatten();
+        let all = processes::descendants(&self.watchdog.prior_descendants).into_iter().flatten();
         all.filter(|process| process.id != watchdog && !process.is_zombie).collect()
     }
 
@@ -206,14 +222,19 @@ impl Job {
     fn follow_stop(&self, signal: i32) {
         match signal {
             libc::SIGTSTP => {
-                // If the command had the terminal, Ctrl+Z has not reached the wrapper's process
-                // group.
+                // If the command had the terminal, Ctrl+Z has reached only the command's process
+                // group. The wrapper must then suspend its own whole group, and not just itself.
                 let command_had_terminal = signals::take_terminal(self.group);
                 signals::suspend(command_had_terminal);
             }
-            libc::SIGTTIN | libc::SIGTTOU if signals::give_terminal(self.group) => {}
-            // The wrapper is in the background.
-            libc::SIGTTIN | libc::SIGTTOU => kill_process(getpid(), Signal::STOP).unwrap_or(()),
+            // The command has tried to use the terminal. A wrapper that runs in the background has
+            // no terminal to give, and stops itself instead.
+            libc::SIGTTIN | libc::SIGTTOU => {
+                let gave_terminal = signals::give_terminal(self.group);
+                if !gave_terminal {
+                    let _ = kill_process(getpid(), Signal::STOP);
+                }
+            }
             // Whoever has sent SIGSTOP, such as a debugger, will continue the command.
             _ => return,
         }
@@ -223,7 +244,7 @@ impl Job {
     }
 
     fn signal(&self, signal: Signal) {
-        // This fails if the group is empty.
+        // Ignore the error, which occurs if all processes of the group have already exited.
         let _ = kill_process_group(self.group, signal);
     }
 }

@@ -1,7 +1,13 @@
 //! `jangada lock`, `elect` and `announce` hold a lock or a file in the cluster for as long as they
-//! run. When this process, the *wrapper*, is given a command, it renews the lock while a second
-//! process, the [`watchdog`], runs the command. The command and all that it starts, the *job*, are
-//! killed if the lock is lost.
+//! run.
+//!
+//! `lock` and `elect` can run a command under the lock. This involves three parties:
+//!
+//! - The *wrapper* is this process. It acquires, renews and releases the lock.
+//! - The *job* is the user's command and all processes that it starts. It is killed if the lock is
+//!   lost.
+//! - The [`watchdog`] is a second process that starts the job. It kills the job when the lock could
+//!   expire, even if the wrapper has been killed or suspended.
 
 mod channel;
 mod job;
@@ -39,7 +45,7 @@ invalid; 123 the lock was lost, and the command was killed; 124 another client h
 run; 127 the command was not found.";
 const LOST: u8 = 123;
 const HELD: u8 = 124;
-const NOT_TAKEN: u8 = 125;
+const NOT_ACQUIRED: u8 = 125;
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
@@ -194,16 +200,17 @@ impl ClientCommand for Announce {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let Self { name, value, life: Life { ttl } } = self;
         let mut signals = catch_signals()?;
-        let first = despite_outage(screen, Duration::MAX, |_| client.announce(name, value, *ttl));
-        let mut lock = unless_signalled(&mut signals, first).await?;
+        let announce =
+            retry_during_outage(screen, Duration::MAX, |_| client.announce(name, value, *ttl));
+        let mut lock = unless_signalled(&mut signals, announce).await?;
         loop {
             let announced = json!({ "name": name, "value": value, "token": lock.token() });
             screen.show(&announced, format!("announced {name}"))?;
             let loss = hold_until_lost(lock, screen, &mut signals).await;
             screen.say(format_args!("jangada: `{name}` is lost: {loss}; announcing it again"));
-            let again = |left| client.lock(name, value, *ttl, left);
-            let again = despite_outage(screen, Duration::MAX, again);
-            lock = unless_signalled(&mut signals, again).await?;
+            let attempt = |time_left| client.lock(name, value, *ttl, time_left);
+            let reacquire = retry_during_outage(screen, Duration::MAX, attempt);
+            lock = unless_signalled(&mut signals, reacquire).await?;
         }
     }
 }
@@ -233,20 +240,22 @@ impl Terms {
     ) -> Result<Lock, Failure> {
         let ttl = self.life.ttl;
         let wait = self.wait.unwrap_or(Duration::MAX);
-        let lock = despite_outage(screen, wait, |left| client.lock(name, value, ttl, left));
-        let lock = tokio::select! {
-            lock = unless_signalled(signals, lock) => lock,
+        let acquire =
+            retry_during_outage(screen, wait, |time_left| client.lock(name, value, ttl, time_left));
+        // The second branch only tells a waiting user who holds the lock, and never completes.
+        let acquired = tokio::select! {
+            acquired = unless_signalled(signals, acquire) => acquired,
             never = screen.report_holder(client, name) => never,
         };
-        lock.map_err(|error| match (error.code(), code_of(&error)) {
+        acquired.map_err(|error| match (error.code(), code_of(&error)) {
             ("lock_held", _) => fail(HELD, error),
             (_, USAGE) => fail(USAGE, error),
-            _ => fail(NOT_TAKEN, error),
+            _ => fail(NOT_ACQUIRED, error),
         })
     }
 
     /// Acquires a lock, and holds it while the command runs. Without a command, holds it until a
-    /// signal arrives or the lock is lost.
+    /// signal arrives or the lock is lost. `value` is the lock's content, which other clients see.
     async fn hold(
         &self,
         client: &Client,
@@ -259,30 +268,31 @@ impl Terms {
         let grace = self.grace()?;
         let mut signals = catch_signals()?;
 
-        // The watchdog is started before the wait for the lock, during which an upgrade may replace
-        // this program's file.
+        // Start the watchdog before waiting for the lock. The watchdog runs this program's
+        // executable file, which an upgrade could replace during a long wait.
         let watchdog = if command.is_empty() { Ok(None) } else { Watchdog::start().map(Some) };
         let watchdog = watchdog.map_err(|error| {
             fail(
-                NOT_TAKEN,
+                NOT_ACQUIRED,
                 format!("cannot start the watchdog process that runs the command: {error}"),
             )
         })?;
 
-        // Acquire the lock. `--min-hold` adds a second lock, the marker, which excludes other
-        // clients for that long even if this process is killed.
-        let asked = Instant::now();
+        // Acquire the lock. If this process is killed, the lock expires after `--ttl`, which may be
+        // shorter than `--min-hold`. So `--min-hold` adds a second lock, the *marker*, which
+        // excludes other clients for the full time.
+        let wait_began = Instant::now();
         let lock = self.take(client, screen, name, value, &mut signals).await?;
         let mut marker = None;
         if let Some(ttl) = min_hold {
             // Nothing renews the marker, so it expires after `min_hold` at the latest.
-            let wait = self.wait.map(|it| it.saturating_sub(asked.elapsed()));
+            let wait = self.wait.map(|it| it.saturating_sub(wait_began.elapsed()));
             let terms = Self { life: Life { ttl }, wait, grace: None };
-            let name = format!("{name}.min-hold");
-            match terms.take(client, screen, &name, value, &mut signals).await {
-                Ok(taken) => {
-                    marker = Some(taken.token());
-                    taken.abandon();
+            let marker_name = format!("{name}.min-hold");
+            match terms.take(client, screen, &marker_name, value, &mut signals).await {
+                Ok(marker_lock) => {
+                    marker = Some(marker_lock.token());
+                    marker_lock.abandon();
                 }
                 Err(failure) => {
                     release(lock, screen, &mut signals).await;
@@ -291,8 +301,10 @@ impl Terms {
             }
         }
 
-        let began = Instant::now();
+        let hold_began = Instant::now();
         let lost = |loss: Loss| fail(LOST, format!("the lock `{name}` is lost: {loss}"));
+
+        // Without a command there is no watchdog: print the fencing token, and keep the lock.
         let Some(watchdog) = watchdog else {
             print_token(screen, &lock, value)?;
             return Err(lost(hold_until_lost(lock, screen, &mut signals).await));
@@ -315,7 +327,7 @@ impl Terms {
             }
             Err(_) if !lock.is_held() => Err(lost(lock.lost().await)),
             Err(StartError::WatchdogEnded) => Err(fail(
-                NOT_TAKEN,
+                NOT_ACQUIRED,
                 "the watchdog was killed before it could run the command (process \
                      `lock-watchdog`); try again",
             )),
@@ -325,22 +337,23 @@ impl Terms {
             }
         };
 
-        // Release the lock, or leave it held for the rest of `--min-hold`. Then remove the marker,
-        // unless the lock was lost or could not be left held.
-        let mut marker = if lock.is_held() { marker } else { None };
-        let remaining_hold = min_hold.and_then(|it| it.checked_sub(began.elapsed()));
+        // Release the lock, or leave it held for the rest of `--min-hold`. Either way the marker is
+        // no longer needed. But if the lock was lost or could not be left held, the marker must
+        // stay, because nothing else excludes other clients.
+        let mut marker_to_remove = if lock.is_held() { marker } else { None };
+        let remaining_hold = min_hold.and_then(|it| it.checked_sub(hold_began.elapsed()));
         if let Some(rest) = remaining_hold
             && outcome.is_ok()
         {
             let is_held =
                 unless_signalled(&mut signals, leave_held(client, screen, lock, value, rest)).await;
             if !is_held {
-                marker = None;
+                marker_to_remove = None;
             }
         } else {
             release(lock, screen, &mut signals).await;
         }
-        if let Some(marker) = marker {
+        if let Some(marker) = marker_to_remove {
             // A failure does not matter: the marker has expired already, or will expire.
             let _ =
                 unless_signalled(&mut signals, timeout(self.life.ttl, client.unlock(marker))).await;
@@ -351,22 +364,22 @@ impl Terms {
 
 /// Retries `request` for at most `wait` while the cluster is unavailable, and tells the user once.
 /// Each attempt is passed the remaining time.
-async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
+async fn retry_during_outage<T, F: Future<Output = Result<T, Error>>>(
     screen: &Screen,
     wait: Duration,
     request: impl Fn(Duration) -> F,
 ) -> Result<T, Error> {
     let began = Instant::now();
-    let mut has_said = false;
-    let left = || wait.saturating_sub(began.elapsed());
+    let mut has_warned = false;
+    let time_left = || wait.saturating_sub(began.elapsed());
     loop {
-        match request(left()).await {
-            Err(error) if error.is_outage() && !left().is_zero() => {
-                if !has_said {
-                    has_said = true;
+        match request(time_left()).await {
+            Err(error) if error.is_outage() && !time_left().is_zero() => {
+                if !has_warned {
+                    has_warned = true;
                     screen.say(format_args!("jangada: {error}; waiting for the cluster"));
                 }
-                sleep(OUTAGE_PAUSE.min(left())).await;
+                sleep(OUTAGE_PAUSE.min(time_left())).await;
             }
             outcome => return outcome,
         }
@@ -375,15 +388,15 @@ async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
 
 /// Lets a job run until its command ends or the lock is lost, and then kills its processes. They
 /// first get `grace` to exit, unless another client may already hold the lock, or a fatal signal
-/// arrives.
+/// arrives. Returns how the command ended, or why the lock was lost.
 async fn supervise(
     job: &mut Job,
     lock: &Lock,
     grace: Duration,
     signals: &mut Signals,
 ) -> Result<Exit, Loss> {
-    // Extend the job's deadline with each renewal. Without one, stop `grace` before the deadline,
-    // so that the job ends while the lock is still held.
+    // Extend the job's deadline each time the lock is renewed. If no renewal has arrived `grace`
+    // before the deadline, begin to stop the job, so that it ends while the lock is still held.
     let outcome = loop {
         let deadline = job.deadline();
         tokio::select! {
@@ -420,6 +433,7 @@ async fn has_ended(job: &mut Job, lock: &Lock, screen: &Screen, signals: &mut Si
     if timeout(KILLED_WITHIN, job.ended()).await.is_ok() {
         return true;
     }
+
     for process in job.survivors() {
         let id = process.id;
         let name = process.name;
@@ -445,8 +459,8 @@ async fn hold_until_lost(lock: Lock, screen: &Screen, signals: &mut Signals) -> 
     }
 }
 
-/// Releases a lock, unless it is already lost. A failure is only a warning: the next holder then
-/// has to wait for the TTL.
+/// Releases a lock, unless it is already lost. A failure only prints a warning: the next client
+/// then has to wait until the lock's TTL has expired.
 async fn release(lock: Lock, screen: &Screen, signals: &mut Signals) {
     if !lock.is_held() {
         return lock.abandon();
@@ -472,11 +486,18 @@ async fn leave_held(
     let successor =
         client.if_lock(lock.token()).announce(lock.name(), &value, time.max(MIN_TTL)).await;
     lock.abandon();
-    if let Err(error) = &successor {
-        screen
-            .say(format_args!("jangada: warning: the lock may expire before --min-hold: {error}"));
+    match successor {
+        Ok(successor) => {
+            successor.abandon();
+            true
+        }
+        Err(error) => {
+            screen.say(format_args!(
+                "jangada: warning: the lock may expire before --min-hold: {error}"
+            ));
+            false
+        }
     }
-    successor.map(Lock::abandon).is_ok()
 }
 
 fn parse_token(text: &str) -> Result<LockToken, String> {
@@ -491,15 +512,17 @@ fn print_token(screen: &Screen, lock: &Lock, value: &str) -> io::Result<()> {
 
 /// Implements `elect --observe`: prints the value of the current master, and then of each new one.
 async fn observe(client: &Client, screen: &Screen, name: &str) -> Result<(), Failure> {
-    let mut known = None;
+    let mut last_token = None;
     loop {
-        let master = despite_outage(screen, Duration::MAX, |_| client.next_holder(name, known));
+        let master =
+            retry_during_outage(screen, Duration::MAX, |_| client.next_holder(name, last_token));
         let master = master.await?;
         print_line(screen, &master, &escape_control(&master.value).replace('\n', "\\n"))?;
-        known = Some(master.token);
+        last_token = Some(master.token);
     }
 }
 
+/// Prints one line on standard output: `data` with `-o json`, and otherwise `text`.
 fn print_line(screen: &Screen, data: &impl serde::Serialize, text: &str) -> io::Result<()> {
     if screen.is_json() {
         screen.print_json(data)
@@ -519,7 +542,7 @@ async fn unless_signalled<T>(signals: &mut Signals, work: impl Future<Output = T
 
 fn catch_signals() -> Result<Signals, Failure> {
     Signals::catch()
-        .map_err(|error| fail(NOT_TAKEN, format!("cannot install signal handlers: {error}")))
+        .map_err(|error| fail(NOT_ACQUIRED, format!("cannot install signal handlers: {error}")))
 }
 
 /// Passes on the command's exit status. If SIGINT killed the command, this process dies of SIGINT
@@ -543,7 +566,7 @@ fn fail(code: u8, reason: impl std::fmt::Display) -> Failure {
 #[expect(unsafe_code, reason = "std does not know the name of the host")]
 fn this_process() -> String {
     let mut host = [0_u8; 256];
-    // SAFETY: it writes no more than the given length.
+    // SAFETY: `gethostname` writes at most `host.len()` bytes.
     unsafe { libc::gethostname(host.as_mut_ptr().cast(), host.len()) };
     let host = host.split(|byte| *byte == 0).next().unwrap_or_default();
     format!("process {} on {}", std::process::id(), String::from_utf8_lossy(host))

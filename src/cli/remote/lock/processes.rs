@@ -25,7 +25,7 @@ pub(super) struct Process {
 
 /// Makes this process a subreaper.
 pub(super) fn adopt_orphans() {
-    // Every kernel that Rust supports can do this.
+    // Ignore the result: every Linux kernel that Rust supports has subreapers.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_child_subreaper(Some(getpid()));
 }
@@ -33,11 +33,11 @@ pub(super) fn adopt_orphans() {
 /// Lists the descendants of this process, parents first, except for the `spared` processes and
 /// their descendants. Returns `None` if the system does not list its processes.
 pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
-    let this = getpid().as_raw_pid();
+    let own_pid = getpid().as_raw_pid();
 
     // If `/proc` belongs to another PID namespace, its process IDs mean different processes here.
     let own_entry = fs::read_link("/proc/self").ok()?;
-    if own_entry.to_str()?.parse() != Ok(this) {
+    if own_entry.to_str()?.parse() != Ok(own_pid) {
         return None;
     }
 
@@ -45,7 +45,10 @@ pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
     let mut children = BTreeMap::<i32, Vec<Process>>::new();
     for entry in fs::read_dir("/proc").ok()?.flatten() {
         let id = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
-        let Some(id) = id.filter(|id| !spared.contains(id)) else { continue };
+        let Some(id) = id else { continue };
+        if spared.contains(&id) {
+            continue;
+        }
         // The file is gone if the process has ended meanwhile.
         let stat = fs::read(entry.path().join("stat")).unwrap_or_default();
         if let Some(process) = parse(id, &String::from_utf8_lossy(&stat)) {
@@ -54,7 +57,7 @@ pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
     }
 
     // Walk the tree breadth first, starting with the children of this process.
-    let mut found = children.remove(&this).unwrap_or_default();
+    let mut found = children.remove(&own_pid).unwrap_or_default();
     let mut visited = 0;
     while let Some(parent) = found.get(visited) {
         found.extend(children.remove(&parent.id.as_raw_pid()).unwrap_or_default());
@@ -63,7 +66,8 @@ pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
     Some(found)
 }
 
-/// Sends a signal once to each process of the job whose command leads `group`.
+/// Sends `signal` once to each process of the job: to the command's process `group`, and to every
+/// other descendant of this process, except the `spared` processes and their descendants.
 pub(super) fn signal_all(group: Pid, spared: &[Pid], signal: Signal) {
     let is_in_group = |process: &Process| process.group == group.as_raw_pid();
     let job = descendants(spared);
@@ -78,13 +82,14 @@ pub(super) fn signal_all(group: Pid, spared: &[Pid], signal: Signal) {
     }
 }
 
-/// Whether `group` still has processes, when this process has no children left. That can happen
-/// only without a subreaper, where orphans do not become children of this process.
+/// Returns whether `group` still has processes. Call this only when this process has no children
+/// left. On Linux, the answer is then always no, because orphans become children of the subreaper.
 pub(super) fn is_group_left(group: Pid) -> bool {
     !cfg!(target_os = "linux") && test_kill_process_group(group).is_ok()
 }
 
-/// Parses `ID (NAME) STATE PARENT GROUP ...`. The name may contain blanks and parentheses.
+/// Parses `/proc/ID/stat`, which has the form `ID (NAME) STATE PARENT GROUP ...`. The name may
+/// contain blanks and parentheses.
 fn parse(id: Pid, stat: &str) -> Option<Process> {
     let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();

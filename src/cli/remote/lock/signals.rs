@@ -26,11 +26,12 @@ const CAUGHT: [Signal; 8] = [
 ];
 
 impl Signals {
-    /// Catches the signals, except those that are ignored, as under `nohup`, so that the command
-    /// ignores them, too.
+    /// Installs handlers for the signals in `CAUGHT`. A signal that is already ignored, such as
+    /// SIGHUP under `nohup`, gets no handler, so that the command inherits it as ignored.
     pub(super) fn catch() -> io::Result<Self> {
         let caught = CAUGHT.into_iter().filter(|it| action(*it).sa_sigaction != libc::SIG_IGN);
-        let listen = |it: Signal| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?));
+        let listen =
+            |signal: Signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?));
         caught.map(listen).collect::<io::Result<_>>().map(Self)
     }
 
@@ -47,8 +48,8 @@ impl Signals {
         .await
     }
 
-    /// Waits for a signal that ends a program, and suspends this process at Ctrl+Z. It is used
-    /// while no command runs.
+    /// Waits for a signal that would normally end the program, and returns it. Meanwhile, Ctrl+Z
+    /// suspends this process. Use this while there is no command to forward signals to.
     pub(super) async fn fatal(&mut self) -> Signal {
         loop {
             match self.next().await {
@@ -61,7 +62,8 @@ impl Signals {
 }
 
 /// Stops this process, or its whole process group, as Ctrl+Z does. Returns when the process is
-/// continued. Returns immediately if the group is orphaned, so that no shell could continue it.
+/// continued. If the group is orphaned, no shell could continue it, so the kernel discards the
+/// signal and this function returns immediately.
 pub(super) fn suspend(whole_group: bool) {
     with_disposition(Signal::TSTP, libc::SIG_DFL, || {
         if whole_group {
@@ -106,11 +108,16 @@ fn own_group() -> Option<Pid> {
     Pid::from_raw(unsafe { libc::getpgrp() })
 }
 
-/// Runs `work` while a signal has the disposition `SIG_DFL` or `SIG_IGN`.
-fn with_disposition<T>(signal: Signal, plain: libc::sighandler_t, work: impl FnOnce() -> T) -> T {
+/// Runs `work` while `signal` has this `disposition`, which must be `SIG_DFL` or `SIG_IGN`.
+/// Restores the previous disposition afterwards.
+fn with_disposition<T>(
+    signal: Signal,
+    disposition: libc::sighandler_t,
+    work: impl FnOnce() -> T,
+) -> T {
     let before = action(signal);
     // SAFETY: no handler of this program runs with either disposition.
-    unsafe { libc::signal(signal.as_raw(), plain) };
+    unsafe { libc::signal(signal.as_raw(), disposition) };
     let done = work();
     // SAFETY: this restores what the system has returned.
     unsafe { libc::sigaction(signal.as_raw(), &raw const before, ptr::null_mut()) };

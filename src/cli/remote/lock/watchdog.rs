@@ -22,7 +22,8 @@ use super::channel::{Channel, Exit, Order, Report};
 use super::processes;
 use super::signals::Signals;
 
-/// The `argv[0]` that makes this program act as the watchdog. `pkill jangada` must not match it.
+/// The `argv[0]` that makes this program act as the watchdog. It does not contain `jangada`, so
+/// that the watchdog survives `pkill jangada` and can clean up the job.
 pub(super) const NAME: &CStr = c"lock-watchdog";
 /// The variable in which a command gets its fencing token.
 const TOKEN_VARIABLE: &str = "JANGADA_LOCK";
@@ -52,6 +53,7 @@ async fn watch(socket: RawFd) -> io::Result<()> {
     let _caught = Signals::catch()?;
     let children = unix::signal(SignalKind::child())?;
     processes::adopt_orphans();
+
     let Some(Order::Start { command, token, deadline }) = wrapper.receive().await else {
         return Ok(());
     };
@@ -73,7 +75,7 @@ async fn watch(socket: RawFd) -> io::Result<()> {
 /// Opens the socket inherited from the wrapper, and sets the process name that `ps` shows.
 #[expect(unsafe_code, reason = "a descriptor is inherited by its number")]
 fn connect(socket: RawFd) -> io::Result<Channel> {
-    // SAFETY: it reads a string that ends with a zero.
+    // SAFETY: `prctl` reads a NUL-terminated string, which `NAME` is.
     #[cfg(target_os = "linux")]
     unsafe {
         libc::prctl(libc::PR_SET_NAME, NAME.as_ptr());
@@ -84,7 +86,8 @@ fn connect(socket: RawFd) -> io::Result<Channel> {
     Channel::new(socket)
 }
 
-/// Starts the command in a process group of its own.
+/// Starts the command in a process group of its own, and returns its process ID. Fails if
+/// `deadline` has already passed, because the lock may then have expired.
 fn start(command: &[OsString], token: &str, deadline: Instant) -> io::Result<Pid> {
     if Instant::now() >= deadline {
         return Err(io::ErrorKind::TimedOut.into());
@@ -92,10 +95,12 @@ fn start(command: &[OsString], token: &str, deadline: Instant) -> io::Result<Pid
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = Command::new(program);
     command.args(arguments).env(TOKEN_VARIABLE, token).process_group(0);
-    // If the wrapper and the watchdog are both killed, the kernel kills at least the command.
+
+    // Ask the kernel to kill the command when the watchdog dies. If the wrapper and the watchdog
+    // are both killed, this ends at least the command, although not its descendants.
     #[cfg(target_os = "linux")]
     #[expect(unsafe_code, reason = "a process can ask for this signal only itself")]
-    // SAFETY: it makes one system call, which is allowed after `fork`.
+    // SAFETY: the closure makes one system call, which is allowed after `fork`.
     unsafe {
         use rustix::process::set_parent_process_death_signal;
         command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
@@ -117,12 +122,14 @@ impl Watched {
     async fn run_until(&mut self, mut deadline: Instant) {
         while self.reap() {
             tokio::select! {
-                // A watchdog that wakes up late first reads the renewals that have come meanwhile.
+                // Read orders before checking the deadline. If the watchdog wakes up late, an order
+                // that extends the deadline may already be waiting.
                 biased;
                 order = self.wrapper.receive() => match order {
                     Some(Order::Extend(later)) => deadline = later.into(),
                     Some(Order::Terminate) => {
                         processes::signal_all(self.group, &[], Signal::TERM);
+                        // A stopped process can handle SIGTERM only after it is continued.
                         processes::signal_all(self.group, &[], Signal::CONT);
                     }
                     Some(Order::Kill | Order::Start { .. }) | None => return,
@@ -158,8 +165,11 @@ impl Watched {
                     };
                     self.wrapper.post(&report);
                 }
+                // Another process of the job has ended or stopped, or the call was interrupted.
                 Ok(Some(_)) | Err(Errno::INTR) => {}
+                // Children are left, but none of them has anything to report.
                 Ok(None) => return true,
+                // No child is left.
                 Err(_) => return processes::is_group_left(self.group),
             }
         }

@@ -81,7 +81,8 @@ impl ClientCommand for Synchronize {
                 self.source.display()
             )));
         }
-        // An unset shell variable gives an empty argument, which must not mean the current folder.
+        // Reject an empty path instead of reading it as the current directory, because it usually
+        // comes from an unset shell variable.
         if self.dir().as_os_str().is_empty() || jangada_text::is_standard(self.dir()) {
             return Err(Failure::Usage(
                 "the local directory cannot be empty or `-`; write `.` for the current directory"
@@ -130,7 +131,8 @@ impl ClientCommand for Synchronize {
     }
 }
 
-/// Fails if a local directory could not be created or changed.
+/// Checks, without writing anything, that the directory `dir` could be changed. If `dir` does not
+/// exist, checks that it could be created in its nearest existing ancestor.
 fn check_writable(dir: &Path) -> io::Result<()> {
     let dir = std::path::absolute(dir)?;
     let existing = dir.ancestors().find(|it| it.exists()).unwrap_or(&dir);

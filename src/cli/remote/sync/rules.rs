@@ -23,7 +23,9 @@ struct Flags {
 pub(super) struct RuleArguments(Vec<Argument>);
 
 enum Argument {
+    /// A pattern from `--exclude`.
     Rule(OsString),
+    /// A file of patterns from `--exclude-from`.
     File(PathBuf),
 }
 
@@ -61,7 +63,9 @@ impl FromArgMatches for RuleArguments {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|more| self.0.extend(more.0))
+        let more = Self::from_arg_matches(matches)?;
+        self.0.extend(more.0);
+        Ok(())
     }
 }
 
