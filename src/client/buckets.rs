@@ -21,7 +21,7 @@ impl Client {
         self.call_recent_route(Request::get(target(bucket)?)).await?.json()
     }
 
-    /// Returns all buckets that have settings, by name.
+    /// Returns all buckets that have settings, sorted by name.
     ///
     /// # Errors
     /// See [`Error`].
@@ -33,7 +33,7 @@ impl Client {
                 with_query(BUCKETS, &[("after", after), consistency_parameter(consistency)]);
             let BucketPage { buckets, next } =
                 match self.call_recent_route(Request::get(target)).await {
-                    // A cluster with an older server has no settings.
+                    // A cluster that is too old to support bucket settings cannot have any.
                     Err(error) if error.code() == "needs_upgrade" => return Ok(all),
                     answer => answer?.json()?,
                 };
@@ -48,7 +48,7 @@ impl Client {
     /// Changes the settings of a bucket, on all servers at once.
     ///
     /// # Errors
-    /// See [`Error`]. It needs the role `admin`, feature level 4, and a bucket that exists.
+    /// See [`Error`]. The call needs the role `admin`, feature level 4, and a bucket that exists.
     pub async fn configure_bucket(&self, bucket: &str, change: &BucketChange) -> Result<(), Error> {
         self.send_setting(self.change_request(Method::POST, target(bucket)?).json(change)).await
     }
@@ -57,7 +57,8 @@ impl Client {
     /// the bucket is not created.
     ///
     /// # Errors
-    /// See [`Error`]. It needs the role `write`, and for any setting `admin` and feature level 4.
+    /// See [`Error`]. The call needs the role `write`. If `change` has any setting, it also needs
+    /// the role `admin` and feature level 4.
     pub async fn create_bucket_with(
         &self,
         bucket: &str,
@@ -68,7 +69,8 @@ impl Client {
             self.configure_new_bucket(bucket, change).await?;
         }
 
-        // An empty file named `BUCKET/`, the folder marker, makes the bucket exist.
+        // An empty file named `BUCKET/`, the folder marker, makes the bucket exist. The refusal
+        // `name_exists` means that the marker is already there, which counts as success.
         match self
             .put(&format!("{bucket}/"), &Content::from_bytes(""), Precondition::Absent, |_| {})
             .await
@@ -98,7 +100,7 @@ impl Client {
     /// Deletes a bucket, with its settings and its unfinished uploads.
     ///
     /// # Errors
-    /// See [`Error`]. It needs the role `admin`, and a bucket without files.
+    /// See [`Error`]. The call needs the role `admin`, and a bucket without files.
     pub async fn delete_bucket(&self, bucket: &str) -> Result<(), Error> {
         self.send_setting(self.change_request(Method::DELETE, target(bucket)?)).await
     }
@@ -106,18 +108,20 @@ impl Client {
     /// Replaces the tags of a file, without changing its modification time.
     ///
     /// # Errors
-    /// See [`Error`]. It needs feature level 4.
+    /// See [`Error`]. The call needs feature level 4.
     pub async fn set_tags(&self, name: &str, tags: Tags) -> Result<(), Error> {
         let target = format!("{TAGS}{}", encode_path(valid_name(name)?));
         self.send_setting(self.change_request(Method::PUT, target).json(&NewTags { tags })).await
     }
 
+    /// Sends a change whose response has no body. Fails with `needs_upgrade` if the servers are too
+    /// old for the request.
     async fn send_setting(&self, request: Request) -> Result<(), Error> {
         self.call_recent_route(request).await?.without_content()
     }
 }
 
-/// The request path for a bucket. Fails if the name is invalid.
+/// Returns the request path for a bucket. Fails if the name is invalid.
 fn target(bucket: &str) -> Result<String, Error> {
     Ok(format!("{BUCKETS}/{}", encode_path(valid_name(bucket)?)))
 }

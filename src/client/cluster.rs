@@ -17,7 +17,7 @@ use super::{ChangeMembers, Status};
 use crate::call::request::{Media, Request, with_query};
 
 impl Client {
-    /// The status of each configured server, or why it is not known.
+    /// Asks each configured server once, and returns its status or the error.
     pub async fn statuses(&self) -> Vec<(Endpoint, Result<Status, Error>)> {
         self.ask_all(|endpoint| async move {
             self.call_once(&endpoint, Request::get(CLUSTER)).await?.json()
@@ -25,29 +25,31 @@ impl Client {
         .await
     }
 
-    /// The status of the cluster as its leader sees it, or as another server does if the leader
-    /// cannot be reached.
+    /// Returns the status of the cluster as its leader sees it, or as another server does if the
+    /// leader cannot be reached.
     pub async fn status(&self) -> Result<Status, Error> {
         let answer = self.call(Request::get(CLUSTER)).await?;
         let mut source = answer.endpoint.clone();
         let mut status: Status = answer.json()?;
         if status.leader.is_none() {
-            // This server may be partitioned, or have been removed long ago. Ask the others.
+            // This server may be partitioned, or have been removed long ago. Ask all servers. Among
+            // those that know a leader, take the one with the highest term.
             let others = self.statuses().await.into_iter();
             let others = others.filter_map(|(endpoint, status)| Some((endpoint, status.ok()?)));
-            let led = others.filter(|(_, status)| status.leader.is_some());
-            if let Some(latest) = led.max_by_key(|(_, status)| status.term) {
+            let with_leader = others.filter(|(_, status)| status.leader.is_some());
+            if let Some(latest) = with_leader.max_by_key(|(_, status)| status.term) {
                 (source, status) = latest;
             }
         }
 
         // If a follower has answered, prefer the leader's view.
-        let leader = status.leader_address.as_ref().filter(|_| status.leader != Some(status.id));
-        if let Some(leader) = leader.and_then(|address| source.sibling(address))
+        if status.leader != Some(status.id)
+            && let Some(address) = &status.leader_address
+            && let Some(leader) = source.sibling(address)
             && let Ok(answer) = self.call_once(&leader, Request::get(CLUSTER)).await
-            && let Ok(seen) = answer.json()
+            && let Ok(leader_status) = answer.json()
         {
-            return Ok(seen);
+            return Ok(leader_status);
         }
         Ok(status)
     }
@@ -57,8 +59,8 @@ impl Client {
         self.call(Request::unkeyed("/v1/cluster/members").json(change)).await?.without_content()
     }
 
-    /// Transfers leadership to this server, or to the best one. Completes when the leader has
-    /// begun.
+    /// Transfers leadership to the server with the ID `to`. With `None`, the leader picks the best
+    /// successor. Completes when the leader has begun the transfer.
     pub async fn transfer(&self, to: Option<u64>) -> Result<(), Error> {
         self.call(Request::unkeyed("/v1/cluster/transfer").json(&json!({ "to": to })))
             .await?
@@ -74,7 +76,7 @@ impl Client {
     /// Asks the cluster to explain an event. `question` has the syntax of the console's `why`.
     ///
     /// # Errors
-    /// See [`Error`]. Refused if the server has no record of it.
+    /// See [`Error`]. Refused if the server has no record of the event.
     pub async fn why(&self, question: &str) -> Result<String, Error> {
         let query = with_query("/v1/cluster/why", &[("q", Some(question.to_owned()))]);
         Ok(self.call(Request::read(Media::Text, query)).await?.text())
@@ -89,7 +91,8 @@ impl Client {
         .await
     }
 
-    /// Asks each configured server, several of them at the same time, because some may hang.
+    /// Calls `ask` for each configured server, and returns the results in the order of the
+    /// endpoints. Several calls run concurrently, because some servers may hang.
     pub(super) async fn ask_all<T, F: Future<Output = Result<T, Error>>>(
         &self,
         ask: impl Fn(Endpoint) -> F,
@@ -106,11 +109,14 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] for jangada's own crates. They are not part of the public API.
 #[ext(ClientHealthExt)]
 pub impl Client {
     /// Asks each endpoint once whether it is ready, and returns those that are not. An endpoint may
-    /// be an S3 port. The default endpoints are only guesses, so one of them is enough to respond.
+    /// be an S3 port.
+    ///
+    /// The default endpoints are only guesses at where servers run. If the client uses them and at
+    /// least one responds, the endpoints that do not respond are not reported.
     async fn unready_endpoints(&self) -> Vec<(Endpoint, Error)> {
         let ask =
             |endpoint| async move { self.call_once(&endpoint, Request::get("/readyz")).await };

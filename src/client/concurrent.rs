@@ -23,7 +23,7 @@ pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
     work: impl Fn(usize) -> F,
 ) -> Result<(), E> {
     let next = AtomicUsize::new(0);
-    let failed = Mutex::new(None);
+    let first_error = Mutex::new(None);
     let worker = || async {
         loop {
             let index = next.fetch_add(1, Ordering::Relaxed);
@@ -33,15 +33,16 @@ pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
             if let Err(error) = work(index).await {
                 // Keep all workers from starting another item.
                 next.store(count, Ordering::Relaxed);
-                locked(&failed).get_or_insert(error);
+                locked(&first_error).get_or_insert(error);
             }
         }
     };
-    // Each worker has its own connection. The futures are boxed, because together they are too
-    // large for a thread's stack.
+
+    // Run eight workers, each of which uses its own connection. Their futures are boxed, because
+    // together they are too large for a thread's stack.
     let worker = || Box::pin(worker());
     tokio::join!(worker(), worker(), worker(), worker(), worker(), worker(), worker(), worker());
-    locked(&failed).take().map_or(Ok(()), Err)
+    locked(&first_error).take().map_or(Ok(()), Err)
 }
 
 /// Locks a mutex and ignores poisoning. That is safe because none of the client's mutexes guards a

@@ -10,11 +10,12 @@ use crate::error::Error;
 use crate::files::target;
 use crate::{FileDetails, FileInfo};
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] for jangada's own crates. They are not part of the public API.
 #[ext(ClientCorruptionExt)]
 pub impl Client {
-    /// Has a server read a listed file from its disk, and returns whether the file is corrupted
-    /// beyond repair. A server of release 0.1.2 or earlier cannot tell.
+    /// Returns whether a file from a listing is corrupted beyond repair. Unless the listing already
+    /// says so, a server is asked to read the file from its disk. A server of release 0.1.2 or
+    /// earlier cannot check that, and the file then counts as intact.
     ///
     /// # Errors
     /// If no server responds.
@@ -24,12 +25,13 @@ pub impl Client {
 }
 
 impl Client {
-    /// Has a server read a file from its disk, and returns whether that has failed.
+    /// Asks a server to read a whole file from its disk, and returns whether it found corruption.
     pub(crate) async fn finds_corruption(&self, file: &FileInfo) -> Result<bool, Error> {
         for offset in (0..file.size).step_by(VERIFIED_BYTES as usize) {
             match self.verify_from(&file.name, offset).await {
                 Ok(()) => {}
                 Err(error) if error.is_corrupted_file() => return Ok(true),
+                // The server is too old to verify files, or the file no longer exists.
                 Err(error) if matches!(error.code(), "needs_upgrade" | "no_such_file") => break,
                 Err(error) => return Err(error),
             }
@@ -37,7 +39,8 @@ impl Client {
         Ok(false)
     }
 
-    /// Has a server read [`VERIFIED_BYTES`] of a file from its disk.
+    /// Asks a server to read [`VERIFIED_BYTES`] of a file from its disk, starting at `offset`.
+    /// Fails with the code `damaged` if those bytes are corrupted.
     pub(crate) async fn verify_from(&self, name: &str, offset: u64) -> Result<(), Error> {
         let path = with_query(&target(name, "/stat")?, &[("verify", Some(offset.to_string()))]);
         self.call_recent_route(Request::get(&path)).await.map(drop)
@@ -45,7 +48,7 @@ impl Client {
 }
 
 impl Error {
-    /// Whether a server cannot read a file from its own disk.
+    /// Returns whether the error says that a server cannot read a file from its own disk.
     pub(crate) fn is_corrupted_file(&self) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.code == "damaged")
     }

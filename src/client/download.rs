@@ -32,8 +32,8 @@ use crate::call::request::{Media, Request, consistency_parameter, with_query};
 pub struct ReadOptions {
     /// Reads the file as it was after the log entry at this index; `None` for the current content.
     pub at: Option<u64>,
-    /// Reads only this range, which must not be empty, as far as the file has these bytes. An end
-    /// of `u64::MAX` means the end of the file.
+    /// Reads only this range of bytes, which must not be empty. A range that extends beyond the end
+    /// of the file is cut off there, so an end of `u64::MAX` reads to the end of the file.
     pub range: Option<Range<u64>>,
     /// The consistency of the read.
     pub consistency: Consistency,
@@ -50,14 +50,16 @@ pub struct Download<'a> {
     lifetime: PhantomData<&'a Client>,
     name: String,
     options: ReadOptions,
-    /// This field and the next two come from the first response, because a resumed download may get
-    /// its remaining bytes from a later revision.
+    /// The file's modification time. Like `mode` and `is_joined`, it is saved from the first
+    /// response, because a resumed download may get its remaining bytes from a later revision.
     modified: Option<Timestamp>,
+    /// The file's Unix permissions.
     mode: Option<u32>,
+    /// Whether the file was assembled from the parts of a multipart upload.
     is_joined: bool,
     /// The response that is currently being read.
     answer: Answer,
-    /// How the body of that answer is verified.
+    /// How the body of the current response is verified.
     proof: Proof,
     /// The ETag of the version that is being read.
     tag: String,
@@ -66,11 +68,12 @@ pub struct Download<'a> {
     /// The range that has not been received yet.
     left: Range<u64>,
     /// The expected hash of the whole download, if the first response included it.
-    expected: Option<String>,
+    expected_hash: Option<String>,
+    /// Hashes all bytes that have been returned to the caller, across all responses.
     hasher: blake3::Hasher,
     length: u64,
     /// The number of failures since the last received byte.
-    broken: u32,
+    failures: u32,
 }
 
 /// The means by which the body of one response is verified.
@@ -94,12 +97,12 @@ enum Fault {
     Hash,
 }
 
-/// The hash of a whole file.
+/// The response header with the hash of the whole file.
 const HASH: &str = "x-jangada-hash";
-/// The hash of the body of a response.
+/// The response header with the hash of the response's body.
 const BODY_HASH: &str = "x-jangada-body-hash";
-/// The most failures in a row without a byte received.
-const MAX_BROKEN: u32 = 5;
+/// How many times in a row a download is resumed without receiving a byte, before it fails.
+const MAX_FAILURES: u32 = 5;
 /// How many bytes are returned at a time, if they have arrived.
 const PIECE_BYTES: u64 = 256 << 10;
 
@@ -111,12 +114,14 @@ impl Client {
             return Err(Refusal::predicted(416, "range_not_satisfiable", detail));
         }
 
+        // The file's stored hash covers only its whole, current content. For a range or an earlier
+        // version, ask the server for a hash of the bytes that it sends.
         let range = options.range.as_ref();
-        let wanted = options.version.map(etag);
-        let is_part = range.is_some() || options.at.is_some();
-        let request = request(name, &options, range, wanted.as_deref())?;
-        let answer = self.call(if is_part { request.with_hash() } else { request }).await?;
-        let (tag, left) = check(&answer, range, wanted.as_deref())?;
+        let wanted_tag = options.version.map(etag);
+        let needs_body_hash = range.is_some() || options.at.is_some();
+        let request = request(name, &options, range, wanted_tag.as_deref())?;
+        let answer = self.call(if needs_body_hash { request.with_hash() } else { request }).await?;
+        let (tag, left) = check(&answer, range, wanted_tag.as_deref())?;
 
         // Make sure that no proxy has removed the headers that are needed to resume and to verify
         // the download.
@@ -132,7 +137,7 @@ impl Client {
         }
 
         // Choose how to verify the bytes: by a hash of the whole download, or response by response.
-        let expected = answer.header(if is_part { BODY_HASH } else { HASH });
+        let expected = answer.header(if needs_body_hash { BODY_HASH } else { HASH });
         let proof = Proof::of(&answer, expected.is_some());
         if expected.is_none() && !is_unhashed && matches!(proof, Proof::Nothing) {
             log::warn!(
@@ -150,9 +155,9 @@ impl Client {
             index,
             length: left.end - left.start,
             left,
-            expected: expected.map(str::to_owned),
+            expected_hash: expected.map(str::to_owned),
             hasher: blake3::Hasher::new(),
-            broken: 0,
+            failures: 0,
             modified: answer.header(MODIFIED).and_then(|it| parse_time(it).ok()),
             mode: answer.header(MODE).and_then(|it| parse_mode(it).ok()),
             is_joined: answer.number(PARTS).is_some_and(|parts| parts > 0),
@@ -162,8 +167,8 @@ impl Client {
         })
     }
 
-    /// For a response without the file's hash, returns whether the file really has no hash.
-    /// Otherwise a proxy has removed the header.
+    /// Given a response that lacks the header with the file's hash, returns whether the file really
+    /// has no hash. `false` means that a proxy has removed the header.
     async fn has_no_hash(
         &self,
         name: &str,
@@ -173,16 +178,17 @@ impl Client {
         if is_on(Bug::AppendHidesMissingHash) {
             return Ok(answer.number(PARTS).is_some_and(|parts| parts > 0));
         }
-        // An older server omits the `PARTS` header once the file has been appended to, so check the
-        // file's metadata in that case.
+        // A server sends the `PARTS` header for every file whose hash it does not know. However, an
+        // older server omits that header once the file has been appended to. So if the header is
+        // missing, check the file's metadata.
         Ok(answer.header(PARTS).is_some()
             || self.stat(name, None, consistency).await?.hash.is_none())
     }
 }
 
 impl Proof {
-    /// Returns the proof that an answer carries. A hash in a header is not needed if the whole
-    /// download has one.
+    /// Chooses how to verify the body of a response. If `is_download_hashed` is set, the whole
+    /// download is verified at its end, so a hash in this response's header is ignored.
     fn of(answer: &Answer, is_download_hashed: bool) -> Self {
         if blocks_of(answer).is_some() {
             return Self::Blocks(BytesMut::new(), Default::default());
@@ -195,27 +201,27 @@ impl Proof {
 }
 
 impl Download<'_> {
-    /// The total number of bytes of this download.
+    /// Returns the total number of bytes of this download.
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// The time of the file's last change, if it has one.
+    /// Returns the file's modification time, if it has one.
     pub fn modified(&self) -> Option<Timestamp> {
         self.modified
     }
 
-    /// The file's Unix permissions, if it has some.
+    /// Returns the file's Unix permissions, if any were stored.
     pub fn mode(&self) -> Option<u32> {
         self.mode
     }
 
-    /// Whether the file was joined from parts.
+    /// Returns whether the file was assembled from the parts of a multipart upload.
     pub(super) fn is_joined(&self) -> bool {
         self.is_joined
     }
 
-    /// The hash of the bytes received so far.
+    /// Returns the hash of the bytes received so far.
     pub fn hash(&self) -> blake3::Hash {
         self.hasher.finalize()
     }
@@ -233,7 +239,7 @@ impl Download<'_> {
                 Ok(bytes) => {
                     self.left.start += bytes.len() as u64;
                     self.hasher.update(&bytes);
-                    self.broken = 0;
+                    self.failures = 0;
                     return Ok(Some(bytes));
                 }
                 Err(Fault::Hash) => {
@@ -245,25 +251,26 @@ impl Download<'_> {
                 }
                 Err(Fault::Length(reason)) => reason.to_owned(),
                 Err(Fault::Broken(reason)) => {
-                    // The server may hang, so move to the next one now. Otherwise a caller that
-                    // waits only briefly each time would never get past it.
+                    // The server may hang, so resume at the next server. The retry loop would move
+                    // on only after a wait. A caller that cancels `next` sooner than that each time
+                    // would stay with the hanging server forever.
                     self.client.skip_server();
                     reason
                 }
             };
 
             // Resume after the last byte received, unless too many attempts in a row have failed.
-            self.broken += 1;
-            if self.broken > MAX_BROKEN {
+            self.failures += 1;
+            if self.failures > MAX_FAILURES {
                 return Err(Box::pin(self.explain_break(&reason)).await);
             }
             log::debug!("{}: {reason}; continuing at {}", self.name, self.left.start);
             self.answer = self.resume().await?;
-            self.proof = Proof::of(&self.answer, self.expected.is_some());
+            self.proof = Proof::of(&self.answer, self.expected_hash.is_some());
         }
 
         // All bytes have arrived. Verify the hash of the whole download, if it has one.
-        match &self.expected {
+        match &self.expected_hash {
             Some(expected) if *expected != self.hash().to_string() => {
                 let reason = format!(
                     "{}: the downloaded content has the hash {}, but should have {expected}",
@@ -276,8 +283,11 @@ impl Download<'_> {
         }
     }
 
-    /// Returns why the download breaks again and again. A server that meets corruption in the middle
-    /// of a response can only close the connection.
+    /// Returns the error for a download that keeps breaking at the same position.
+    ///
+    /// The cause may be corruption, because a server that meets corruption in the middle of a
+    /// response can only close the connection. So this asks a server to verify the file from that
+    /// position. If no corruption is found, the error reports `reason`, the latest failure.
     async fn explain_break(&mut self, reason: &str) -> Error {
         let client = self.client.with_timeout(self.client.silence());
         match client.verify_from(&self.name, self.left.start).await {
@@ -302,7 +312,10 @@ impl Download<'_> {
                 let bytes = read(length + HASH_BYTES - arrived.len()).await?;
                 arrived.extend_from_slice(&bytes);
             }
-            if hasher.update(&arrived[..length]).finalize() != arrived[length..][..HASH_BYTES] {
+
+            // The hash that follows a block covers that block and all earlier ones.
+            hasher.update(&arrived[..length]);
+            if hasher.finalize() != arrived[length..][..HASH_BYTES] {
                 return Err(Fault::Hash);
             }
             let block = arrived.split_to(length).freeze();
@@ -325,8 +338,12 @@ impl Download<'_> {
         Ok(bytes)
     }
 
-    /// Requests the remaining bytes. Tries the same version of the file, then the history, and
-    /// finally a later revision of the same file.
+    /// Requests the remaining bytes, after a response has broken off. The file may have changed in
+    /// the meantime, so up to three sources are tried:
+    ///
+    /// 1. The file as it was first requested, provided that it still has the same version.
+    /// 2. The server's history, at a log index at which the file had that version.
+    /// 3. A later revision of the same file, if the history no longer reaches back that far.
     async fn resume(&mut self) -> Result<Answer, Error> {
         let has_changed = |it: &Error| ["precondition_failed", "no_such_file"].contains(&it.code());
         let mut rest = self.request_rest(self.options.at, Some(&self.tag)).await;
@@ -344,9 +361,9 @@ impl Download<'_> {
 
         // While a file keeps its UUID, it can only be appended to. A later revision therefore
         // contains the remaining bytes, too. An ETag has the form `"UUID.REVISION"`.
-        let uuid = |tag: &str| Some(tag.trim_start_matches("W/").split_once('.')?.0.to_owned());
+        let uuid_of = |tag: &str| Some(tag.trim_start_matches("W/").split_once('.')?.0.to_owned());
         if let Ok(later) = self.request_rest(None, None).await
-            && later.header("etag").and_then(uuid) == uuid(&self.tag)
+            && later.header("etag").and_then(uuid_of) == uuid_of(&self.tag)
         {
             return Ok(later);
         }
@@ -360,18 +377,20 @@ impl Download<'_> {
     }
 
     /// Requests the remaining bytes as of the log index `at`, and from the version with the ETag
-    /// `tag`. `None` means the current state, and any version.
+    /// `tag`. Without `at`, the current state is read. Without `tag`, any version is accepted.
     async fn request_rest(&self, at: Option<u64>, tag: Option<&str>) -> Result<Answer, Error> {
-        let needs_hash = self.expected.is_none() && !matches!(self.proof, Proof::Nothing);
-        let request = |consistency| {
+        // If the download is verified response by response, the next response needs a hash, too.
+        let needs_hash = self.expected_hash.is_none() && !matches!(self.proof, Proof::Nothing);
+        let build_request = |consistency| {
             let options = ReadOptions { at, consistency, ..self.options.clone() };
             let request = request(&self.name, &options, Some(&self.left), tag)?.continuing(true);
             Ok::<_, Error>(if needs_hash { request.with_hash() } else { request })
         };
-        let answer = match self.client.call(request(self.options.consistency)?).await {
+
+        let answer = match self.client.call(build_request(self.options.consistency)?).await {
             // A stale read may resume at a server that lags behind the first one.
             Err(error) if error.code() == "not_yet" => {
-                self.client.call(request(Consistency::Linearizable)?).await?
+                self.client.call(build_request(Consistency::Linearizable)?).await?
             }
             answer => answer?,
         };
@@ -382,13 +401,14 @@ impl Download<'_> {
     }
 }
 
-/// The range of the file that a response contains, if the response is in the block format.
+/// Returns the range of the file that a response contains, if the response is in the block format.
 fn blocks_of(answer: &Answer) -> Option<Blocks> {
     Blocks::parse(answer.header("content-type")?)
 }
 
-/// Checks that a response has this range of a file, or all of it, in the version `tag`. Returns the
-/// response's ETag and the range that it has.
+/// Checks that a response contains the requested `range` of a file, or the whole file if `range` is
+/// `None`. If `tag` is given, the response must have that ETag. Returns the response's ETag, and
+/// the range of the file that its body contains.
 fn check(
     answer: &Answer,
     range: Option<&Range<u64>>,
@@ -413,15 +433,22 @@ fn check(
     let is_in_blocks =
         answer.header("content-type").is_some_and(|it| it.starts_with(blocks::MEDIA_TYPE));
     let fits = match (range, answer.status) {
-        (_, StatusCode::OK) if is_in_blocks => blocks_of(answer).is_some_and(|blocks| {
-            sent = first..range.map_or(u64::MAX, |range| range.end).min(blocks.size);
-            blocks.range == sent && blocks.body_length() == length
-        }),
+        // A response in blocks has status 200 even for a range. Its length includes the hashes, so
+        // its range comes from the content type instead.
+        (_, StatusCode::OK) if is_in_blocks => match blocks_of(answer) {
+            Some(blocks) => {
+                let requested_end = range.map_or(u64::MAX, |range| range.end);
+                sent = first..requested_end.min(blocks.size);
+                blocks.range == sent && blocks.body_length() == length
+            }
+            None => false,
+        },
         _ if is_in_blocks => false,
         (None, StatusCode::OK) => true,
         (Some(range), StatusCode::PARTIAL_CONTENT) => {
-            let said = answer.header("content-range").and_then(|it| it.rsplit_once('/'));
-            said.is_some_and(|(bytes, size)| {
+            // The header has the form `bytes FIRST-LAST/FILE_SIZE`.
+            let content_range = answer.header("content-range").and_then(|it| it.rsplit_once('/'));
+            content_range.is_some_and(|(bytes, size)| {
                 bytes == format!("bytes {first}-{}", sent.end.saturating_sub(1))
                     && size.parse().is_ok_and(|size: u64| sent.end == range.end.min(size))
             })
@@ -438,7 +465,8 @@ fn check(
     }
 }
 
-/// The request for a range of a file, or all of it, in the version `tag`.
+/// Builds the request for a `range` of a file, or for the whole file if `range` is `None`. If `tag`
+/// is given, the request fails unless the file has that ETag.
 fn request(
     name: &str,
     options: &ReadOptions,

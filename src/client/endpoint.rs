@@ -12,13 +12,13 @@ pub const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:3001,http://127.0.0.1:3002
     http://127.0.0.1:3003,http://127.0.0.1:3004,http://127.0.0.1:3005";
 
 /// The HTTP address of a server: `http://HOST[:PORT][/PATH]`, or the same with `https`. A path
-/// is for a proxy, which removes it.
+/// is needed only for a reverse proxy, which must strip it before it forwards a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Endpoint {
     secure: bool,
     host: String,
     port: Option<u16>,
-    /// Empty, or with a slash at its beginning and none at its end.
+    /// The path prefix, such as `/storage`. It may be empty, and never ends with a slash.
     path: String,
 }
 
@@ -31,17 +31,17 @@ pub struct EndpointError {
 }
 
 impl Endpoint {
-    /// Whether it is `https`.
+    /// Returns whether the scheme is `https`.
     pub fn is_secure(&self) -> bool {
         self.secure
     }
 
-    /// `HOST:PORT`, to connect to.
+    /// Returns `HOST:PORT`, with the scheme's default port if none was given.
     pub(super) fn authority(&self) -> String {
         format!("{}:{}", self.host, self.port())
     }
 
-    /// The name or the address, without the brackets of IPv6.
+    /// Returns the host name or the IP address, without the brackets of IPv6.
     pub(super) fn host(&self) -> &str {
         self.host.trim_matches(['[', ']'])
     }
@@ -54,7 +54,7 @@ impl Endpoint {
         if self.secure { 443 } else { 80 }
     }
 
-    /// The value of the header `Host`.
+    /// Returns the value of the header `Host`, which omits a default port.
     pub(super) fn host_header(&self) -> String {
         if self.port() == self.default_port() { self.host.clone() } else { self.authority() }
     }
@@ -74,7 +74,8 @@ impl Endpoint {
         Some(Self { secure: self.secure, ..other })
     }
 
-    /// Whether the endpoint must be a proxy. A server's own address always has a port, and no path.
+    /// Returns whether the URL shows that the endpoint is a proxy. A server's own address always
+    /// has a port, and no path.
     pub(super) fn is_proxy(&self) -> bool {
         self.port.is_none() || !self.path.is_empty()
     }
@@ -106,18 +107,22 @@ impl FromStr for Endpoint {
             Some((host, port)) if !authority.ends_with(']') => (host, Some(port)),
             _ => (authority, None),
         };
-        // Digits alone are a port whose host is missing.
-        if !is_host(host) || (port.is_none() && host.parse::<u16>().is_ok()) {
+        // A bare number such as `3001` is a port without a host, and not a host name.
+        let is_bare_port = port.is_none() && host.parse::<u16>().is_ok();
+        if !is_host(host) || is_bare_port {
             return Err(wrong("its host is neither a name nor an address (IPv6 needs brackets)"));
         }
-        let number = |port: &str| port.parse().ok().filter(|port| *port > 0);
-        let port =
-            port.map(|it| number(it).ok_or_else(|| wrong("its port must be from 1 to 65535")));
-        Ok(Self { secure, host: host.to_owned(), port: port.transpose()?, path: path.to_owned() })
+
+        let port = match port.map(str::parse::<u16>) {
+            None => None,
+            Some(Ok(number)) if number > 0 => Some(number),
+            Some(_) => return Err(wrong("its port must be from 1 to 65535")),
+        };
+        Ok(Self { secure, host: host.to_owned(), port, path: path.to_owned() })
     }
 }
 
-/// Whether `host` is a host name, an IPv4 address, or an IPv6 address in brackets.
+/// Returns whether `host` is a host name, an IPv4 address, or an IPv6 address in brackets.
 fn is_host(host: &str) -> bool {
     let in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {

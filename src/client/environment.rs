@@ -11,23 +11,26 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use uuid::Uuid;
 
+/// The boxed future of an I/O operation. Boxing lets `Environment` be used as a trait object.
 pub(crate) type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
-/// What a client needs from outside, besides the timers of its runtime.
+/// A client's access to the outside world: DNS, sockets and randomness. Timers come from the tokio
+/// runtime instead.
 pub trait Environment: Send + Sync {
-    /// Returns the addresses of a name.
+    /// Resolves a host name to its socket addresses.
     fn resolve<'a>(&'a self, host: &'a str, port: u16) -> Pending<'a, Vec<SocketAddr>>;
 
     /// Connects to the first of these addresses that accepts.
     fn connect(&self, to: Vec<SocketAddr>) -> Pending<'_, Box<dyn Socket>>;
 
-    /// Draws a random uuid.
+    /// Generates a random UUID.
     fn new_uuid(&self) -> Uuid;
 }
 
-/// A connection to a server, below TLS.
+/// A raw connection to a server. For `https`, the client runs TLS on top of it.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + Sync {
-    /// Whether the connection is still open and has no unread data, so that it can be reused.
+    /// Returns whether the connection is still open and has no unread data, so that it can be
+    /// reused.
     fn is_idle(&self) -> bool;
 
     /// Registers the socket with the current tokio runtime, instead of the one that opened it.
@@ -62,7 +65,8 @@ impl Environment for OperatingSystem {
 }
 
 impl Socket for TcpStream {
-    /// Asks the kernel directly, because the runtime may not have noticed yet that the peer closed
+    /// Peeks at the socket: only an open connection without data would block. This asks the kernel
+    /// directly, because the runtime may not have noticed yet that the peer closed
     /// the connection.
     fn is_idle(&self) -> bool {
         let peeked = SockRef::from(self).peek(&mut [MaybeUninit::uninit()]);

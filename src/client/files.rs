@@ -42,7 +42,7 @@ pub enum Precondition {
 }
 
 impl Client {
-    /// Appends a content to a file.
+    /// Appends a content to a file. `progress` is called with the number of bytes sent.
     pub async fn append(
         &self,
         name: &str,
@@ -52,9 +52,13 @@ impl Client {
     ) -> Result<Appended, Error> {
         let request = self.action_request(name, "/append").await?;
         let request = self.with_precondition(request, name, precondition).await?;
+
+        // Pinning hashes a local file first, so that the upload fails if the file changes.
         let meter = Meter::default();
         let request = request.content(&content.pinned().await?, &meter);
         let answer = meter.report(progress, self.call(request)).await.map_err(Content::explain)?;
+
+        // Verify that the server has appended all of the bytes, and to this file.
         let appended: Appended = answer.json()?;
         check_name(&answer, &appended.name, name)?;
         if appended.added != content.size() {
@@ -81,8 +85,8 @@ impl Client {
         self.copy_version(from, None, to, attributes, precondition).await
     }
 
-    /// Does what [`copy`](Self::copy) does, provided that the file has this `version`, if one is
-    /// given. An older server refuses a version with `needs_upgrade`.
+    /// Does what [`copy`](Self::copy) does, but if `version` is given, fails unless the source
+    /// has that version. An older server refuses such a request with `needs_upgrade`.
     pub(super) async fn copy_version(
         &self,
         from: &str,
@@ -100,6 +104,8 @@ impl Client {
         let target = with_attributes(&target, attributes.unwrap_or(&Attributes::default()))?;
         let request = self.create_request(Method::POST, &target, precondition)?;
 
+        // While the request is pending, find out the size of the source. The request extends its
+        // timeout according to `reused_bytes`.
         let reused_bytes = request.reused_bytes.clone();
         tokio::select! {
             biased;
@@ -134,6 +140,7 @@ impl Client {
         self.write(self.with_precondition(request, name, precondition).await?, name).await
     }
 
+    /// Sends a change to the file `name`, and returns the file's new metadata from the response.
     async fn write(&self, request: Request, name: &str) -> Result<FileInfo, Error> {
         let answer = self.call_recent_route(request).await?;
         let written: FileInfo = answer.json()?;
@@ -154,7 +161,7 @@ impl Client {
     /// Renames a file, and atomically replaces any file that has the new name.
     ///
     /// # Errors
-    /// See [`Error`]. Refused if the other file changes again and again until the client's timeout.
+    /// See [`Error`]. Refused if the file `to` keeps changing until the client's timeout.
     pub async fn rename_over(
         &self,
         name: &str,
@@ -163,29 +170,30 @@ impl Client {
     ) -> Result<Renamed, Error> {
         // The server replaces a file only if the request names that file's version. So after a
         // conflict, look up the current version of `to`, and try again.
-        let mut new_name = json!({ "to": to });
+        let mut body = json!({ "to": to });
         let began = Instant::now();
         loop {
-            let renamed = self.send_rename(name, &new_name, precondition).await;
+            let renamed = self.send_rename(name, &body, precondition).await;
             let conflicts = ["name_exists", "precondition_failed"];
             if !renamed.as_ref().is_err_and(|error| conflicts.contains(&error.code())) {
                 return renamed;
             }
-            let replaced = match self.stat(to, None, Consistency::Linearizable).await {
+
+            let version_to_replace = match self.stat(to, None, Consistency::Linearizable).await {
                 Ok(file) => json!(file.version()),
                 Err(error) if error.code() == "no_such_file" => Value::Null,
                 Err(error) => return Err(error),
             };
             // If that version was already in the request, the conflict has another cause.
-            if new_name["replace"] == replaced || began.elapsed() >= self.timeout {
+            if body["replace"] == version_to_replace || began.elapsed() >= self.timeout {
                 return renamed;
             }
-            new_name["replace"] = replaced;
+            body["replace"] = version_to_replace;
         }
     }
 
-    /// Renames a folder: all files whose names begin with `folder/`, at once. There may be a folder
-    /// `to` already, but no file may have one of the new names. Returns the log index.
+    /// Atomically renames all files whose names begin with `folder/`. The folder `to` may exist
+    /// already, but no file may have one of the new names. Returns the log index of the change.
     pub async fn rename_folder(&self, folder: &str, to: &str) -> Result<u64, Error> {
         let request = self.change_request(Method::POST, target(folder, "/rename")?);
         self.change(request.json(&json!({ "to": to, "folder": true }))).await
@@ -194,12 +202,12 @@ impl Client {
     async fn send_rename(
         &self,
         name: &str,
-        new_name: &Value,
+        body: &Value,
         precondition: Precondition,
     ) -> Result<Renamed, Error> {
         let request = self.action_request(name, "/rename").await?;
         let request = self.with_precondition(request, name, precondition).await?;
-        let answer = self.call(request.json(new_name)).await?;
+        let answer = self.call(request.json(body)).await?;
         let renamed: Renamed = answer.json()?;
         check_name(&answer, &renamed.from, name)?;
         Ok(renamed)
@@ -215,12 +223,13 @@ impl Client {
     /// Atomically deletes up to 1,000 files. This works even if the disks are full.
     ///
     /// # Errors
-    /// See [`Error`]. It needs feature level 3. A missing file is no error.
+    /// See [`Error`]. It needs feature level 3. A missing file is not an error.
     pub async fn delete_each(&self, names: &[String]) -> Result<Deleted, Error> {
         self.send_deletions(Names { names: names.to_vec(), s3_etags: None, versions: None }).await
     }
 
-    /// Deletes up to 1,000 listed files in one step, except those that have changed since.
+    /// Deletes up to 1,000 files from a listing in one step. A file that has changed since it was
+    /// listed is kept.
     ///
     /// The files are normally compared by the S3 ETags that derive from their versions. However, a
     /// file can have an explicit S3 ETag, which stays the same when the file is uploaded again. If
@@ -229,14 +238,16 @@ impl Client {
     ///
     /// # Errors
     /// Fails for the same reasons as [`delete_each`](Self::delete_each). Servers up to release
-    /// 0.1.0 (2026-12-26) refuse it. `precondition_failed` if all files stay because one has
-    /// changed.
+    /// 0.1.0 (2026-12-26) refuse the request. Fails with `precondition_failed` if no file is
+    /// deleted because one has changed.
     pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
-        let each = |text: fn(&FileInfo) -> String| files.iter().map(|it| text(&it.file)).collect();
-        let mut versions = Some(each(FileInfo::version));
+        // The request has parallel lists, each with one string per file.
+        let list_of =
+            |field: fn(&FileInfo) -> String| files.iter().map(|it| field(&it.file)).collect();
+        let mut versions = Some(list_of(FileInfo::version));
         let mut s3_etags = None;
         if files.iter().all(|it| it.attributes.etag.is_none()) {
-            s3_etags = Some(each(|it| format!("{}-{}", it.uuid.simple(), it.revision)));
+            s3_etags = Some(list_of(|it| format!("{}-{}", it.uuid.simple(), it.revision)));
         }
         if is_on(Bug::DeletesByS3Etag) {
             let etags = files.iter().map(|FileDetails { file, attributes, .. }| {
@@ -246,7 +257,8 @@ impl Client {
             s3_etags = Some(etags.collect());
             versions = None;
         }
-        self.send_deletions(Names { names: each(|it| it.name.clone()), s3_etags, versions }).await
+        self.send_deletions(Names { names: list_of(|it| it.name.clone()), s3_etags, versions })
+            .await
     }
 
     async fn send_deletions(&self, files: Names) -> Result<Deleted, Error> {
@@ -289,8 +301,8 @@ impl Client {
         self.describe(name, at, consistency, false).await
     }
 
-    /// Returns what [`details`](Self::details) does, and who has made the last change, if that is
-    /// known.
+    /// Returns the metadata of a file like [`details`](Self::details), with the author of its last
+    /// change if that is known.
     pub async fn details_with_author(
         &self,
         name: &str,
@@ -323,9 +335,10 @@ impl Client {
         Ok(stat)
     }
 
-    /// Returns the total size of the files whose names begin with `prefix`, however many there are.
-    /// With `after`, also returns a page of subfolders with their sizes: pass an empty string at
-    /// first, and then the `next` of each result.
+    /// Returns the total size of all files whose names begin with `prefix`.
+    ///
+    /// If `after` is given, the result also has one page of subfolders with their sizes. Pass an
+    /// empty string for the first page, and the previous result's `next` for each further page.
     pub async fn folder_size(
         &self,
         prefix: &str,
@@ -343,21 +356,25 @@ impl Client {
     /// Builds a request that changes a file, with this client's fencing token if it has one.
     pub(super) fn change_request(&self, method: Method, target: String) -> Request {
         let Some(token) = self.fence else { return Request::keyed(method, target) };
-        // A server that predates locks would ignore the header, but rejects this parameter.
+        // The token travels in a header. A server that predates locks would ignore that header, and
+        // apply the change without fencing. Add a parameter too, because such a server rejects
+        // unknown parameters.
         let target = with_query(&target, &[("fenced", Some("true".to_owned()))]);
         Request::keyed(method, target).if_lock(token)
     }
 
-    /// A request for an action on a file.
+    /// Builds the request for an action on a file. `action` is a path suffix, such as `/append`.
     async fn action_request(&self, name: &str, action: &str) -> Result<Request, Error> {
         if name.ends_with('/') {
-            // The path contains `//`. A proxy that merges slashes would direct the action at
-            // another file, so check first that the name reaches the server unchanged.
+            // For the name `a/`, the path ends in `a//append`. A proxy that merges slashes would
+            // direct the action at the file `a` instead. So read the metadata first, which fails
+            // unless the name reaches the server unchanged.
             self.stat(name, None, Consistency::Linearizable).await?;
         }
         Ok(self.change_request(Method::POST, target(name, action)?))
     }
 
+    /// Adds the header that makes a request for the file `name` conditional.
     async fn with_precondition(
         &self,
         request: Request,
@@ -369,7 +386,7 @@ impl Client {
             Precondition::Absent => return Ok(request.header(IF_NONE_MATCH, "*")),
             Precondition::Version(uuid, revision) => (uuid, revision),
             Precondition::Revision(revision) => {
-                // An ETag needs the uuid, too: that of the file that has the name now.
+                // An ETag consists of a UUID and a revision, so look up the file's current UUID.
                 let file = self.stat(name, None, Consistency::Linearizable).await?;
                 (file.uuid, revision)
             }
@@ -378,7 +395,8 @@ impl Client {
     }
 }
 
-/// The target of a request for a file, or for an `action` on it.
+/// Returns the URL path and query for the file `name`. `action` is a suffix such as `/stat`, or is
+/// empty for the file itself.
 pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
     Ok(file_target(valid_name(name)?, action))
 }
@@ -399,7 +417,7 @@ pub(super) fn valid_name(name: &str) -> Result<&str, Error> {
     }
 }
 
-/// Checks that an answer is about the file that was named.
+/// Checks that the file name `found` in a response is the name `wanted` that was requested.
 pub(super) fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(), Error> {
     if found == wanted {
         return Ok(());
@@ -417,10 +435,12 @@ pub(super) fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(
 /// If the attributes are invalid.
 pub(super) fn with_attributes(target: &str, attributes: &Attributes) -> Result<String, Error> {
     attributes.check().map_err(|refusal| Error::InvalidRequest(refusal.to_string()))?;
-    let add = |target: String, (name, value): (String, String)| {
-        with_query(&target, &[(&encode(&name), Some(value))])
-    };
-    Ok(to_parameters(attributes).into_iter().fold(target.to_owned(), add))
+
+    let mut target = target.to_owned();
+    for (name, value) in to_parameters(attributes) {
+        target = with_query(&target, &[(&encode(&name), Some(value))]);
+    }
+    Ok(target)
 }
 
 #[cfg(test)]

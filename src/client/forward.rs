@@ -13,7 +13,7 @@ use super::error::Error;
 use crate::call::request::Request;
 use crate::transport::body::Meter;
 
-/// A request whose response is JSON, or empty.
+/// An HTTP request to forward to the cluster. Its response must be JSON, or have no body.
 #[derive(Debug)]
 pub struct Forwarded<'a> {
     /// The HTTP method.
@@ -28,7 +28,7 @@ pub struct Forwarded<'a> {
     pub is_json: bool,
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] for jangada's own crates. They are not part of the public API.
 #[ext(ClientForwardExt)]
 pub impl Client {
     /// Sends the request, and returns the status and the body of a successful response.

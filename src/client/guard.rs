@@ -36,7 +36,8 @@ use crate::transport::probe;
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
     keeper: Arc<Keeper>,
-    /// Tells the task to end without a release.
+    /// A message makes the renewal task end without releasing the lock. Dropping this sender
+    /// without a message makes the task release the lock.
     abandon: oneshot::Sender<()>,
 }
 
@@ -50,14 +51,17 @@ struct Keeper {
 
 #[derive(Clone, Copy)]
 struct State {
+    /// When the lock counts as lost, unless a renewal is confirmed before.
     deadline: Instant,
+    /// Why the lock was lost, once the renewal task has noticed the loss.
     loss: Option<Loss>,
 }
 
 /// How long a lock is held before the task starts to watch for its deletion. Most locks are
 /// released sooner, which saves the request.
 const WATCH_AFTER: Duration = Duration::from_millis(100);
-/// The pause after a watch has failed. Meanwhile, renewals notice a deletion.
+/// The pause before a failed request that watches for the lock's deletion is repeated. The pause
+/// can be long, because the next renewal also detects a deletion.
 const WATCH_PAUSE: Duration = Duration::from_secs(5);
 /// The pause after a renewal has failed at one server, while another has not answered yet.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(20);
@@ -71,23 +75,23 @@ impl Lock {
         Self { keeper, abandon }
     }
 
-    /// The name of the lock, and of its file.
+    /// Returns the name of the lock, which is also the name of the file that represents it.
     pub fn name(&self) -> &str {
         &self.keeper.name
     }
 
-    /// The fencing token, for [`Client::if_lock`].
+    /// Returns the fencing token, for [`Client::if_lock`].
     pub fn token(&self) -> LockToken {
         self.keeper.token
     }
 
-    /// The time at which the lock counts as lost, unless it is renewed first. As a safety margin,
-    /// this is a tenth of the TTL before the cluster can expire the lock.
+    /// Returns the time at which the lock counts as lost, unless it is renewed first. As a safety
+    /// margin, this is a tenth of the TTL before the cluster can expire the lock.
     pub fn deadline(&self) -> Instant {
         self.keeper.state.borrow().deadline
     }
 
-    /// Whether the lock is still held, as far as this program knows.
+    /// Returns whether the lock is still held, as far as this program knows.
     pub fn is_held(&self) -> bool {
         self.keeper.state.borrow().loss().is_none()
     }
@@ -110,15 +114,16 @@ impl Lock {
 
     /// Stops renewing the lock, and leaves it to expire.
     pub fn abandon(self) {
-        // Fails if the lock is lost, and the task has ended.
+        // Sending fails only if the task has already ended, so that there is nothing to stop.
         let _ = self.abandon.send(());
     }
 }
 
-/// The methods of [`Lock`] that are for the other crates, and not for programs.
+/// Methods of [`Lock`] for jangada's own crates. They are not part of the public API.
 #[ext(LockExt)]
 pub impl Lock {
-    /// Waits for a deadline that is later than `known`, or for the loss.
+    /// Waits until a renewal has moved the lock's deadline past `known`, and returns the new
+    /// deadline. Returns the reason for the loss if the lock is lost first.
     async fn renewed_beyond(&self, known: Instant) -> Result<Instant, Loss> {
         self.keeper.renewed_beyond(known).await
     }
@@ -128,7 +133,8 @@ impl State {
     /// Returns why the lock is lost, or `None` if it is still held. This checks the deadline
     /// itself, because the renewal task may be delayed, or its runtime may have shut down.
     fn loss(&self) -> Option<Loss> {
-        self.loss.or((Instant::now() >= self.deadline).then_some(Loss::Unconfirmed))
+        let is_overdue = Instant::now() >= self.deadline;
+        if self.loss.is_none() && is_overdue { Some(Loss::Unconfirmed) } else { self.loss }
     }
 
     /// Extends the deadline, unless the lock is already lost. Another thread may have seen the
@@ -141,6 +147,7 @@ impl State {
 }
 
 impl Keeper {
+    /// Waits until the lock is lost, and returns the reason.
     async fn lost(&self) -> Loss {
         loop {
             let known = self.state.borrow().deadline;
@@ -150,6 +157,7 @@ impl Keeper {
         }
     }
 
+    /// Waits until the deadline is later than `known`, and returns it. Fails if the lock is lost.
     async fn renewed_beyond(&self, known: Instant) -> Result<Instant, Loss> {
         let mut states = self.state.subscribe();
         loop {
@@ -171,22 +179,25 @@ impl Keeper {
     /// The body of the renewal task. `abandoned` receives a message if the guard is abandoned, and
     /// closes if the guard is dropped.
     async fn run(self: Arc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
-        // Keep this timeout short, so that several servers can be tried before the deadline.
-        let silence_timeout =
-            probe::PROMPT.min(tenure.deadline().duration_since(tenure.renew_at()) / 6);
-        let confirmed = |new: Tenure| self.state.send_modify(|it| it.extend(new.deadline()));
+        // A renewal waits `hedge_delay` for one server before it asks the next server, too. Keep
+        // the delay short, so that several servers can be tried before the deadline.
+        let time_for_renewal = tenure.deadline().duration_since(tenure.renew_at());
+        let hedge_delay = probe::PROMPT.min(time_for_renewal / 6);
+        let on_renewed = |new: Tenure| self.state.send_modify(|it| it.extend(new.deadline()));
 
         // Renew the lock until it is lost, and then tell the guard.
         let keep = async {
             let loss = tokio::select! {
                 biased;
-                loss = tenure.keep(|| self.renew(silence_timeout), confirmed) => loss,
+                loss = tenure.keep(|| self.renew(hedge_delay), on_renewed) => loss,
                 () = self.until_gone() => Loss::Gone,
                 loss = self.lost() => loss,
             };
             self.state.send_modify(|it| it.loss = Some(loss));
-            // The lock may still exist, but must not be released before the program has stopped its
-            // work.
+
+            // Unless the cluster has reported the lock as gone, it may still exist. Releasing it
+            // now would let another client in while this program may still be working. So stay
+            // pending, and leave the release to the dropping of the guard.
             if loss != Loss::Gone {
                 pending::<()>().await;
             }
@@ -196,7 +207,7 @@ impl Keeper {
         // is left to expire.
         let is_dropped = tokio::select! {
             biased;
-            told = &mut abandoned => told.is_err(),
+            message = &mut abandoned => message.is_err(),
             () = keep => false,
         };
         if is_dropped && let Err(error) = self.release().await {
@@ -207,10 +218,11 @@ impl Keeper {
         }
     }
 
-    /// Renews the lock with hedged requests. A server that is silent for `silence_timeout` may
-    /// hang, or the whole cluster may be slow. The request is therefore left running while the next
-    /// server is asked too, and the first answer counts.
-    async fn renew(self: &Arc<Self>, silence_timeout: Duration) -> Renewal {
+    /// Renews the lock with hedged requests. A server that has not answered within `hedge_delay`
+    /// may hang, or the whole cluster may be slow. The request is therefore left running while the
+    /// next server is asked too, and the first answer counts.
+    async fn renew(self: &Arc<Self>, hedge_delay: Duration) -> Renewal {
+        // The indices of the servers at which no attempt is running.
         let mut idle = VecDeque::from_iter(self.client.servers());
         let mut attempts = JoinSet::new();
         loop {
@@ -219,8 +231,8 @@ impl Keeper {
                 attempts.spawn(async move { (server, this.renew_at(server).await) });
             }
 
-            let Ok(Some(Ok((server, outcome)))) =
-                timeout(silence_timeout, attempts.join_next()).await
+            // Wait for any attempt to finish. If none does in time, start another one.
+            let Ok(Some(Ok((server, outcome)))) = timeout(hedge_delay, attempts.join_next()).await
             else {
                 continue;
             };
@@ -243,6 +255,7 @@ impl Keeper {
         }
     }
 
+    /// Sends one renewal to the server with this index, without retries.
     async fn renew_at(&self, server: usize) -> Result<(), Error> {
         let request = Request::idempotent(RENEW).if_lock(self.token);
         let answer = self.client.call_once(&self.client.endpoint(server), request).await;
@@ -255,6 +268,7 @@ impl Keeper {
     /// Completes when the cluster reports that the lock no longer exists.
     async fn until_gone(&self) {
         sleep(WATCH_AFTER).await;
+        // Each watch occupies a connection, so only a limited number of locks is watched at a time.
         let _permit = self.client.watched_locks().acquire().await;
         while let Err(error) = self.client.until_gone(&self.name, self.token).await {
             log::debug!("the lock `{}` cannot be watched: {error}", self.name);

@@ -17,7 +17,7 @@ impl Client {
         self.call(Request::keyed(Method::POST, KEYS).json(key)).await?.json()
     }
 
-    /// All access keys, sorted by name.
+    /// Returns all access keys, sorted by name.
     pub async fn keys(&self) -> Result<Vec<AccessKey>, Error> {
         Ok(self.call(Request::get(KEYS)).await?.json::<AccessKeys>()?.keys)
     }

@@ -15,7 +15,7 @@ const LEVEL: &str = "/v1/cluster/level";
 const TOO_OLD: &str = "no_such_route";
 
 impl Client {
-    /// The feature level that each configured server reports, or the error from asking it.
+    /// Returns the feature level that each configured server reports, or the error from asking it.
     pub async fn levels(&self) -> Vec<(Endpoint, Result<ClusterLevel, Error>)> {
         self.ask_all(|endpoint| async move {
             match self.call_once(&endpoint, Request::get(LEVEL)).await {
@@ -29,16 +29,18 @@ impl Client {
         .await
     }
 
-    /// The feature level, as reported by the best-informed of the configured servers.
+    /// Returns the feature level, as reported by the best-informed of the configured servers.
     pub async fn level(&self) -> Result<ClusterLevel, Error> {
         // Prefer the highest level, then the newest server, then the one connected to most members.
-        let knowledge = |it: &ClusterLevel| {
-            (it.level, it.understands, it.members.iter().filter(|it| it.connected).count())
+        let rank = |report: &ClusterLevel| {
+            let connected = report.members.iter().filter(|member| member.connected).count();
+            (report.level, report.understands, connected)
         };
         let answers = self.levels().await.into_iter().filter_map(|(_, answer)| answer.ok());
-        match answers.max_by_key(knowledge) {
+        match answers.max_by_key(rank) {
             Some(level) => Ok(level),
-            // No server has answered. An ordinary request retries, and explains its failure.
+            // No server has answered its single attempt. Fall back to a request with retries, which
+            // either succeeds or returns an error that explains the outage.
             None => self.call(Request::get(LEVEL)).await?.json(),
         }
     }
@@ -49,6 +51,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]. Refused while members are unreachable or behind; the error names them.
     pub async fn raise_level(&self, level: u32) -> Result<(), Error> {
+        // Try the servers in turn, until one is new enough to know the route.
         for _ in self.endpoints() {
             let request = Request::idempotent("/v1/cluster/upgrade").json(&NewLevel { level });
             match self.call(request).await {
@@ -66,7 +69,7 @@ impl Client {
         self.call(request).await.map_err(|error| match &error {
             Error::Refused(Refusal { code, detail, .. })
                 if code == TOO_OLD
-                    || code == "bad_parameter" && detail.contains("unknown field") =>
+                    || (code == "bad_parameter" && detail.contains("unknown field")) =>
             {
                 let detail = "the server runs an older version that does not support this \
                               request: upgrade all servers, then run `jangada upgrade --raise`";
@@ -80,8 +83,9 @@ impl Client {
 /// Builds the report for a server that predates feature levels, and therefore is at level 1. The
 /// levels of the other members are unknown.
 fn of_old_server(status: &Status) -> ClusterLevel {
-    let members = status.members.iter();
-    let members =
-        members.map(|it| MemberLevel::new(it.id, (it.id == status.id).then_some(1), it.connected));
+    let members = status.members.iter().map(|member| {
+        let level = if member.id == status.id { Some(1) } else { None };
+        MemberLevel::new(member.id, level, member.connected)
+    });
     ClusterLevel::new(1, 1, members.collect())
 }

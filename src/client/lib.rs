@@ -43,9 +43,9 @@
 //! # }
 //! ```
 //!
-//! If the future of a change is dropped, the change may have been made, or may still be:
+//! If the future of a change is dropped, the change may have been applied, or may be applied later.
 //! [`Client::is_in_doubt`] says whether a server may have received it. docs/http.md describes the
-//! protocol, docs/client.md the commands that use this client.
+//! protocol, and docs/client.md describes the commands that use this client.
 
 #![forbid(unsafe_code)]
 
@@ -123,7 +123,7 @@ jangada_engine::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>)
 /// function works there, but blocks that runtime's thread, and has no actix system.
 ///
 /// # Panics
-/// If the system refuses a runtime.
+/// If the async runtime cannot be created.
 pub fn run<F: Future>(program: F) -> F::Output {
     let done = if is_in_runtime() {
         Background::get().map(|background| background.block_on(program))

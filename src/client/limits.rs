@@ -8,7 +8,7 @@ use super::error::Error;
 use crate::call::request::Request;
 
 impl Client {
-    /// The limits of the store, and how much of them is used.
+    /// Returns the limits of the store, and how much of them is used.
     pub async fn limits(&self) -> Result<StoreLimits, Error> {
         self.call_recent_route(Request::get(LIMITS)).await?.json()
     }

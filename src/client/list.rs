@@ -19,12 +19,13 @@ pub struct FileList<'a> {
     client: Client,
     lifetime: PhantomData<&'a Client>,
     prefix: String,
+    /// Whether files in subfolders are grouped into folders, instead of being listed.
     is_one_level: bool,
     consistency: Consistency,
     /// The next page starts after this name.
     after: Option<String>,
     is_finished: bool,
-    /// The log indices of the first page and of the latest one.
+    /// The log indices at which the first page and the latest page were read.
     indices: Option<(u64, u64)>,
 }
 
@@ -32,16 +33,17 @@ pub struct FileList<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ListPage {
-    /// The files, by name.
+    /// The files, sorted by name.
     pub files: Vec<FileDetails>,
-    /// In a list of one level, the folders by name. Each ends in `/`.
+    /// In a list of one level, the folders, sorted by name. Each ends in `/`.
     pub folders: Vec<String>,
 }
 
 impl Client {
-    /// Lists the files whose names begin with `prefix`, by name.
+    /// Lists the files whose names begin with `prefix`, sorted by name.
     pub fn list<'a>(&self, prefix: &str, consistency: Consistency) -> FileList<'a> {
         FileList {
+            // Fail if the cluster is bootstrapped again between two pages.
             client: self.in_one_cluster(),
             lifetime: PhantomData,
             prefix: prefix.to_owned(),
@@ -79,7 +81,8 @@ impl FileList<'_> {
         while !self.is_finished {
             let mut page = self.request_page(self.consistency).await?;
             // A stale listing may continue at a server that lags behind the previous one, or is
-            // still empty. Read the page again in that case.
+            // still empty. Repeat the request as a linearizable read in that case, so that the
+            // listing does not go back in time.
             if self.consistency == Consistency::Stale
                 && self.indices.is_some_and(|(_, latest)| page.index < latest)
             {
@@ -90,8 +93,9 @@ impl FileList<'_> {
             let first_index = self.indices.map_or(index, |(first, _)| first);
             self.indices = Some((first_index, index));
 
-            // The server may return names outside the prefix. The list ends once they sort after
-            // it.
+            // The server may return names that do not begin with the prefix, so filter them out.
+            // Names are sorted, so the list ends at the first such name that sorts after the
+            // prefix.
             let prefix = self.prefix.as_str();
             let is_past_prefix = |name: &str| name > prefix && !name.starts_with(prefix);
             self.is_finished =
@@ -133,7 +137,8 @@ impl FileList<'_> {
         Ok(all)
     }
 
-    /// The log indices of the first page and of the latest one, once there is one.
+    /// Returns the log indices at which the first page and the latest page were read, or `None`
+    /// before the first page.
     pub(super) fn indices(&self) -> Option<(u64, u64)> {
         self.indices
     }
@@ -160,14 +165,15 @@ fn check_page(page: &Page, after: Option<&str>) -> Result<(), String> {
 /// prefix. For `ab`, that is `aa` followed by the highest Unicode character.
 fn lower_bound(prefix: &str) -> Option<String> {
     let (last_start, last) = prefix.char_indices().next_back()?;
-    let lower = match u32::from(last) {
+    let previous = match u32::from(last) {
         // Skip the surrogate range, which has no characters.
         0xe000 => Some('\u{d7ff}'),
         code => code.checked_sub(1).and_then(char::from_u32),
     };
     let front = &prefix[..last_start];
-    Some(match lower {
-        Some(lower) => format!("{front}{lower}\u{10ffff}"),
+    Some(match previous {
+        Some(previous) => format!("{front}{previous}\u{10ffff}"),
+        // The last character is NUL, which has no predecessor.
         None => front.to_owned(),
     })
 }

@@ -17,8 +17,9 @@ use super::guard::Lock;
 use crate::api::{Holder, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW, encode_path};
 use crate::call::request::{Request, with_query};
 
-/// The longest wait of one request. It is below the one-minute timeout of typical proxies.
-const ROUND: Duration = Duration::from_secs(50);
+/// How long one request may wait at a server for a lock or its holder. A longer wait is split into
+/// several requests, to stay below the one-minute timeout of typical proxies.
+const LONG_POLL: Duration = Duration::from_secs(50);
 
 impl Client {
     /// Acquires a lock, which can also serve as a leader election, and keeps it until it is
@@ -41,8 +42,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// See [`Error`]: `lock_held` if the wait is over, and `name_exists` if a file without a time
-    /// to live has the name.
+    /// See [`Error`]: `lock_held` if another client still holds the lock after `wait`, and
+    /// `name_exists` if a file without a time to live has the name.
     pub async fn lock(
         &self,
         name: &str,
@@ -77,13 +78,16 @@ impl Client {
         }
     }
 
-    /// Returns the holders of the locks whose names begin with `prefix`, by name.
+    /// Returns the holders of the locks whose names begin with `prefix`, sorted by name.
     pub async fn holders(&self, prefix: &str) -> Result<Vec<Holder>, Error> {
         let mut list = self.list(prefix, Consistency::Linearizable);
         let mut holders = Vec::new();
         while let Some(page) = list.next_page().await? {
             for lock in page.files.iter().filter(|it| it.ttl_ms.is_some()) {
-                holders.extend(self.holder(&lock.file.name).await?);
+                // The lock may have been released since it was listed.
+                if let Some(holder) = self.holder(&lock.file.name).await? {
+                    holders.push(holder);
+                }
             }
         }
         Ok(holders)
@@ -96,11 +100,14 @@ impl Client {
         if let Some(known) = known {
             client.until_gone(name, known).await?;
         }
-        let mut begun = known.is_some();
+
+        // Poll until the lock exists. Once a server has responded, the requests are marked as
+        // continuing, so that they are retried even while no server can be reached.
+        let mut was_answered = known.is_some();
         loop {
-            let request = Request::get(target(name)?).waiting(ROUND).continuing(begun);
+            let request = Request::get(target(name)?).waiting(LONG_POLL).continuing(was_answered);
             match client.ask_holder(name, request).await {
-                Err(error) if error.code() == "no_such_file" => begun = true,
+                Err(error) if error.code() == "no_such_file" => was_answered = true,
                 holder => return holder,
             }
         }
@@ -109,9 +116,10 @@ impl Client {
     /// Waits until the lock `name` is no longer held with this token.
     pub(super) async fn until_gone(&self, name: &str, token: LockToken) -> Result<(), Error> {
         loop {
-            let request = Request::get(target(name)?).if_lock(token).waiting(ROUND);
+            let request = Request::get(target(name)?).if_lock(token).waiting(LONG_POLL);
             match self.ask_holder(name, request.continuing(true)).await {
                 Err(error) if error.code() == "lock_lost" => return Ok(()),
+                // A success means that the token still holds the lock, so poll again.
                 holder => holder?,
             };
         }
@@ -129,40 +137,45 @@ impl Client {
     ) -> Result<Lock, Error> {
         validate_value_and_ttl(value, ttl)?;
         let ttl_parameter = ("ttl", Some(format!("{}ns", ttl.as_nanos())));
-        let replace = ("replace", replace.then(|| "true".to_owned()));
-        let target = with_query(&target(name)?, &[ttl_parameter, replace]);
+        let replace_parameter = ("replace", replace.then(|| "true".to_owned()));
+        let target = with_query(&target(name)?, &[ttl_parameter, replace_parameter]);
 
         // A long wait takes several requests, because proxies time out. The lock is also requested
         // again if it has expired before the client could confirm it.
         let client = self.for_locks();
         let began = Instant::now();
-        let mut begun = false;
+        let mut was_answered = false;
         loop {
             let sent = Instant::now();
             let left = wait.saturating_sub(began.elapsed());
-            let mut request = Request::keyed(Method::PUT, &target).text(value).continuing(begun);
+            let mut request =
+                Request::keyed(Method::PUT, &target).text(value).continuing(was_answered);
             if let Some(fence) = self.fence {
                 request = request.if_lock(fence);
             }
-            match client.ask_holder(name, request.waiting(left.min(ROUND))).await {
+            match client.ask_holder(name, request.waiting(left.min(LONG_POLL))).await {
                 Ok(Holder { token, .. }) => {
                     let confirmed = client.confirm_tenure(token, ttl, sent).await;
                     if let Some(tenure) = confirmed.map_err(outage_as_unknown)? {
                         return Ok(Lock::new(client, name, token, tenure));
                     }
                 }
-                Err(error) if error.code() == "lock_held" && left > ROUND => {}
+                // This request's wait has ended, but the caller's has not.
+                Err(error) if error.code() == "lock_held" && left > LONG_POLL => {}
                 Err(error) => return Err(error),
             }
-            begun = true;
+
+            // A server has responded, so retry further requests even while none can be reached.
+            was_answered = true;
         }
     }
 
     /// Returns the tenure of a lock that was requested at `sent`, which says how long the lock is
     /// certainly held. Returns `None` if the lock has already expired.
     ///
-    /// The client must assume that the TTL started at `sent`. After a long wait, little or nothing
-    /// of that time is left, so the lock is renewed first.
+    /// The client cannot know when the server granted the lock, so it must assume that the TTL
+    /// started at `sent`. If the request has waited for long, little or nothing of the TTL is left
+    /// by that count. The lock is then renewed first, until a renewal is confirmed in time.
     async fn confirm_tenure(
         &self,
         token: LockToken,
@@ -172,17 +185,19 @@ impl Client {
         let mut tenure = Tenure::new(ttl, sent);
         let mut is_usable = tenure.is_fresh();
         while !is_usable {
-            let sent = Instant::now();
+            let renewal_sent = Instant::now();
             match self.call(Request::idempotent(RENEW).if_lock(token).continuing(true)).await {
                 Err(error) if error.code() == "lock_lost" => return Ok(None),
                 answer => answer?.without_content()?,
             }
-            tenure.confirm(sent);
+            tenure.confirm(renewal_sent);
             is_usable = Instant::now() < tenure.deadline();
         }
         Ok(Some(tenure))
     }
 
+    /// Sends a request that reads or acquires the lock `name`, and returns the holder from the
+    /// response.
     async fn ask_holder(&self, name: &str, request: Request) -> Result<Holder, Error> {
         let answer = self.call(request).await.map_err(|error| match error {
             Error::Refused(refusal) if refusal.code == "no_such_route" => {
@@ -202,10 +217,11 @@ impl Client {
 /// Converts an outage after a lock was granted into `Error::Unknown`. Other outage errors promise
 /// that nothing was changed, which would be false here.
 fn outage_as_unknown(error: Error) -> Error {
-    let denies_change = error.is_outage() && !matches!(error, Error::Unknown(_));
-    error.or_unknown(denies_change)
+    let promises_no_change = error.is_outage() && !matches!(error, Error::Unknown(_));
+    error.or_unknown(promises_no_change)
 }
 
+/// Returns the request path for a lock. Fails if the name is invalid.
 fn target(name: &str) -> Result<String, Error> {
     Ok(format!("{LOCKS}{}", encode_path(valid_name(name)?)))
 }

@@ -8,8 +8,8 @@ use crate::call::answer::Answer;
 use crate::call::request::Request;
 
 impl Client {
-    /// The active version of a cluster's custom state machine, and the version that each member
-    /// runs.
+    /// Returns the active version of a cluster's custom state machine, and the version that each
+    /// member runs.
     ///
     /// # Errors
     /// See [`Error`]. Refused if the cluster is a file store, and with `needs_upgrade` if no node

@@ -1,5 +1,8 @@
 //! Discovers all members of a cluster from any one of them, and drives the addition of a new member
 //! to completion.
+//!
+//! The members and their endpoints make up a `Roster`. A *checkup* is a server's health report,
+//! which `jangada doctor` evaluates.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +18,9 @@ use crate::call::request::Request;
 pub(super) struct Roster {
     /// The most up-to-date status that any server has reported.
     pub(super) status: Status,
-    /// The members that have a known address, with the endpoints at which to ask them.
+    /// The ID and the endpoint of each member that has a known address.
     pub(super) endpoints: Vec<(u64, Endpoint)>,
-    /// The servers of the cluster that have answered, and are not members.
+    /// The IDs of the servers that have answered and belong to this cluster, but are not members.
     pub(super) outsiders: Vec<u64>,
     /// The client's endpoints that have not answered.
     pub(super) silent: Vec<Endpoint>,
@@ -35,23 +38,25 @@ impl Client {
             }
         }
         if answers.is_empty() {
-            // An ordinary request retries, and explains its failure.
+            // No server has answered its single attempt. Fall back to a request with retries, which
+            // either succeeds or returns an error that explains the outage.
             let answer = self.call(Request::get(super::cluster::CLUSTER)).await?;
             answers.push((answer.endpoint.clone(), answer.json()?));
         }
 
-        // Sort the most reliable status first. An empty server that has not heard from a leader
+        // Sort the most reliable status first. The least reliable comes from a server that has
+        // started with an empty disk (`recovering`) and knows no leader, because such a server
         // knows only the initial members.
-        answers.sort_by_key(|(_, it)| {
-            let knows_leader = it.leader.is_some();
-            let is_informed = knows_leader || !it.recovering;
-            let is_leader = it.leader == Some(it.id);
+        answers.sort_by_key(|(_, status)| {
+            let knows_leader = status.leader.is_some();
+            let is_informed = knows_leader || !status.recovering;
+            let is_leader = status.leader == Some(status.id);
             std::cmp::Reverse((
                 is_informed,
-                it.term,
+                status.term,
                 knows_leader,
                 is_leader,
-                it.configuration_index,
+                status.configuration_index,
             ))
         });
         let (source, status) = &answers[0];
@@ -74,18 +79,20 @@ impl Client {
             if is_shared {
                 return None;
             }
-            Some((member.id, source.sibling(member.http.as_ref()?)?))
+            let address = member.http.as_ref()?;
+            Some((member.id, source.sibling(address)?))
         };
-        let is_outsider = |it: &&Status| {
-            it.cluster == status.cluster && status.members.iter().all(|member| member.id != it.id)
-        };
+
+        let mut outsiders = Vec::new();
+        for (_, other) in &answers {
+            let is_member = status.members.iter().any(|member| member.id == other.id);
+            if other.cluster == status.cluster && !is_member {
+                outsiders.push(other.id);
+            }
+        }
+
         Ok(Roster {
-            outsiders: answers
-                .iter()
-                .map(|(_, it)| it)
-                .filter(is_outsider)
-                .map(|it| it.id)
-                .collect(),
+            outsiders,
             endpoints: status.members.iter().filter_map(endpoint_of).collect(),
             status: status.clone(),
             silent,
@@ -107,7 +114,8 @@ fn with_presumed_members(status: &Status, answers: &[(Endpoint, Status)]) -> Sta
     let mut status = status.clone();
     let of_cluster = answers.iter().filter(|(_, other)| other.cluster == status.cluster);
     let ids = BTreeSet::from_iter(of_cluster.map(|(_, other)| other.id));
-    // A single such server is more likely a new one that waits to be added.
+    // Presume nothing if only one server has responded. It is more likely a new server that waits
+    // to be added than a voter that has lost its disk.
     if !status.members.is_empty() || status.leader.is_some() || ids.len() < 2 {
         return status;
     }
@@ -128,10 +136,11 @@ fn with_presumed_members(status: &Status, answers: &[(Endpoint, Status)]) -> Sta
     status
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] for jangada's own crates. They are not part of the public API.
 #[ext(ClientMembersExt)]
 pub impl Client {
-    /// Returns the checkup of the leader, even if that is not among the endpoints.
+    /// Returns the checkup of the leader, even if the leader is not among the client's endpoints.
+    /// Returns `None` if there is no leader, its address is unknown, or it is too old for checkups.
     async fn checkup_of_leader(&self) -> Result<Option<Checkup>, Error> {
         let Roster { status, endpoints, .. } = self.roster().await?;
         let Some((_, leader)) = endpoints.iter().find(|(id, _)| Some(*id) == status.leader) else {
@@ -157,7 +166,8 @@ pub impl Client {
     }
 
     /// Takes the next step towards making `new` a voter, in place of `old` if that is given.
-    /// Returns what to wait for before the next call, or `None` if the change is complete.
+    /// The caller repeats the call until it returns `None`, which means that the change is
+    /// complete. Until then, the result is a message that says what the change is waiting for.
     ///
     /// The membership does not change until the new server is running and reachable. Otherwise a
     /// wrong address would block all further changes.
@@ -175,13 +185,17 @@ pub impl Client {
         let mut voters: Vec<_> = planned.map(|member| member.id).collect();
         if voters.contains(&new) && old.is_none_or(|old| !voters.contains(&old)) {
             let is_complete = !status.changing && status.commit_index >= status.configuration_index;
-            return Ok((!is_complete).then(|| format!("S{new} is catching up")));
+            if is_complete {
+                return Ok(None);
+            }
+            return Ok(Some(format!("S{new} is catching up")));
         }
 
         // Wait until the new server is connected.
         Self::check_replacement(&status, old)?;
         let checkup = self.checkup().await?;
         if !checkup.connected.contains(&new) {
+            // Ask another server next time, because this one may be the only one not connected.
             self.skip_server();
             return Ok(Some(format!(
                 "S{new} has not connected yet, or cannot be reached at its address"

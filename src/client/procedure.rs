@@ -19,8 +19,9 @@ use crate::{Backup, RestoreReport};
 
 /// The name of each marker begins with this.
 pub const MARKER_PREFIX: &str = ".jangada-unfinished-";
-/// In the marker of a restore, this precedes the ID of its restore point.
+/// The separator in the name of a restore's marker, which is followed by the restore point's ID.
 const AT_POINT: &str = "-at-point-";
+/// The timeout of each request that writes or removes a record or a marker.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A multi-step command, which may have to be run several times until it succeeds.
@@ -30,8 +31,9 @@ pub struct Procedure {
 }
 
 impl Procedure {
-    /// All runs of the command must use the same `name`. The part before the first `.` describes
-    /// the command, as in `addition-of-a-server`.
+    /// Creates the handle of a procedure, without recording anything yet. All runs of the command
+    /// must use the same `name`. The part of the name before the first `.` describes the command,
+    /// as in `addition-of-a-server`.
     pub fn new(client: &Client, name: &str) -> Self {
         Self { client: client.with_timeout(TIMEOUT), record: Record::new(name) }
     }
@@ -40,26 +42,26 @@ impl Procedure {
     /// comes from the archive. The procedure's name depends only on the file names, so any later
     /// restore of the same names finishes it.
     pub fn of_restore(client: &Client, backup: &Backup, point: Option<&str>) -> Self {
-        let mut names = blake3::Hasher::new();
+        let mut hasher = blake3::Hasher::new();
         for file in &backup.files {
-            names.update(file.name.as_bytes());
-            names.update(&[0]);
+            hasher.update(file.name.as_bytes());
+            hasher.update(&[0]);
         }
 
         let count = backup.files.len();
-        let hash = &names.finalize().to_hex()[..6];
+        let hash = &hasher.finalize().to_hex()[..6];
         let mut this = Self::new(client, &format!("{RESTORE_PROCEDURE}-of-{count}-files.{hash}"));
         this.record.point = point.unwrap_or_default().to_owned();
         this
     }
 
-    /// Records that the command runs.
+    /// Records in the cluster that the command has started.
     pub async fn begin(&self) {
         self.record(0).await;
     }
 
     /// Finishes a restore if nothing was lost, and otherwise records the number of failures.
-    /// `other_failures` counts those that are not in `report`.
+    /// `other_failures` is the number of failures that `report` does not include.
     pub async fn end_restore(&self, report: &RestoreReport, other_failures: usize) {
         match report.losses_of_data() + other_failures {
             0 => self.finish().await,
@@ -74,9 +76,12 @@ impl Procedure {
         procedure.failures = failures;
         let recorded = self.send(ProcedureUpdate { procedure, is_finished: false }).await;
 
-        if matches!(recorded, Err(Error::Refused(_)))
-            && self.client.uploads(&self.marker()).await.is_ok_and(|it| it.is_empty())
-        {
+        if !matches!(recorded, Err(Error::Refused(_))) {
+            return;
+        }
+
+        let lacks_marker = self.client.uploads(&self.marker()).await.is_ok_and(|it| it.is_empty());
+        if lacks_marker {
             let mut marker = self.marker();
             if !self.record.point.is_empty() {
                 marker = format!("{marker}{AT_POINT}{}", self.record.point);
@@ -85,11 +90,13 @@ impl Procedure {
         }
     }
 
-    /// Removes the record and the marker, if there are any.
+    /// Removes the record and the marker, if there are any. Errors are ignored.
     pub async fn finish(&self) {
         _ = self.try_finish().await;
     }
 
+    /// Does what `finish` does, but returns errors. It is not an error if the cluster is too old
+    /// for one of the requests, or the token may not make it.
     pub(crate) async fn try_finish(&self) -> Result<(), Error> {
         let update = ProcedureUpdate { procedure: self.record.clone(), is_finished: true };
         if_available(self.send(update).await)?;
@@ -107,18 +114,18 @@ impl Procedure {
         self.client.call_recent_route(request.json(&update)).await?.without_content()
     }
 
-    /// The name of the marker, without the suffix for a restore point.
+    /// Returns the name of the marker, without the suffix for a restore point.
     fn marker(&self) -> String {
         format!("{MARKER_PREFIX}{}", subject_of(&self.record))
     }
 }
 
-/// Returns the part of a procedure's name that says what it does.
+/// Returns the part of a procedure's name before the first `.`, such as `restore-of-12-files`.
 pub(crate) fn subject_of(procedure: &Record) -> &str {
     procedure.name.split('.').next().unwrap_or_default()
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] for jangada's own crates. They are not part of the public API.
 #[ext(ClientProcedureExt)]
 pub impl Client {
     /// Returns the procedures that have a record or a marker, as far as this client may read them.
@@ -129,6 +136,7 @@ pub impl Client {
             all = answer.json::<ProcedureList>()?.procedures;
         }
 
+        // Convert each marker into a record, by parsing its name.
         for upload in if_available(self.uploads(MARKER_PREFIX).await)?.unwrap_or_default() {
             let rest = &upload.name[MARKER_PREFIX.len()..];
             let (name, point) = rest.split_once(AT_POINT).unwrap_or((rest, ""));

@@ -32,13 +32,15 @@ pub struct PutOptions {
     pub attributes: Attributes,
     /// The content type to use if `attributes` has none. A cluster that stores no types ignores it.
     pub guessed_type: Option<String>,
-    /// A larger content is sent in parts of this size, 64 MiB by default. It is rounded up to whole
-    /// MiB, and so that there are at most 10,000 parts.
+    /// The size of the parts of a multipart upload, 64 MiB by default. A content that fits into one
+    /// part is sent in a single request. The size is rounded up to whole MiB, and is raised if
+    /// there would be more than 10,000 parts.
     pub part_bytes: u64,
     /// If not empty, forces a multipart upload with exactly these parts. Their sizes must add up to
     /// the size of the content.
     pub(crate) layout: Vec<FilePart>,
-    /// The mark for the upload ID. By default it is derived from the name, the size and the first
+    /// The fingerprint that is embedded in the upload ID, so that a later call can recognize and
+    /// resume the upload. By default it is derived from the name, the size and the first
     /// part.
     pub(crate) mark: Option<Mark>,
 }
@@ -61,19 +63,22 @@ impl Default for PutOptions {
 }
 
 impl PutOptions {
-    /// The size of the parts for a content of this size.
+    /// Returns the size of a full part, for a content of `size` bytes.
     fn part_bytes_for(&self, size: u64) -> u64 {
-        let least = size.div_ceil(MAX_PARTS as u64);
-        self.part_bytes.min(size).max(least).max(1).next_multiple_of(1 << 20)
+        let min_part_size = size.div_ceil(MAX_PARTS as u64);
+        self.part_bytes.min(size).max(min_part_size).max(1).next_multiple_of(1 << 20)
     }
 
-    /// The sizes of the parts of a content of this size.
+    /// Returns the size of each part, in order, for a content of `size` bytes.
     fn part_sizes(&self, size: u64) -> Vec<u64> {
         if !self.layout.is_empty() {
             return self.layout.iter().map(|part| part.size).collect();
         }
-        let most = self.part_bytes_for(size);
-        (0..size.div_ceil(most)).map(|number| most.min(size - number * most)).collect()
+
+        // All parts are full, except perhaps the last.
+        let part_size = self.part_bytes_for(size);
+        let count = size.div_ceil(part_size);
+        (0..count).map(|index| part_size.min(size - index * part_size)).collect()
     }
 }
 
@@ -112,6 +117,7 @@ impl Client {
         meter.report(progress, self.store(name, content, options, &meter)).await
     }
 
+    /// Stores a content in a single request or in parts, and counts the bytes sent in `meter`.
     async fn store(
         &self,
         name: &str,
@@ -119,30 +125,36 @@ impl Client {
         options: &PutOptions,
         meter: &Meter,
     ) -> Result<FileInfo, Error> {
-        let whole = with_attributes(&target(name, "")?, &options.attributes)?;
-        let mut whole = self.create_request(Method::PUT, &whole, options.precondition)?;
+        // Build the single request even if it may not be needed. That validates the name, the
+        // attributes and the precondition before anything is sent.
+        let path = with_attributes(&target(name, "")?, &options.attributes)?;
+        let mut request = self.create_request(Method::PUT, &path, options.precondition)?;
 
-        // Use a multipart upload if the file has a layout, or is larger than one part.
+        // Use a multipart upload if the options prescribe the parts, or the content is larger than
+        // one part.
         if !options.layout.is_empty() {
             return self.put_in_parts(name, content, options, meter).await;
         }
         if content.size() > options.part_bytes_for(content.size()) {
             match self.put_in_parts(name, content, options, meter).await {
-                // The cluster is too old for parts. A single request stores the file, or is refused
-                // with the limit.
+                // The cluster is too old for multipart uploads. Fall back to a single request. If
+                // the file is too large for that, the refusal tells the user the size limit.
                 Err(error) if error.code() == "needs_upgrade" => {}
                 stored => return stored,
             }
         }
 
-        if let Some(kind) = &options.guessed_type {
-            whole = whole.header(CONTENT_TYPE, kind);
+        // Send the content in a single request. Pinning hashes a local file first, so that the
+        // upload fails if the file changes.
+        if let Some(content_type) = &options.guessed_type {
+            request = request.header(CONTENT_TYPE, content_type);
         }
-        let whole = whole.content(&content.pinned().await?, meter);
+        let request = request.content(&content.pinned().await?, meter);
         let answer = if options.attributes == Attributes::default() {
-            self.call(whole).await
+            self.call(request).await
         } else {
-            self.call_recent_route(whole).await
+            // An older server does not know attributes. Report its refusal as `needs_upgrade`.
+            self.call_recent_route(request).await
         };
         let answer = answer.map_err(Content::explain)?;
 
@@ -155,6 +167,8 @@ impl Client {
         Ok(stored)
     }
 
+    /// Stores a content as a multipart upload, and resumes an interrupted upload if there is one.
+    /// If the upload or a part disappears, or a reused part is corrupted, it starts over once.
     async fn put_in_parts(
         &self,
         name: &str,
@@ -176,8 +190,8 @@ impl Client {
             }
         };
 
-        // Sends the parts that the upload lacks, and completes it.
-        let complete = async |upload: &Upload, sent: &[Part], precondition| {
+        // Sends the parts that are not among those already `sent`, and completes the upload.
+        let send_and_complete = async |upload: &Upload, sent: &[Part], precondition| {
             // Hash all pieces before sending any, so that the parts are of one version of the file.
             let mut pinned = Vec::new();
             for piece in &pieces {
@@ -185,8 +199,9 @@ impl Client {
             }
             let parts = self.send_parts(upload, &pinned, &options.layout, sent, meter).await?;
             if content.is_touched() {
-                // The file may have been overwritten during a long upload. Hashing the pinned
-                // pieces again fails if so.
+                // The file's size or ctime has changed, so it may have been overwritten during the
+                // upload. Hash the pieces again: `hash` fails if a piece differs from the hash that
+                // it was pinned to.
                 for piece in &pinned {
                     piece.hash().await?;
                 }
@@ -194,11 +209,12 @@ impl Client {
             self.complete_upload(upload, parts, precondition).await
         };
 
-        // Does the same, and aborts the upload after a refusal that rules out resuming it.
-        let finish = async |upload: Upload, sent: Vec<Part>, precondition| {
-            let completed = complete(&upload, &sent, precondition).await;
+        // Calls `send_and_complete`, and aborts the upload after a refusal that rules out resuming
+        // it. After any other error, the upload is kept for a later call.
+        let complete_or_abort = async |upload: Upload, sent: Vec<Part>, precondition| {
+            let completed = send_and_complete(&upload, &sent, precondition).await;
             if completed.as_ref().is_err_and(|error| ENDS_UPLOAD.contains(&error.code())) {
-                // If this fails, the upload expires.
+                // Ignore a failure to abort, because an abandoned upload expires anyway.
                 let _ = self.abort_upload(&upload).await;
             }
             completed
@@ -208,7 +224,7 @@ impl Client {
         let size = content.size();
         let start_over = async |precondition| {
             let upload = self.begin_marked(name, size, &attributes, mark).await?;
-            finish(upload, Vec::new(), precondition).await
+            complete_or_abort(upload, Vec::new(), precondition).await
         };
 
         // Resume an interrupted upload if there is one.
@@ -218,7 +234,7 @@ impl Client {
             None => (self.begin_marked(name, size, &attributes, mark).await?, Vec::new()),
         };
         let has_old_parts = !sent.is_empty();
-        match finish(upload, sent, options.precondition).await {
+        match complete_or_abort(upload, sent, options.precondition).await {
             // Another put of the same name has taken over the upload, or a part is corrupted.
             Err(error) if matches!(error.code(), "no_such_upload" | "no_such_part") => {
                 start_over(options.precondition).await
@@ -234,7 +250,7 @@ impl Client {
     }
 
     /// Finds an upload with this name and these attributes whose first part is `first`, or that has
-    /// the `mark` and no part yet.
+    /// the `mark` and no part yet. Returns the upload with the parts that it has so far.
     async fn interrupted_upload(
         &self,
         name: &str,
@@ -268,6 +284,7 @@ impl Client {
     }
 
     /// Uploads each piece as a part, unless `sent` already has an identical part with that number.
+    /// Returns all parts in order. `layout`, if not empty, supplies the S3 checksum of each part.
     async fn send_parts(
         &self,
         upload: &Upload,
@@ -277,15 +294,21 @@ impl Client {
         meter: &Meter,
     ) -> Result<Vec<Part>, Error> {
         let mut parts = Vec::new();
-        let mut at = 0;
+        let mut offset = 0;
         for (number, piece) in (1..).zip(pieces) {
             let checksum = layout.get(parts.len()).and_then(|part| part.s3_checksum.clone());
-            parts.push(match sent.iter().find(|part| part.number == number) {
+            let part = match sent.iter().find(|part| part.number == number) {
                 Some(part) if has_same_content(part, piece).await? => part.clone(),
-                _ => self.send_part(upload, number, at, checksum, piece, &meter.after(at)).await?,
-            });
-            at += piece.size();
-            meter.set(at);
+                _ => {
+                    self.send_part(upload, number, offset, checksum, piece, &meter.after(offset))
+                        .await?
+                }
+            };
+            parts.push(part);
+
+            // A reused part counts as progress, too.
+            offset += piece.size();
+            meter.set(offset);
         }
         Ok(parts)
     }

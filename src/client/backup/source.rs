@@ -16,19 +16,23 @@ use super::{Backup, BackupEntry, Manifest, ReadFolder};
 use crate::content::Content;
 use crate::error::Error;
 
-/// A backup in a folder or an archive, all of which has been read and checked. Some of its files
-/// may be corrupted. [`Client::restore_from`](crate::Client::restore_from) restores the others.
+/// A backup in a folder or a tar file, all of which has been read and checked. Some of its files
+/// may be corrupted. [`Client::restore_from`](crate::Client::restore_from) restores the intact
+/// files.
 #[derive(Debug)]
 pub struct BackupSource {
     pub(super) manifest: Manifest,
     pub(super) place: Place,
 }
 
-/// Where the contents of a backup are.
+/// Where the contents of a backup's files are stored.
 #[derive(Debug)]
 pub(super) enum Place {
+    /// In a backup directory.
     Folder(Arc<dyn ReadFolder>),
+    /// In remote storage, from which each content is fetched when it is needed.
     Remote(Arc<dyn RemoteContents>),
+    /// In a tar file, not in the cluster's continuous archive. `what` names the file in errors.
     Archive { file: Arc<File>, what: String, contents: Offsets },
 }
 
@@ -43,12 +47,13 @@ pub struct Verification {
     pub backup: Backup,
     /// The files that cannot be restored.
     pub damaged: Vec<FailedFile>,
-    /// Set if the manifest or the archive may not be what was written, and says why.
+    /// The reason to suspect that the manifest or the tar file has changed since it was written,
+    /// such as a wrong checksum. `None` if there is no sign of that.
     pub doubt: Option<String>,
 }
 
 impl BackupSource {
-    /// The backup's manifest.
+    /// Returns the backup's manifest.
     pub fn backup(&self) -> &Backup {
         &self.manifest.backup
     }
@@ -60,18 +65,24 @@ impl BackupSource {
         Vec::from_iter(self.manifest.disable_due_rules(now))
     }
 
-    /// Returns the names of the buckets whose expiry rules would delete a restored file at the time
-    /// `now`. `present` lists the buckets that the cluster already has. Their rules do not apply if
-    /// `replace` is set and the backup includes all bucket settings, because the restore then
-    /// overwrites them.
+    /// Returns the names of the cluster's existing buckets, listed in `present`, whose expiry rules
+    /// would delete a restored file at the time `now`.
+    ///
+    /// The result is empty if `replace` is set and the backup includes all bucket settings, because
+    /// the restore then overwrites the existing rules.
     pub fn buckets_that_delete_files(
         &self,
         present: &[Bucket],
         replace: bool,
         now: Timestamp,
     ) -> Vec<String> {
-        let staying = present.iter().filter(|_| !replace || !self.manifest.has_all_settings());
-        let mut settings = staying.map(|it| (it.name.clone(), it.settings.clone())).collect();
+        let overwrites_settings = replace && self.manifest.has_all_settings();
+        let kept_buckets: &[Bucket] = if overwrites_settings { &[] } else { present };
+
+        // Disable the rules in a throwaway copy of the settings, only to learn which buckets have
+        // such rules.
+        let mut settings =
+            kept_buckets.iter().map(|it| (it.name.clone(), it.settings.clone())).collect();
         Vec::from_iter(self.manifest.disable_due_rules_in(&mut settings, now))
     }
 
@@ -113,7 +124,7 @@ impl BackupSource {
 }
 
 impl Verification {
-    /// Whether the backup is as it was written.
+    /// Returns whether the backup is intact: no file is corrupted, and the manifest can be trusted.
     pub fn is_sound(&self) -> bool {
         self.damaged.is_empty() && self.doubt.is_none()
     }
@@ -123,14 +134,17 @@ impl Verification {
     }
 }
 
-/// The offset and the size of the content with this hash.
+/// Returns the offset and the size of the content with this hexadecimal hash, or `None` if the tar
+/// file has no such content.
 pub(super) fn find(contents: &Offsets, hash: &str) -> Option<(u64, u64)> {
     contents.get(blake3::Hash::from_hex(hash).ok()?.as_bytes()).copied()
 }
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// Fetches the contents of a backup.
+/// Fetches the contents of a backup from remote storage, on behalf of a restore. An implementation
+/// may keep a temporary local copy of each fetched file, so the restore reports through the other
+/// methods when a copy is no longer needed.
 pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
     /// Fetches and verifies the content of the file with this name.
     fn fetch<'a>(&'a self, name: &'a str) -> Pending<'a, Content>;

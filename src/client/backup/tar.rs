@@ -44,7 +44,8 @@ struct Writer {
     written: Mutex<BTreeSet<String>>,
 }
 
-/// The path of an entry, and its bytes, which have been written but not rewound.
+/// A tar entry that waits to be written: its path, and a buffer with its bytes. The buffer's cursor
+/// is at the end, so its position is the size of the entry.
 type Entry = (String, SpooledTempFile);
 
 const FORMAT_ENTRY: &str = "format";
@@ -53,17 +54,18 @@ const FORMAT: &str = "jangada-archive-1";
 const IN_MEMORY: usize = 1 << 20;
 /// The size of a tar block, in bytes.
 const BLOCK: u64 = 512;
-/// The date of all entries, the year 2000: `tar` complains about 1970.
+/// The modification time of all entries: 2000-01-01, as a Unix time. It is not 0, because `tar`
+/// warns about dates in 1970.
 const MODIFIED: u64 = 946_684_800;
 
 impl Client {
     /// Does what [`backup`](Self::backup) does, but writes a tar archive, on a thread of its own.
-    /// Up to 18 contents at a time wait in the directory for temporary files. `what` names `to` in
-    /// errors.
+    /// Up to 18 downloaded contents at a time are buffered in the directory for temporary files.
+    /// `what` is the name by which error messages refer to the output `to`.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`backup`](Self::backup). What has been written then is no
-    /// backup, and [`Archive::read`] refuses it.
+    /// Fails for the same reasons as [`backup`](Self::backup). The output is then incomplete, and
+    /// [`Archive::read`] refuses it.
     pub async fn backup_to_archive(
         &self,
         to: impl Write + Send + 'static,
@@ -72,15 +74,19 @@ impl Client {
         progress: impl Fn(usize, usize),
     ) -> Result<Backup, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };
+
+        // Start the thread that writes the queued entries to the output.
         let (entries, mut queue) = mpsc::channel(1);
-        let (done, written) = oneshot::channel();
+        let (result_sender, write_result) = oneshot::channel();
         let write = move || {
             let entries = std::iter::from_fn(|| queue.blocking_recv());
             // Nobody waits for the result if the backup has failed already.
-            let _ = done.send(write_archive(BufWriter::new(to), entries));
+            let _ = result_sender.send(write_archive(BufWriter::new(to), entries));
         };
         thread::Builder::new().name("jangada-archive".to_owned()).spawn(write).map_err(failed)?;
 
+        // Download and queue the contents, and then the manifest. Dropping `writer` at the end
+        // closes the queue, which ends the thread.
         let gather = async {
             let writer = Writer { entries, written: Mutex::default() };
             let gathered = self.gather(&writer, consistency, progress).await?;
@@ -90,8 +96,10 @@ impl Client {
             Ok(gathered.backup)
         };
 
+        // Wait for both the downloads and the thread. An error in either one ends the backup.
         let written = async {
-            written.await.unwrap_or_else(|panicked| Err(io::Error::other(panicked))).map_err(failed)
+            let result = write_result.await;
+            result.unwrap_or_else(|panicked| Err(io::Error::other(panicked))).map_err(failed)
         };
         tokio::try_join!(biased; gather, written).map(|(backup, ())| backup)
     }
@@ -99,7 +107,8 @@ impl Client {
 
 impl Writer {
     async fn send(&self, entry: Entry) {
-        // Fails if writing has failed, which ends the backup with that error.
+        // Sending fails only if the writer thread has failed. The error can be ignored here,
+        // because `backup_to_archive` returns the thread's own error.
         let _ = self.entries.send(entry).await;
     }
 }
@@ -109,19 +118,23 @@ impl Target for Writer {
         locked(&self.written).contains(hash)
     }
 
+    /// Downloads a content into a buffer, and queues it unless the archive has it already.
     async fn keep(&self, download: &mut Download<'_>) -> Result<(), Error> {
         let mut content = SpooledTempFile::new(IN_MEMORY);
         while let Some(bytes) = download.next().await? {
             content.write_all(&bytes).map_err(temporary)?;
         }
+
         let hash = download.hash().to_string();
-        if locked(&self.written).insert(hash.clone()) {
+        let is_new = locked(&self.written).insert(hash.clone());
+        if is_new {
             self.send((format!("{CONTENTS}/{hash}"), content)).await;
         }
         Ok(())
     }
 }
 
+/// Wraps an I/O error that occurred on a temporary file.
 fn temporary(error: io::Error) -> Error {
     Error::Local { what: format!("a temporary file in {}", env::temp_dir().display()), error }
 }
@@ -130,8 +143,8 @@ fn temporary(error: io::Error) -> Error {
 /// incomplete backup has no marker.
 fn write_archive(mut out: impl Write, entries: impl Iterator<Item = Entry>) -> io::Result<()> {
     for (number, (path, mut bytes)) in entries.enumerate() {
-        // The archive begins only with its first entry, so that the output stays empty if no server
-        // answers.
+        // Write the format entry only once the first other entry has arrived, so that the output
+        // stays empty if no server answers.
         if number == 0 {
             let line = format!("{FORMAT}\n");
             write_entry(&mut out, FORMAT_ENTRY, line.len() as u64, line.as_bytes())?;
@@ -146,6 +159,7 @@ fn write_archive(mut out: impl Write, entries: impl Iterator<Item = Entry>) -> i
     out.flush()
 }
 
+/// Writes one tar entry: a header, the `size` bytes, and zeros up to the next block boundary.
 fn write_entry(out: &mut impl Write, path: &str, size: u64, bytes: impl Read) -> io::Result<()> {
     let mut header = Header::new_ustar();
     header.set_path(path)?;
@@ -164,12 +178,13 @@ impl Archive {
     /// Reads an archive like [`BackupSource::archive`], but accepts only an intact backup.
     ///
     /// # Errors
-    /// If it is no such archive, is cut short, or a content is corrupted or missing.
+    /// If the file is not a backup in tar format or is truncated, or if a content is corrupted or
+    /// missing.
     pub fn read(file: File, what: &str) -> Result<Self, Error> {
         BackupSource::archive(file, what)?.require_intact().map(Self)
     }
 
-    /// The backup's manifest.
+    /// Returns the backup's manifest.
     pub fn backup(&self) -> &Backup {
         self.0.backup()
     }
@@ -177,24 +192,28 @@ impl Archive {
 
 impl BackupSource {
     /// Reads and checks an archive that [`Client::backup_to_archive`] has written, or that `tar`
-    /// has made of a backup directory. Blocks until that is done. A pipe is copied to an unnamed
-    /// file in the directory for temporary files, because the names of the files come last. `what`
-    /// names the file in errors.
+    /// has made of a backup directory. Blocks until that is done. `what` names the file in errors.
+    ///
+    /// A pipe is copied to an unnamed file in the directory for temporary files. The manifest,
+    /// which has the names of the files, comes last, so the contents must be read again later.
     ///
     /// # Errors
-    /// If it is no such archive, or is cut short.
+    /// If the file is not a backup in tar format, or is truncated.
     pub fn archive(file: File, what: &str) -> Result<Self, Error> {
         Self::archive_after(&[], file, what)
     }
 }
 
-/// The methods of [`BackupSource`] that are for the other crates, and not for programs.
+/// Methods of [`BackupSource`] for jangada's own crates. They are not part of the public API.
 #[ext(BackupSourceArchiveExt)]
 pub impl BackupSource {
-    /// Reads an archive like [`archive`](BackupSource::archive), from a pipe whose first bytes have been
-    /// `consumed` already.
+    /// Reads an archive like [`archive`](BackupSource::archive), from a pipe whose first bytes have
+    /// been `consumed` already.
     fn archive_after(consumed: &[u8], file: File, what: &str) -> Result<BackupSource, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };
+
+        // Get a file that can be read again: the input itself, or a copy if the input is a pipe.
+        // `start` is the offset at which the archive begins in that file.
         let (file, start, found) = if file.metadata().map_err(failed)?.is_file() {
             let start = (&file).stream_position().map_err(failed)?;
             let found = check(&file, what);
@@ -205,8 +224,10 @@ pub impl BackupSource {
             (copy, 0, found)
         };
         let (manifest, mut contents) = found?;
-        for (at, _) in contents.values_mut() {
-            *at += start;
+
+        // Convert the offsets within the archive to offsets within the file.
+        for (offset, _) in contents.values_mut() {
+            *offset += start;
         }
         let place = Place::Archive { file: Arc::new(file), what: what.to_owned(), contents };
         Ok(Self { manifest, place })
@@ -223,17 +244,23 @@ impl Verification {
     }
 }
 
-/// Reads an archive to its end, and compares its manifest with its contents.
+/// Reads an archive to its end, and compares its manifest with its contents. Returns the manifest,
+/// in which the corrupted files are marked, and the locations of the contents.
 fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error> {
     let failed = |error| Error::Local { what: what.to_owned(), error };
     let Found { manifest, contents, first_corruption, .. } = scan(&mut input).map_err(failed)?;
     let lacking =
         || invalid(format!("the tar file has no {MANIFEST}: it is cut short, or not a backup"));
     let manifest = manifest.ok_or_else(lacking).map_err(failed)?;
-    // `tar` pads its output, and would fail to write that to a closed pipe.
+
+    // Drain the padding that `tar` writes after the end of the archive. If the input is a pipe and
+    // were closed now, `tar` would fail with a write error.
     let _ = io::copy(&mut input.take(IN_MEMORY as u64), &mut io::sink());
+
+    // Mark the files for which no content with the right hash and size was found.
     let mut manifest = Manifest::parse(&manifest).map_err(|why| failed(io::Error::other(why)))?;
-    manifest.check_contents(|hash| Some(find(&contents, hash)?.1), |_| what.to_owned());
+    manifest
+        .check_contents(|hash| find(&contents, hash).map(|(_, size)| size), |_| what.to_owned());
     let corruption =
         first_corruption.map(|at| format!("the tar file is corrupted before byte {at}"));
     manifest.doubt = manifest.doubt.or(corruption);
@@ -247,7 +274,10 @@ fn scan(input: impl Read) -> io::Result<Found> {
     let mut input =
         Counted { from: BufReader::with_capacity(64 << 10, input), at: 0, has_ended: false };
     let mut found = Found::default();
-    // The search for a valid header gives up after more bytes than the largest file can have.
+
+    // Each iteration reads entries up to the next block that is not a valid header. After a
+    // corrupted header, that entry's data is thus skipped one block per iteration. The search for a
+    // valid header gives up once it has skipped more bytes than the largest file can have.
     let mut valid_until = 0;
     while input.at - valid_until <= Capacity::default().file_bytes {
         let start = input.at;
@@ -257,6 +287,8 @@ fn scan(input: impl Read) -> io::Result<Found> {
         if !is_still_searching {
             valid_until = input.at;
         }
+
+        // The `tar` crate reports a bad header with the kind `Other`. Other kinds are fatal.
         match outcome {
             Err(error) if error.kind() != io::ErrorKind::Other => return Err(error),
             Err(_) if found.entries == 0 => {
@@ -265,8 +297,8 @@ fn scan(input: impl Read) -> io::Result<Found> {
                 ));
             }
             _ if input.has_ended || found.entries == 0 => break,
-            // A block of zeros marks the end only after the manifest. Before it, it is a corrupted
-            // header.
+            // `Ok` means that a block of zeros was read. After the manifest, that block is the
+            // end-of-archive marker. Before the manifest, it counts as a corrupted header.
             Ok(()) if found.manifest.is_some() && found.first_corruption.is_none() => break,
             _ => found.first_corruption = found.first_corruption.or(Some(input.at)),
         }
@@ -277,10 +309,12 @@ fn scan(input: impl Read) -> io::Result<Found> {
 /// What has been found in an archive so far.
 #[derive(Default)]
 struct Found {
+    /// The text of the manifest.
     manifest: Option<String>,
     contents: Offsets,
+    /// The number of entries with a valid header.
     entries: usize,
-    /// Where the first corrupted header ends.
+    /// The offset at which the first corrupted header ends.
     first_corruption: Option<u64>,
 }
 
@@ -292,7 +326,9 @@ impl Found {
     /// # Errors
     /// Fails with the kind `Other` if the block after the last entry is not made of zeros.
     fn read_entries(&mut self, input: impl Read, start: u64) -> io::Result<()> {
+        // At worst, each pass of a backup writes a new content for every file of a full store.
         let most_entries = Capacity::default().files as usize * PASSES as usize;
+
         // The entries are read raw, because the library would read a long name of any size into
         // memory.
         for entry in tar::Archive::new(input).entries()?.raw(true) {
@@ -304,13 +340,14 @@ impl Found {
 
             // Every regular file other than the manifest and the format entry counts as a content.
             let path = entry.header().path()?.into_owned();
-            let is = |name: &str| path.file_name().map(Path::new) == Some(Path::new(name));
+            let is_named = |name: &str| path.file_name().map(Path::new) == Some(Path::new(name));
             if !entry.header().entry_type().is_file() {
                 continue;
-            } else if is(MANIFEST) {
+            } else if is_named(MANIFEST) {
                 let text = jangada_text::read_from(&mut entry, MAX_MANIFEST_BYTES);
                 let text = text.map_err(|error| invalid(format!("{MANIFEST}: {error}")))?;
-                if self.manifest.replace(text).is_some() {
+                let earlier_manifest = self.manifest.replace(text);
+                if earlier_manifest.is_some() {
                     return Err(invalid(match self.first_corruption {
                         None => "the tar file contains more than one backup".to_owned(),
                         Some(at) => format!(
@@ -319,7 +356,7 @@ impl Found {
                         ),
                     }));
                 }
-            } else if is(FORMAT_ENTRY) {
+            } else if is_named(FORMAT_ENTRY) {
                 let mut line = Vec::new();
                 entry.take(64).read_to_end(&mut line)?;
                 let found = String::from_utf8_lossy(line.trim_ascii());
@@ -331,8 +368,9 @@ impl Found {
             } else {
                 let mut hasher = blake3::Hasher::new();
                 hasher.update_reader(&mut entry)?;
-                let place = (start + entry.raw_file_position(), hasher.count());
-                self.contents.insert(hasher.finalize().into(), place);
+                let offset = start + entry.raw_file_position();
+                let size = hasher.count();
+                self.contents.insert(hasher.finalize().into(), (offset, size));
             }
         }
         Ok(())
@@ -343,7 +381,7 @@ fn invalid(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.into())
 }
 
-/// Counts the bytes that are read.
+/// A reader that counts the bytes that it reads, and notes when its input has ended.
 struct Counted<R> {
     from: R,
     /// The number of bytes read so far.
@@ -353,7 +391,8 @@ struct Counted<R> {
 
 impl<R: Read> Read for Counted<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // An error of the kind `Other` would be taken for a corrupted header.
+        // `scan` takes an error of the kind `Other` for a corrupted header, and continues. Give
+        // read errors another kind, so that they end the scan.
         let count = self.from.read(buffer).map_err(|error| match error.kind() {
             io::ErrorKind::Other => invalid(error.to_string()),
             _ => error,

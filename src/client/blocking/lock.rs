@@ -24,9 +24,11 @@ use crate::Error;
 pub struct Lock {
     /// `None` only while the lock is being released or abandoned.
     inner: Option<crate::Lock>,
+    /// The runtime on the background thread, which runs the futures of the async lock.
     background: Background,
 }
 
+/// The panic message for a missing `inner`, which only `release`, `abandon` and `drop` take.
 const HELD: &str = "invariant: only what consumes the guard takes its lock";
 
 impl Lock {
@@ -38,20 +40,20 @@ impl Lock {
         self.inner.as_ref().expect(HELD)
     }
 
-    /// The name of the lock, and of its file.
+    /// Returns the name of the lock, which is also the name of the file that represents it.
     pub fn name(&self) -> &str {
         self.inner().name()
     }
 
-    /// The fencing token, for [`if_lock`](super::Client::if_lock).
+    /// Returns the fencing token, for [`if_lock`](super::Client::if_lock).
     pub fn token(&self) -> LockToken {
         self.inner().token()
     }
 
-    /// Whether the lock is still held, as far as this program knows.
+    /// Returns whether the lock is still held, as far as this program knows.
     pub fn is_held(&self) -> bool {
-        // The background runtime reads the clock, because that of the caller's runtime may be
-        // paused.
+        // The check compares the lock's deadline with tokio's clock. Run it on the background
+        // runtime, because the caller may be inside a runtime whose clock is paused.
         self.background.block_on(async { self.inner().is_held() })
     }
 
@@ -78,7 +80,7 @@ impl Lock {
 impl Drop for Lock {
     fn drop(&mut self) {
         if let Some(lock) = self.inner.take() {
-            // If this fails, the lock expires.
+            // Ignore a failure or a timeout: the lock is no longer renewed, so it expires anyway.
             let release = async { drop(timeout_at(lock.deadline(), lock.release()).await) };
             self.background.block_on(release);
         }

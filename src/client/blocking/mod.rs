@@ -59,8 +59,8 @@ impl crate::Client {
     /// # Errors
     /// If the background thread for blocking clients cannot be spawned.
     pub fn blocking(&self) -> Result<Client, Error> {
-        let refused = |error| Error::Local { what: "the thread of the client".to_owned(), error };
-        let background = Background::get().map_err(refused)?;
+        let failed = |error| Error::Local { what: "the thread of the client".to_owned(), error };
+        let background = Background::get().map_err(failed)?;
         Ok(Client { inner: self.clone(), background })
     }
 }
@@ -94,7 +94,7 @@ impl Client {
         Self { inner: self.inner.with_timeout(timeout), background: self.background.clone() }
     }
 
-    /// Returns the same client, which changes files only while the lock with this token is held.
+    /// Returns a clone that changes files only while the lock with this token is held.
     /// Otherwise a change is refused with `lock_lost`.
     pub fn if_lock(&self, token: LockToken) -> Self {
         Self { inner: self.inner.if_lock(token), background: self.background.clone() }
@@ -161,7 +161,7 @@ impl Client {
         self.run(|client| client.details(name, None, Consistency::Linearizable))
     }
 
-    /// Returns all files whose names begin with `prefix`, by name.
+    /// Returns all files whose names begin with `prefix`, sorted by name.
     pub fn list(&self, prefix: &str) -> Result<Vec<FileInfo>, Error> {
         self.run(|client| async move { client.list(prefix, Consistency::Linearizable).all().await })
     }
@@ -197,7 +197,7 @@ impl Client {
         self.run(|client| client.rename(name, to, precondition))
     }
 
-    /// Renames a file, and deletes the one that has the new name, if there is one.
+    /// Renames a file, and replaces any existing file that has the new name.
     pub fn rename_over(
         &self,
         name: &str,
@@ -212,13 +212,13 @@ impl Client {
         self.run(|client| client.delete(name, precondition))
     }
 
-    /// Deletes up to 1,000 files in one step. A missing file is no error.
+    /// Deletes up to 1,000 files in one step. A missing file is not an error.
     pub fn delete_each(&self, names: &[String]) -> Result<Deleted, Error> {
         self.run(|client| client.delete_each(names))
     }
 
-    /// Watches changes of files whose names begin with `prefix`: those after the log index `from`,
-    /// or from now on.
+    /// Watches changes of files whose names begin with `prefix`. The watch begins after the log
+    /// index `from`, or at the present if `from` is `None`.
     pub fn watch(&self, from: Option<u64>, prefix: &str) -> Result<Watch, Error> {
         let watch = self.run(|client| client.watch(from, prefix))?;
         Ok(Watch::new(watch, self.background.clone()))
@@ -230,7 +230,7 @@ impl Client {
     /// waits indefinitely.
     ///
     /// # Errors
-    /// See [`Error`]: `lock_held` if the wait is over.
+    /// See [`Error`]: `lock_held` if another client still holds the lock after `wait`.
     pub fn lock(
         &self,
         name: &str,
@@ -254,7 +254,7 @@ impl Client {
         self.run(|client| client.holder(name))
     }
 
-    /// Returns the holders of the locks whose names begin with `prefix`, by name.
+    /// Returns the holders of the locks whose names begin with `prefix`, sorted by name.
     pub fn holders(&self, prefix: &str) -> Result<Vec<Holder>, Error> {
         self.run(|client| client.holders(prefix))
     }
@@ -264,7 +264,8 @@ impl Client {
         self.run(|client| client.next_holder(name, known))
     }
 
-    /// Returns the status of the cluster, as its leader sees it if that can be reached.
+    /// Returns the status of the cluster as its leader sees it, or as another server does if the
+    /// leader cannot be reached.
     pub fn status(&self) -> Result<Status, Error> {
         self.run(crate::Client::status)
     }

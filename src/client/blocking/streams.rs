@@ -18,12 +18,13 @@ use crate::{Change, Error};
 #[derive(Debug)]
 pub struct Download {
     inner: crate::Download<'static>,
+    /// The bytes that have arrived, but that the caller has not consumed yet.
     received: Bytes,
     background: Background,
 }
 
-/// Changes of files, each exactly once and in order, even if the server changes. The iterator waits
-/// for the next one, and ends only after an error.
+/// An iterator over changes of files. It yields each change exactly once and in order, even if the
+/// client moves to another server. It blocks until the next change, and ends only after an error.
 #[derive(Debug)]
 pub struct Watch {
     inner: crate::Watch<'static>,
@@ -36,7 +37,7 @@ impl Download {
         Self { inner, received: Bytes::new(), background }
     }
 
-    /// The total number of bytes of this download.
+    /// Returns the total number of bytes of this download.
     pub fn length(&self) -> u64 {
         self.inner.length()
     }
@@ -46,6 +47,7 @@ impl BufRead for Download {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.received.is_empty() {
             let next = self.background.block_on(self.inner.next());
+            // At the end of the download, the buffer stays empty, which signals end of file.
             self.received = next.map_err(io::Error::other)?.unwrap_or_default();
         }
         Ok(&self.received)
@@ -69,7 +71,8 @@ impl Watch {
         Self { inner, has_failed: false, background }
     }
 
-    /// Waits up to `wait` for the next change. Returns `None` on timeout, which loses no change.
+    /// Waits up to `wait` for the next change. Returns `None` on timeout. A change that arrives
+    /// later is returned by the next call.
     ///
     /// # Errors
     /// If no up-to-date server is found within the client's timeout, or if no server still retains

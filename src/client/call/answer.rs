@@ -15,19 +15,21 @@ use crate::endpoint::Endpoint;
 use crate::error::{Error, Refusal};
 use crate::transport::connection::ResponseBody;
 
-/// A response. Callers get only successful ones.
+/// An HTTP response, together with the endpoint that sent it. `Client::call` returns only
+/// successful responses, and converts an error response with `refusal`.
 pub(crate) struct Answer {
     pub(crate) endpoint: Endpoint,
     pub(crate) status: StatusCode,
     /// The hash of the request body.
     pub(crate) sent: blake3::Hash,
     /// How long `receive` waits for more of the body.
-    silence: Duration,
-    /// Since when the caller has waited for the next bytes of the body.
+    idle_timeout: Duration,
+    /// When the current wait for the next bytes of the body began. It is stored here so that the
+    /// timeout keeps running if a call to `chunk` is cancelled.
     waiting_since: Option<Instant>,
     /// An error that `chunks` met after it had collected some bytes. Its next call returns the
     /// error.
-    broken: Option<String>,
+    deferred_error: Option<String>,
     /// The body as `receive` has buffered it. It stays empty if the caller streams the body.
     body: BytesMut,
     response: Response<ResponseBody>,
@@ -35,8 +37,8 @@ pub(crate) struct Answer {
 
 /// The maximum size of a buffered response body, in bytes. File contents are streamed instead.
 const MAX_ANSWER: usize = 8 << 20;
-/// The lowest rate at which such a body may arrive, in bytes per second. Otherwise a byte now and
-/// then could keep the client waiting for weeks.
+/// The lowest rate at which a buffered body may arrive, in bytes per second. Without this limit, a
+/// server that sends a byte now and then could keep the client waiting for weeks.
 const MIN_RATE: u64 = 1024;
 
 impl Answer {
@@ -44,31 +46,39 @@ impl Answer {
         endpoint: Endpoint,
         response: Response<ResponseBody>,
         sent: blake3::Hash,
-        silence: Duration,
+        idle_timeout: Duration,
     ) -> Self {
-        let status = response.status();
-        let body = BytesMut::new();
-        Self { endpoint, status, sent, silence, waiting_since: None, broken: None, body, response }
+        Self {
+            endpoint,
+            status: response.status(),
+            sent,
+            idle_timeout,
+            waiting_since: None,
+            deferred_error: None,
+            body: BytesMut::new(),
+            response,
+        }
     }
 
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.response.headers().get(name)?.to_str().ok()
     }
 
+    /// Returns the value of a numeric header, or `None` if it is missing or not a number.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         self.header(name)?.parse().ok()
     }
 
-    /// The error for a response that no jangada server would send.
+    /// Returns the error for a response that no jangada server would send.
     pub(crate) fn invalid(&self, reason: impl Into<String>) -> Error {
         Error::InvalidResponse { endpoint: self.endpoint.clone(), reason: reason.into() }
     }
 
     /// Checks that the response headers announce the media type that the request expects.
     pub(super) fn check_media(&self, wanted: Media) -> Result<(), Error> {
-        if matches!(self.status, StatusCode::ACCEPTED | StatusCode::NO_CONTENT)
-            && wanted == Media::Json
-        {
+        // Requests expect JSON by default, even those whose response has no body.
+        let has_no_body = matches!(self.status, StatusCode::ACCEPTED | StatusCode::NO_CONTENT);
+        if has_no_body && wanted == Media::Json {
             return Ok(());
         }
         if let Some(coding) = self.header("content-encoding").filter(|it| *it != "identity") {
@@ -76,6 +86,7 @@ impl Answer {
                 "the response is encoded with {coding}, which the client did not ask for"
             )));
         }
+
         // A missing content type is tolerated where the body is validated later: JSON is parsed,
         // and file content is hashed. Text and events have no such check.
         let (expected, may_be_missing) = match wanted {
@@ -101,12 +112,14 @@ impl Answer {
     /// to do other work therefore still detects a server that hangs.
     ///
     /// # Errors
-    /// If the connection breaks, or nothing arrives for `silence`.
-    pub(crate) async fn chunk(&mut self, silence: Duration) -> Result<Option<Bytes>, String> {
+    /// If the connection breaks, or nothing arrives for `idle_timeout`.
+    pub(crate) async fn chunk(&mut self, idle_timeout: Duration) -> Result<Option<Bytes>, String> {
         let since = *self.waiting_since.get_or_insert_with(Instant::now);
-        let next = timeout_at(since + silence, self.response.body_mut().next()).await;
+        let next = timeout_at(since + idle_timeout, self.response.body_mut().next()).await;
         self.waiting_since = None;
-        next.unwrap_or_else(|_| Err(format!("it sent nothing for {} s", silence.as_secs_f64())))
+        next.unwrap_or_else(|_| {
+            Err(format!("it sent nothing for {} s", idle_timeout.as_secs_f64()))
+        })
     }
 
     /// Like [`chunk`](Self::chunk), but also appends data that has already arrived, until there are
@@ -114,42 +127,48 @@ impl Answer {
     /// must have at least `enough` bytes left.
     pub(crate) async fn chunks(
         &mut self,
-        silence: Duration,
+        idle_timeout: Duration,
         enough: usize,
     ) -> Result<Option<Bytes>, String> {
-        if let Some(reason) = self.broken.take() {
+        if let Some(reason) = self.deferred_error.take() {
             return Err(reason);
         }
-        let Some(first) = self.chunk(silence).await? else { return Ok(None) };
+        let Some(first) = self.chunk(idle_timeout).await? else { return Ok(None) };
         let mut length = first.len();
-        let mut all = vec![first];
+        let mut chunks = vec![first];
 
         // Poll without waiting. No waker is needed, because the next call to `chunk` registers one.
         let context = &mut Context::from_waker(Waker::noop());
-        while length < enough && self.broken.is_none() {
+        while length < enough && self.deferred_error.is_none() {
             match self.response.body_mut().poll_next(context) {
                 Poll::Ready(Ok(Some(bytes))) => {
                     length += bytes.len();
-                    all.push(bytes);
+                    chunks.push(bytes);
                 }
-                Poll::Ready(Err(reason)) => self.broken = Some(reason),
-                Poll::Ready(Ok(None)) => self.broken = Some("it ended early".to_owned()),
+                Poll::Ready(Err(reason)) => self.deferred_error = Some(reason),
+                Poll::Ready(Ok(None)) => {
+                    self.deferred_error = Some("it ended early".to_owned());
+                }
                 Poll::Pending => break,
             }
         }
-        Ok(if all.len() == 1 { all.pop() } else { Some(all.concat().into()) })
+
+        // A single chunk is returned as it is, which saves a copy.
+        Ok(if chunks.len() == 1 { chunks.pop() } else { Some(chunks.concat().into()) })
     }
 
-    /// Reads the whole body, which must be small.
+    /// Reads the whole body into the buffer, from which `json` and `text` take it. Fails if the
+    /// body is too large, arrives too slowly, or breaks off.
     pub(super) async fn receive(&mut self) -> Result<(), String> {
         let began = Instant::now();
-        while let Some(bytes) = self.chunk(self.silence).await? {
+        while let Some(bytes) = self.chunk(self.idle_timeout).await? {
             let body = &mut self.body;
             if body.len() + bytes.len() > MAX_ANSWER {
                 return Err(format!("the response has more than {MAX_ANSWER} bytes"));
             }
             body.extend_from_slice(&bytes);
-            let time_allowed = self.silence + Duration::from_secs(body.len() as u64 / MIN_RATE);
+            let time_allowed =
+                self.idle_timeout + Duration::from_secs(body.len() as u64 / MIN_RATE);
             if began.elapsed() > time_allowed {
                 return Err(format!(
                     "the response arrives at less than {MIN_RATE} bytes per second: check the \
@@ -191,7 +210,8 @@ impl Answer {
         let mut refusal =
             Refusal::with_headers(self.status.as_u16(), self.response.headers(), &self.body);
 
-        // Replace the messages of two errors whose real cause the server cannot know.
+        // Replace the messages of two errors whose real cause the server cannot know: a path prefix
+        // in the endpoint that no proxy has stripped, and a fenced request to an old server.
         let path = self.endpoint.path();
         if refusal.code == "no_such_route" && !path.is_empty() {
             refusal.detail = format!(

@@ -10,17 +10,21 @@ use super::Client;
 use super::answer::Answer;
 use crate::error::{Error, Refusal};
 
-/// The bootstrap ID that all responses must carry. The first response sets it, unless it was given
-/// in advance. The ID is `None` for a cluster that an older release bootstrapped.
+/// The bootstrap ID that all responses must carry, shared by the clones of a client.
+///
+/// The cell is empty until the first response sets it, unless the ID was given in advance. A cell
+/// that is set to `None` stands for a cluster without an ID, which an older release bootstrapped.
 pub(super) type Expected = Arc<OnceLock<Option<Uuid>>>;
 
 /// The error code for a response with an unexpected bootstrap ID.
 pub(crate) const OTHER_CLUSTER: &str = "other_cluster";
 
+/// The response header that carries the bootstrap ID.
 const BOOTSTRAP_ID: &str = "x-jangada-founding";
 
-/// Whether a response comes from a server that has not joined a cluster yet. Such a server is
-/// empty, which is the initial state of every cluster, so it is compatible with any bootstrap ID.
+/// Returns whether a response comes from a server that has not joined a cluster yet. Such a server
+/// is empty, which is the initial state of every cluster, so it is compatible with any bootstrap
+/// ID.
 pub(super) fn is_before_bootstrap(answer: &Answer) -> bool {
     answer.header(BOOTSTRAP_ID).is_none() && answer.number("x-jangada-index") == Some(0)
 }
@@ -39,7 +43,8 @@ impl Client {
         Self { founding: Some(self.founding.clone().unwrap_or_default()), ..self.clone() }
     }
 
-    /// The bootstrap ID that this client expects, if it expects one.
+    /// Returns the bootstrap ID that this client expects. Returns `None` if the client does not
+    /// check the ID, has seen no response yet, or talks to a cluster that has no ID.
     pub(crate) fn founding(&self) -> Option<Uuid> {
         *self.founding.as_ref()?.get()?
     }
@@ -50,19 +55,21 @@ impl Client {
         let Some(expected) = &self.founding else { return Ok(()) };
         let found = answer.header(BOOTSTRAP_ID).and_then(|id| id.parse().ok());
 
-        // Where the response must not be checked, the expected ID is simply the one that was found.
-        let expected = if answer.status.is_success() {
-            if is_before_bootstrap(answer) { found } else { *expected.get_or_init(|| found) }
+        let is_acceptable = if answer.status.is_success() {
+            // The first successful response of a member sets the expected ID.
+            is_before_bootstrap(answer) || *expected.get_or_init(|| found) == found
         } else if found.is_none() || answer.status.is_server_error() {
-            // An error without an ID may come from a proxy, or from a server that has not joined
-            // yet.
-            found
+            // A 5xx response is not checked. Nor is an error without an ID, which may come from a
+            // proxy, or from a server that has not joined yet.
+            true
         } else {
-            expected.get().copied().unwrap_or(found)
+            // Any other error is checked if an ID is expected already, but never sets that ID.
+            expected.get().is_none_or(|id| *id == found)
         };
-        if expected == found {
+        if is_acceptable {
             return Ok(());
         }
+
         let detail = format!(
             "the cluster at {} has a different bootstrap ID than when this operation began, so it \
              does not have the earlier files and changes: list the files again, and start over",

@@ -11,7 +11,7 @@ use crate::endpoint::Endpoint;
 
 /// How long the list of members is cached.
 const REFRESH: Duration = Duration::from_secs(10);
-/// No cluster has more servers.
+/// The limit on the addresses that are read from a list of members. No cluster has more servers.
 const MAX_MEMBERS: usize = 99;
 
 /// The endpoints that a client currently uses. Their number never changes.
@@ -35,8 +35,8 @@ impl Directory {
         }
     }
 
-    /// Whether the next request should ask for the members. A client with a single endpoint never
-    /// asks, because the user has chosen exactly that endpoint.
+    /// Returns whether the next request should ask for the members. A client with a single endpoint
+    /// never asks, because the user has chosen exactly that endpoint.
     pub(super) fn is_outdated(&self) -> bool {
         self.current.len() > 1 && self.learnt_at.is_none_or(|at| at.elapsed() >= REFRESH)
     }
@@ -50,13 +50,18 @@ impl Directory {
         for (endpoint, was_member) in self.current.iter().zip(&mut self.was_member) {
             *was_member |= members.contains(endpoint);
         }
+
+        // Keep the list only if its sender was reached at an address that the cluster advertises.
+        // If the sender is missing from its own list, it has left the cluster, and is replaced.
         let Some(server) = self.current.iter().position(|it| it == from) else { return };
         self.members = if self.was_member[server] { members } else { Vec::new() };
         self.replace_if_gone(server);
         self.learnt_at = Some(Instant::now());
     }
 
-    /// Replaces a server that has failed, if it is not a member. Returns whether it was replaced.
+    /// Records that a request to the endpoint at index `server` has failed. Forces a refresh of the
+    /// list of members, and replaces the endpoint if it is not a member. Returns whether it was
+    /// replaced.
     pub(super) fn note_failure(&mut self, server: usize) -> bool {
         self.learnt_at = None;
         self.replace_if_gone(server)

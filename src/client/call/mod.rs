@@ -1,6 +1,19 @@
 //! Defines the [`Client`], and the loop that its requests go through: choose a server, make an
 //! attempt, and move to the next server if the attempt fails. All attempts at a change carry the
 //! same idempotency key. `retry.rs` decides when to give up.
+//!
+//! A *change* is a request that modifies the cluster. A change is *in doubt* if a server may have
+//! received it, but no response has told its outcome. A *probe* is a `GET /livez` over a new
+//! connection, which shows whether a server still responds at all.
+//!
+//! A request passes through these methods, from the outermost to the innermost:
+//!
+//! 1. `call` assigns the idempotency key, and registers the request as in flight.
+//! 2. `call_with_retries` tries the servers in turn.
+//! 3. `attempt` checks the response of one server, and classifies a failure.
+//! 4. `response` sends the request, and waits for the response headers. It abandons the attempt if
+//!    the server ignores a probe (`until_hanging`), or if there is no traffic for too long
+//!    (`until_silent`).
 
 pub(crate) mod answer;
 mod bootstrap_id;
@@ -67,10 +80,15 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// No authority and no token; requests are retried for 30 s. The endpoints must be given.
+    /// Returns options without a CA certificate or a token, and with a timeout of 30 s. The caller
+    /// must still set the endpoints.
     fn default() -> Self {
-        let timeout = Duration::from_secs(30);
-        Self { endpoints: Vec::new(), authority: None, token: None, timeout }
+        Self {
+            endpoints: Vec::new(),
+            authority: None,
+            token: None,
+            timeout: Duration::from_secs(30),
+        }
     }
 }
 
@@ -93,15 +111,15 @@ pub struct Client {
     /// The index of the server for the next request: the one that answered last.
     next_server: Arc<AtomicUsize>,
     pub(super) timeout: Duration,
-    /// Whether it keeps trying until the timeout even if no server accepts a connection.
+    /// Whether the client keeps trying until the timeout even if no server accepts a connection.
     waits_for_servers: bool,
-    /// How many files a list asks for at a time.
+    /// How many files a listing requests per page.
     pub(super) page_size: usize,
     /// The fencing token that is attached to every change.
     pub(super) fence: Option<LockToken>,
     /// The bootstrap ID that responses must carry, or `None` if it is not checked.
     founding: Option<bootstrap_id::Expected>,
-    /// Whether its requests belong to a restore.
+    /// Whether the requests are marked as part of a restore.
     is_restoring: bool,
     shared: Arc<Shared>,
     activity: Arc<Activity>,
@@ -113,12 +131,16 @@ struct Shared {
     authorization: Option<HeaderValue>,
     /// Separate connections for locks, because a renewal must not queue behind uploads.
     lock_pool: Arc<Pool>,
+    /// Limits the number of held locks that are watched for their loss, to `WATCHED_LOCKS`.
     watched_locks: Semaphore,
-    /// The idle UUIDs for idempotency keys, each with the last sequence number that it used. A key
-    /// has the form `UUID:NUMBER`. Concurrent changes use different UUIDs: the cluster remembers
-    /// only the last 128 numbers of each, so many short changes could evict the number of a long
-    /// one.
+    /// The pool of UUIDs for idempotency keys that no request is using, each with the last sequence
+    /// number that it used. A key has the form `UUID:NUMBER`.
+    ///
+    /// Concurrent changes use different UUIDs, because the cluster remembers only the last 128
+    /// numbers of each UUID. With a shared UUID, many quick changes could evict the number of a
+    /// slow change that still needs to be retried.
     keys: Mutex<Vec<(Uuid, u64)>>,
+    /// The source of the jitter in the backoff between retries.
     rng: Mutex<ChaCha8Rng>,
 }
 
@@ -126,7 +148,7 @@ struct Shared {
 #[derive(Default)]
 struct Activity {
     pending_requests: Mutex<Vec<Arc<PendingRequest>>>,
-    /// The future of a change was dropped after a server may have received it.
+    /// Set once the future of a change has been dropped after a server may have received it.
     left_in_doubt: AtomicBool,
 }
 
@@ -138,20 +160,21 @@ struct PendingRequest {
     state: Mutex<Option<Arc<AttemptState>>>,
     /// Why an earlier attempt failed.
     retry_reason: Mutex<Option<String>>,
-    /// The request is a change, and a server may have received an earlier attempt.
+    /// Whether the request is a change, and a server may have received an earlier attempt.
     maybe_applied: AtomicBool,
 }
 
-/// Removes a request from those in flight when it is dropped.
+/// A guard that removes its request from `Activity::pending_requests` when it is dropped.
 struct PendingGuard<'a> {
     client: &'a Client,
     pending: Arc<PendingRequest>,
-    /// The request ran to completion, rather than being cancelled.
-    answered: bool,
+    /// Whether the request ran to completion, with any result, rather than being cancelled.
+    is_finished: bool,
 }
 
-/// How long a server may be silent before the next one is tried, unless it is known to hang: longer
-/// than the server's own timeout for requests.
+/// How long an attempt waits without any traffic before the client tries the next server. This is
+/// longer than the server's own timeout for requests, so a working server responds first. The wait
+/// ends earlier if a probe shows that the server hangs.
 const SILENCE: Duration = Duration::from_secs(8);
 /// The lowest rate, in bytes per second, at which a server that answers probes is expected to
 /// replicate an upload. Kernels and proxies buffer megabytes of the upload, so the client sees no
@@ -161,17 +184,19 @@ const SLOWEST_CLUSTER: u64 = 4096;
 const SLOWEST_DISK: u64 = 1 << 20;
 /// The time reserved for a server's error response to arrive, after the server's own time limit.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
-/// The longest pause before the next round over all servers; the first is a sixteenth of that.
+/// The upper limit of the pause after all servers have failed, before they are tried again.
 const MAX_BACKOFF: Duration = Duration::from_millis(800);
-/// How often a server is probed while a request waits there.
+/// The pause between probes of a server, while a long poll waits for its response.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// The most locks of a client that are watched, each over a connection of its own.
+/// The maximum number of held locks that a client watches for their loss. Each needs a connection.
 const WATCHED_LOCKS: usize = 256;
-/// The most connections in use at a time: for files, and for locks.
+/// The maximum number of connections in use at a time, not counting those for locks.
 const CONNECTIONS: usize = 100;
+/// The maximum number of connections in use at a time for requests about locks.
 const LOCK_CONNECTIONS: usize = 1 << 16;
 
-/// Creates a client as [`Client::new`] does, in another environment than the operating system.
+/// Creates a client as [`Client::new`] does, but takes its sockets and random numbers from
+/// `environment` instead of the operating system. Simulations use this.
 pub fn client_in(environment: Arc<dyn Environment>, options: Options) -> Result<Client, Error> {
     Client::new_in(environment, options)
 }
@@ -209,35 +234,31 @@ impl Client {
             environment,
         });
 
-        let next_server = Arc::default();
-        let activity = Arc::default();
-        let page_size = PAGE;
-        let fence = None;
-        let founding = None;
         Ok(Self {
             pool,
             directory: Arc::new(Mutex::new(Directory::new(&endpoints))),
             endpoints,
-            next_server,
+            next_server: Arc::default(),
             timeout,
             waits_for_servers: false,
-            page_size,
-            fence,
-            founding,
+            page_size: PAGE,
+            fence: None,
+            founding: None,
             is_restoring: false,
             shared,
-            activity,
+            activity: Arc::default(),
         })
     }
 
     /// Returns a clone whose requests are retried for this long, in place of [`Options::timeout`].
-    /// It shares the connections of this client, and so its time limit for opening one.
+    /// The clone shares this client's connections, so the time limit for opening a connection does
+    /// not change.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, waits_for_servers: false, ..self.clone() }
     }
 
-    /// Returns the same client, which changes files only while the lock with this token is held.
+    /// Returns a clone that changes files only while the lock with this token is held.
     /// Otherwise a change is refused with `lock_lost`. The check and the change are one step.
     pub fn if_lock(&self, token: LockToken) -> Self {
         Self { fence: Some(token), ..self.clone() }
@@ -249,13 +270,13 @@ impl Client {
         Self { is_restoring: true, ..self.clone() }
     }
 
-    /// Returns a client for requests about locks. It uses their own connections, and its requests
-    /// are not reported as slow, because waiting for a lock is normal.
+    /// Returns a client for requests about locks. It uses a separate connection pool, and its
+    /// requests are not reported as slow, because waiting for a lock is normal.
     pub(super) fn for_locks(&self) -> Self {
         Self { pool: Arc::clone(&self.shared.lock_pool), activity: Arc::default(), ..self.clone() }
     }
 
-    /// A client that uses only one server: the first that answers.
+    /// Returns a clone that uses only one server: the first that answers a minimal listing.
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
         // A server that has not joined yet sends no bootstrap ID, but may start to at any moment.
@@ -265,12 +286,15 @@ impl Client {
         Ok(Self { founding, ..self.with_endpoints(&[first.endpoint]) })
     }
 
-    /// Returns the same client for other servers, which must have the same scheme.
+    /// Returns a clone that uses other servers. Their scheme (HTTP or HTTPS) must be the same.
     pub(super) fn with_endpoints(&self, endpoints: &[Endpoint]) -> Self {
-        let directory = Arc::new(Mutex::new(Directory::new(endpoints)));
-        let endpoints = endpoints.into();
-        let next_server = Arc::default();
-        Self { endpoints, directory, next_server, waits_for_servers: false, ..self.clone() }
+        Self {
+            directory: Arc::new(Mutex::new(Directory::new(endpoints))),
+            endpoints: endpoints.into(),
+            next_server: Arc::default(),
+            waits_for_servers: false,
+            ..self.clone()
+        }
     }
 
     /// Returns the configured server with this index, or the one that has replaced it.
@@ -288,36 +312,38 @@ impl Client {
         self.shared.environment.new_uuid()
     }
 
-    /// A permit for each lock that may be watched.
+    /// Returns the semaphore that limits how many held locks are watched for their loss at a time.
     pub(super) fn watched_locks(&self) -> &Semaphore {
         &self.shared.watched_locks
     }
 
-    /// The configured servers.
+    /// Returns the configured servers.
     pub fn endpoints(&self) -> &[Endpoint] {
         &self.endpoints
     }
 
-    /// Whether there is a change with an unknown outcome: a server may have received it, and its
-    /// future was dropped or is still pending.
+    /// Returns whether there is a change with an unknown outcome: a server may have received it,
+    /// and its future was dropped or is still pending.
     pub fn is_in_doubt(&self) -> bool {
-        let in_doubt =
-            || locked(&self.activity.pending_requests).iter().any(|pending| pending.is_in_doubt());
-        self.activity.left_in_doubt.load(Relaxed) || in_doubt()
+        if self.activity.left_in_doubt.load(Relaxed) {
+            return true;
+        }
+        locked(&self.activity.pending_requests).iter().any(|pending| pending.is_in_doubt())
     }
 
-    /// Describes what the latest request waits for, if it has waited for `long`. Time in which its
-    /// body is being sent does not count.
-    pub fn waiting_for(&self, long: Duration) -> Option<String> {
+    /// Describes what the latest pending request is waiting for, for a progress display. Returns
+    /// `None` unless that request has waited for at least `threshold`. Time in which its body is
+    /// being sent does not count.
+    pub fn waiting_for(&self, threshold: Duration) -> Option<String> {
         let pending_requests = locked(&self.activity.pending_requests);
-        pending_requests.last()?.waiting_for(long)
+        pending_requests.last()?.waiting_for(threshold)
     }
 
     fn prober(&self) -> Prober {
         Prober(self.shared.environment.clone())
     }
 
-    /// How long a server may be silent.
+    /// Returns how long an attempt waits without any traffic from the server before it times out.
     pub(super) fn silence(&self) -> Duration {
         SILENCE.min(self.timeout)
     }
@@ -341,10 +367,12 @@ impl Client {
 
         let mut guard = self.track(request);
         let outcome = self.call_with_retries(&guard.pending).await;
-        guard.answered = true;
+        guard.is_finished = true;
 
-        // The UUID becomes idle again.
-        locked(&self.shared.keys).extend(key);
+        // Return the UUID to the pool, so that a later change can use its next number.
+        if let Some(key) = key {
+            locked(&self.shared.keys).push(key);
+        }
         outcome
     }
 
@@ -363,18 +391,26 @@ impl Client {
             let answer = self.attempt(endpoint, &pending.request, &state, tries.deadline).await;
             let failure = match answer {
                 Ok(answer) => return Ok(answer),
-                Err(failure) if pending.request.adapt_to(&failure.error) => continue,
                 Err(failure) => failure,
             };
 
-            // An unreachable server that has left the cluster is replaced by a member, and the
-            // attempt does not count.
-            if failure.kind != FailureKind::Permanent
-                && self.note_failure(next_server)
-                && failure.kind == FailureKind::Unreachable
-            {
+            // If the server or a proxy does not support the form of the request, rewrite the
+            // request, and try the same server again.
+            let was_rewritten = pending.request.adapt_to(&failure.error);
+            if was_rewritten {
                 continue;
             }
+
+            // A server that has left the cluster is replaced by a member. If the old server was
+            // unreachable, try its replacement at once, without counting this attempt.
+            if failure.kind != FailureKind::Permanent {
+                let was_replaced = self.note_failure(next_server);
+                if was_replaced && failure.kind == FailureKind::Unreachable {
+                    continue;
+                }
+            }
+
+            // Count the failure, and give up if no retry can help.
             tries.record_failure(failure.kind, state.last_activity().elapsed());
             if tries.is_permanent(failure.kind) {
                 return Err(tries.give_up(endpoint, failure.error));
@@ -405,27 +441,31 @@ impl Client {
             maybe_applied: AtomicBool::new(false),
         });
         locked(&self.activity.pending_requests).push(Arc::clone(&pending));
-        PendingGuard { client: self, pending, answered: false }
+        PendingGuard { client: self, pending, is_finished: false }
     }
 
-    /// The pause before the next round over all servers: exponential backoff with jitter.
+    /// Returns the pause after every server has been tried `round` times: exponential backoff with
+    /// jitter.
     fn backoff(&self, round: u32) -> Duration {
+        // The limit starts from a sixteenth of `MAX_BACKOFF`, and doubles with each round.
         let limit = (MAX_BACKOFF / 16).saturating_mul(1 << round.min(5)).min(MAX_BACKOFF);
         // The pause is between half of the limit and the whole limit, in steps of 1/1024.
         let share = locked(&self.shared.rng).next_u64() % 512 + 512;
         limit * share as u32 / 1024
     }
 
+    /// Makes the next request start at the following server, instead of the current one.
     pub(super) fn skip_server(&self) {
         self.next_server.store(self.server_after(self.next_server.load(Relaxed)), Relaxed);
     }
 
-    /// The indices of all servers, beginning with that for the next request.
+    /// Returns the indices of all servers, starting at the server that the next request would use.
     pub(super) fn servers(&self) -> impl Iterator<Item = usize> {
         let first = self.next_server.load(Relaxed);
         (first..self.endpoints.len()).chain(0..first)
     }
 
+    /// Makes the next request start at the server with this index.
     pub(super) fn prefer_server(&self, server: usize) {
         self.next_server.store(server, Relaxed);
     }
@@ -446,8 +486,8 @@ impl Client {
         server
     }
 
-    fn server_after(&self, next_server: usize) -> usize {
-        (next_server + 1) % self.endpoints.len()
+    fn server_after(&self, server: usize) -> usize {
+        (server + 1) % self.endpoints.len()
     }
 
     /// Makes one attempt at one server, and classifies a failure for the retry loop.
@@ -489,7 +529,7 @@ impl Client {
         }
 
         // A response of the wrong type may not be from a jangada server. Try another server, unless
-        // the request is not safe to repeat.
+        // the request is not safe to repeat. The kind `Unauthorized` also covers such responses.
         answer.check_media(request.wanted).map_err(|error| match request.idempotency {
             Idempotency::Unkeyed => AttemptError::new(FailureKind::Permanent, error),
             _ => AttemptError::new(FailureKind::Unauthorized, error),
@@ -518,11 +558,14 @@ impl Client {
         deadline: Instant,
     ) -> Result<Response<ResponseBody>, AttemptError> {
         let began = Instant::now();
-        // Large contents are offered to every server, even late, so there must be time to connect.
+
+        // A large upload is tried at every server once, even if the first attempt has used up the
+        // whole timeout. Extend the deadline, so that such a late attempt has time to connect.
         let deadline =
             if request.is_large() { deadline.max(began + self.silence()) } else { deadline };
-        // Wait for a connection for only half of the time. A request that got one at the last
-        // moment would be cut off, with an unknown outcome.
+
+        // Wait for a free connection for at most half of the available time. A request that was
+        // sent just before the deadline would be cut off, and its outcome would be unknown.
         let connect_timeout = deadline.saturating_duration_since(began).min(self.silence()) / 2;
         let lease =
             timeout_at(began + connect_timeout, self.pool.lease(endpoint)).await.map_err(|_| {
@@ -535,7 +578,8 @@ impl Client {
             AttemptError::new(FailureKind::Permanent, error)
         })?;
 
-        // The futures of all calls would otherwise contain this one, which is large and deep.
+        // Box the future of the transfer. It is large and deeply nested, and would otherwise be
+        // inlined into the future of every method of the client.
         let sending: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(lease.send(message));
 
         // Wait for the response, unless the server hangs or stays silent for too long.
@@ -550,13 +594,17 @@ impl Client {
                 (FailureKind::MaybeApplied, reason)
             }
             () = self.until_silent(endpoint, request, state, deadline) => {
+                // If the whole request was sent, the server may have applied it.
                 if !request.is_cut_short(state) {
                     let endpoint = endpoint.clone();
                     let within = began.elapsed();
-                    let silence = Error::Timeout { endpoint, within };
-                    return Err(AttemptError::new(FailureKind::MaybeApplied, silence));
+                    let error = Error::Timeout { endpoint, within };
+                    return Err(AttemptError::new(FailureKind::MaybeApplied, error));
                 }
-                // Some proxies never say `100 Continue` (RFC 9110, section 10.1.1).
+
+                // The upload has stalled. Some proxies never send `100 Continue` (RFC 9110, section
+                // 10.1.1). If the upload was waiting for that and the server is alive, the next
+                // attempt sends the content without waiting.
                 let awaits_continue = request.asks_first() && state.sent() == 0;
                 if awaits_continue && self.prober().answers(endpoint, probe::PROMPT).await {
                     request.stop_asking();
@@ -575,10 +623,14 @@ impl Client {
         Err(AttemptError::new(kind, Error::Unavailable(reason)))
     }
 
-    /// Completes if the server hangs while another one answers. Sends nothing if the response is
-    /// prompt.
+    /// Completes if the server ignores a probe while another server answers one. Otherwise it never
+    /// completes. The caller races this future against the response.
     async fn until_hanging(&self, endpoint: &Endpoint, request: &Request, state: &AttemptState) {
+        // Most responses arrive within this time, so most requests cause no probe.
         sleep(probe::PROMPT).await;
+
+        // Do not probe if the server has shown that it is alive by accepting the upload, or if the
+        // request could not move to another server anyway.
         let can_fail_over = request.idempotency != Idempotency::Unkeyed && self.endpoints.len() > 1;
         if request.is_taken(state) || !can_fail_over {
             return pending().await;
@@ -594,8 +646,9 @@ impl Client {
         }
     }
 
-    /// Completes when the server has been silent for too long. The deadline applies only until a
-    /// part of the body is sent.
+    /// Completes when the attempt has timed out: it has made no progress for `self.silence()`, and
+    /// the server is not known to be busy with it. The caller races this future against the
+    /// response. The `deadline` ends the wait only while no part of the content has been sent.
     async fn until_silent(
         &self,
         endpoint: &Endpoint,
@@ -603,9 +656,14 @@ impl Client {
         state: &AttemptState,
         deadline: Instant,
     ) {
-        let silence = self.silence();
-        let mut heard = state.last_activity();
-        heard = request.waits_until.map_or(heard, |until| until.max(heard));
+        let idle_timeout = self.silence();
+
+        // The idle time counts from the last activity, or from the end of a long poll.
+        let mut idle_since = state.last_activity();
+        if let Some(poll_end) = request.waits_until {
+            idle_since = idle_since.max(poll_end);
+        }
+
         // The time by which even a slow disk has verified the stored data that the request reuses.
         let verified_by = || {
             let seconds = request.reused_bytes.load(Relaxed) / SLOWEST_DISK;
@@ -613,12 +671,13 @@ impl Client {
         };
 
         loop {
-            let until = heard + silence;
+            // Sleep until the timeout, and start over if more of the body was sent meanwhile.
+            let until = idle_since + idle_timeout;
             let deadline = deadline.max(verified_by());
             sleep_until(if state.sent() == 0 { until.min(deadline) } else { until }).await;
             let activity = state.last_activity();
-            if activity > heard {
-                heard = activity;
+            if activity > idle_since {
+                idle_since = activity;
                 continue;
             }
 
@@ -629,12 +688,14 @@ impl Client {
                 || Instant::now() < verified_by()
                 || (request.is_slow && state.sent() > 0)
                 || ((request.wants_hash || request.is_slow) && Instant::now() < deadline);
-            let answers = is_busy && self.prober().answers(endpoint, silence).await;
-            // On a slow link, the probe waits behind the content.
-            if !answers && state.last_activity() == activity {
+            let is_busy_and_alive = is_busy && self.prober().answers(endpoint, idle_timeout).await;
+
+            // On a slow link, the probe may time out because it is queued behind the upload. So
+            // keep waiting, too, if the upload has advanced during the probe.
+            if !is_busy_and_alive && state.last_activity() == activity {
                 return;
             }
-            heard = Instant::now();
+            idle_since = Instant::now();
         }
     }
 
@@ -657,6 +718,7 @@ impl Client {
             head = head.header(AUTHORIZATION, token);
         }
         if locked(&self.directory).is_outdated() {
+            // Ask the server to list the addresses of the members in its response.
             head = head.header(SERVERS, "?");
         }
         if self.is_restoring {
@@ -674,7 +736,8 @@ impl Client {
         if request.asks_first() {
             head = head.header(EXPECT, "100-continue");
         } else if left < SILENCE && !request.is_large() {
-            // The server has to give up first: without its refusal, the outcome would be unknown.
+            // Ask the server to give up shortly before the client does. Its error response can then
+            // say that nothing was changed, whereas a timeout would leave the outcome unknown.
             let wait = left.saturating_sub(REFUSAL_TIME).as_secs();
             head = head.header("prefer", format!("wait={wait}"));
         }
@@ -692,7 +755,8 @@ impl Client {
             }
         };
 
-        // hyper leaves out a length of 0, without which some proxies refuse a change.
+        // Set `Content-Length` explicitly. hyper omits the header for an empty body, and some
+        // proxies refuse a request other than `GET` that lacks it.
         if request.method != Method::GET {
             message.headers_mut().insert(CONTENT_LENGTH, body.left().into());
         }
@@ -706,22 +770,22 @@ impl Client {
         request: Request,
     ) -> Result<Answer, Error> {
         let deadline = Instant::now() + self.silence();
-        let changes = request.idempotency != Idempotency::ReadOnly;
+        let is_change = request.idempotency != Idempotency::ReadOnly;
         let mut guard = self.track(request);
         let state = guard.pending.begin_attempt(endpoint);
         let answer = self.attempt(endpoint, &guard.pending.request, &state, deadline).await;
-        guard.answered = true;
+        guard.is_finished = true;
         answer.map_err(|AttemptError { error, kind }| match error {
             Error::Refused(_) => error,
-            _ => error.or_unknown(kind == FailureKind::MaybeApplied && changes),
+            _ => error.or_unknown(kind == FailureKind::MaybeApplied && is_change),
         })
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] for jangada's own crates. They are not part of the public API.
 #[ext(ClientTuningExt)]
 pub impl Client {
-    /// Returns a client whose lists ask for this many files at a time.
+    /// Returns a client whose listings request this many files per page.
     fn with_page_size(&self, page_size: usize) -> Self {
         Self { page_size, ..self.clone() }
     }
@@ -741,33 +805,41 @@ impl PendingRequest {
         state
     }
 
-    fn waiting_for(&self, long: Duration) -> Option<String> {
+    /// Describes what this request is waiting for, if it has waited for at least `threshold`.
+    fn waiting_for(&self, threshold: Duration) -> Option<String> {
         let state = locked(&self.state);
-        let moving = state.as_ref().filter(|state| state.sent() > 0);
-        if moving.map_or(self.began, |state| state.last_activity()).elapsed() < long {
+        let waiting_since = match state.as_ref() {
+            // An upload counts as waiting only since it last sent something.
+            Some(attempt) if attempt.sent() > 0 => attempt.last_activity(),
+            _ => self.began,
+        };
+        if waiting_since.elapsed() < threshold {
             return None;
         }
+
         let reason = locked(&self.retry_reason).clone();
         reason.or_else(|| Some(format!("no response from {} yet", state.as_ref()?.endpoint)))
     }
 
-    /// Whether a server may have applied this request. A change whose content was not sent
+    /// Returns whether a server may have applied this request. A change whose content was not sent
     /// completely is never applied.
     fn is_in_doubt(&self) -> bool {
         if is_on(Bug::DroppedChangeNotInDoubt) {
             return self.maybe_applied.load(Relaxed);
         }
+        if self.request.idempotency == Idempotency::ReadOnly {
+            return false;
+        }
+
+        // Either an earlier attempt or the current one may have reached a server.
         let is_sent = |state: &Arc<AttemptState>| !self.request.is_cut_short(state);
-        let changes = self.request.idempotency != Idempotency::ReadOnly;
-        changes
-            && (self.maybe_applied.load(Relaxed)
-                || locked(&self.state).as_ref().is_some_and(is_sent))
+        self.maybe_applied.load(Relaxed) || locked(&self.state).as_ref().is_some_and(is_sent)
     }
 }
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        if !self.answered && self.pending.is_in_doubt() {
+        if !self.is_finished && self.pending.is_in_doubt() {
             self.client.activity.left_in_doubt.store(true, Relaxed);
         }
         let mut pending_requests = locked(&self.client.activity.pending_requests);

@@ -18,28 +18,32 @@ use crate::content::Content;
 use crate::error::Error;
 use crate::transport::body::{AttemptState, Meter};
 
-/// A request, for any server.
+/// A request that can be sent to any server. All attempts share it by reference, so the fields that
+/// change between attempts have interior mutability.
 pub(crate) struct Request {
     pub(crate) method: Method,
-    /// The path and the query.
+    /// The path and the query. `adapt_to` may rewrite them for an older server.
     target: Mutex<String>,
     pub(crate) headers: Vec<(HeaderName, String)>,
     pub(crate) body: Body,
     pub(crate) idempotency: Idempotency,
-    /// The request resumes an interrupted response. It is retried even if no server can be reached,
-    /// because the server that sent the first part may be restarting.
+    /// Whether the request continues an operation that a server has begun to serve, such as an
+    /// interrupted download. It is then retried even if no server can be reached, because that
+    /// server may be restarting.
     pub(crate) begun: bool,
     /// The end of a long poll: the server delays its response until the awaited event or this time.
     pub(crate) waits_until: Option<Instant>,
     /// The expected type of the response.
     pub(crate) wanted: Media,
-    /// The server may have to read all of the content before it answers.
+    /// Whether the server is asked for the hash of the response body. To compute it, the server may
+    /// have to read all of the content before it answers.
     pub(crate) wants_hash: bool,
-    /// The server may work for long before it answers.
+    /// Whether the server may work for a long time before it answers. See `slow`.
     pub(crate) is_slow: bool,
-    /// How many stored bytes the server verifies before it answers, as far as that is known.
+    /// How many stored bytes the request reuses, as a copy does, or 0 if that is not known. The
+    /// server verifies these bytes before it answers, so the client waits longer.
     pub(crate) reused_bytes: Arc<AtomicU64>,
-    /// The content is sent only after the server has responded with `100 Continue`.
+    /// Whether the content is sent only after the server has responded with `100 Continue`.
     asks_first: AtomicBool,
 }
 
@@ -50,30 +54,31 @@ pub(crate) enum Media {
     Text,
     /// The bytes of a file, which the caller reads piece by piece.
     Content,
-    /// Server-sent events, which the caller reads, too.
+    /// Server-sent events, which the caller reads as they arrive.
     Events,
 }
 
 pub(crate) enum Body {
     Nothing,
     Text(String),
+    /// A content to upload, and the counter through which its progress is reported.
     Content(Content, Meter),
 }
 
 /// Whether a request can safely be repeated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Idempotency {
-    /// Yes: it changes nothing.
+    /// Safe to repeat, because the request changes nothing.
     ReadOnly,
-    /// Yes: it has an idempotency key.
+    /// Safe to repeat, because the cluster recognizes a retry by its idempotency key.
     Keyed,
-    /// Yes: twice has the same effect as once.
+    /// Safe to repeat, because executing the request twice has the same effect as once.
     Inherent,
-    /// No: it may be carried out twice.
+    /// Not safe to repeat, because the request could take effect twice.
     Unkeyed,
 }
 
-/// A larger content is sent with `Expect: 100-continue`.
+/// The size in bytes above which a content is sent with `Expect: 100-continue`.
 const LARGE_BODY: u64 = 1 << 20;
 
 impl Request {
@@ -98,7 +103,7 @@ impl Request {
         Self::new(Method::GET, target.into(), Idempotency::ReadOnly)
     }
 
-    /// A `GET` whose response is not JSON.
+    /// Creates a `GET` whose response is not JSON.
     pub(crate) fn read(wanted: Media, target: impl Into<String>) -> Self {
         Self { wanted, ..Self::get(target) }
     }
@@ -114,29 +119,33 @@ impl Request {
         Self { is_slow: true, ..self }
     }
 
-    /// Sets whether this continues a response that has `begun`.
+    /// If `begun` is set, marks the request as the continuation of an operation that a server has
+    /// begun to serve. Such a request is retried even while no server can be reached.
     pub(crate) fn continuing(self, begun: bool) -> Self {
         Self { begun, ..self }
     }
 
-    /// A change with an idempotency key, which is made once, however often it is retried.
+    /// Creates a change with an idempotency key. The cluster applies it at most once, however often
+    /// it is retried.
     pub(crate) fn keyed(method: Method, target: impl Into<String>) -> Self {
         Self::new(method, target.into(), Idempotency::Keyed)
     }
 
-    /// A `POST` that is not retried once a server may have received it.
+    /// Creates a `POST` that is not retried once a server may have received it.
     pub(crate) fn unkeyed(target: impl Into<String>) -> Self {
         Self::new(Method::POST, target.into(), Idempotency::Unkeyed)
     }
 
-    /// A `POST` that has the same effect if it is repeated.
+    /// Creates a `POST` that has the same effect if it is repeated.
     pub(crate) fn idempotent(target: impl Into<String>) -> Self {
         Self::new(Method::POST, target.into(), Idempotency::Inherent)
     }
 
-    /// Lets the server wait this long for a lock, or its holder. The timeout begins after that.
+    /// Makes the request a long poll: the server may delay its response for up to `wait`, until a
+    /// lock becomes free or its holder changes. The client's timeout starts only after `wait`.
     pub(crate) fn waiting(self, wait: Duration) -> Self {
-        Self { waits_until: (!wait.is_zero()).then(|| Instant::now() + wait), ..self }
+        let waits_until = if wait.is_zero() { None } else { Some(Instant::now() + wait) };
+        Self { waits_until, ..self }
     }
 
     pub(crate) fn if_lock(self, token: LockToken) -> Self {
@@ -147,7 +156,8 @@ impl Request {
         self.header(IF_MATCH, etag(version))
     }
 
-    /// The path and the query for an attempt that begins now.
+    /// Returns the path and the query for an attempt that begins now. For a long poll, the query
+    /// includes the time that is left to wait.
     pub(crate) fn current_target(&self) -> String {
         let left = self.waits_until.map(|until| until.saturating_duration_since(Instant::now()));
         let wait = left.map(|left| format!("{}ms", left.as_millis()));
@@ -173,7 +183,7 @@ impl Request {
         Self { body: Body::Content(content.clone(), meter.clone()), asks_first, ..self }
     }
 
-    /// Whether its content waits for `100 Continue`.
+    /// Returns whether the content is held back until the server responds with `100 Continue`.
     pub(crate) fn asks_first(&self) -> bool {
         self.asks_first.load(Ordering::Relaxed)
     }
@@ -184,6 +194,7 @@ impl Request {
         self.asks_first.swap(false, Ordering::Relaxed)
     }
 
+    /// Returns the size in bytes of the content to upload, or 0 if the body is not a content.
     pub(crate) fn size(&self) -> u64 {
         match &self.body {
             Body::Content(content, _) => content.size(),
@@ -191,12 +202,12 @@ impl Request {
         }
     }
 
-    /// Whether its content is so large that it is sent with `Expect: 100-continue`.
+    /// Returns whether the content is so large that it is sent with `Expect: 100-continue`.
     pub(crate) fn is_large(&self) -> bool {
         self.size() > LARGE_BODY
     }
 
-    /// Whether the server has responded with `100 Continue`, so that the upload has begun.
+    /// Returns whether the server has responded with `100 Continue`, so that the upload has begun.
     pub(crate) fn is_taken(&self, state: &AttemptState) -> bool {
         self.asks_first() && state.sent() > 0
     }
@@ -205,7 +216,9 @@ impl Request {
     /// form. Returns whether the request has changed, and is worth retrying.
     pub(crate) fn adapt_to(&self, error: &Error) -> bool {
         match error.code() {
-            // An older server does not know the `verbatim` form of the target.
+            // For a file name such as `a/stat`, whose end a server would misread as an action, the
+            // target has the parameter `verbatim`. An older server does not know that parameter,
+            // and needs the last slash percent-encoded instead.
             "bad_parameter" | "method_not_allowed" => {
                 let older = without_verbatim(&locked(&self.target));
                 let Some(older) = older else { return false };
@@ -218,12 +231,14 @@ impl Request {
         }
     }
 
-    /// Whether a part of its content has not been sent.
+    /// Returns whether the attempt with this `state` has not sent all of the content to upload.
     pub(crate) fn is_cut_short(&self, state: &AttemptState) -> bool {
         matches!(&self.body, Body::Content(content, _) if state.sent() < content.size())
     }
 }
 
+/// Returns the name and value of the query parameter for a consistency, for `with_query`. The value
+/// is `None` for linearizable reads, which are the default.
 pub(crate) fn consistency_parameter(consistency: Consistency) -> (&'static str, Option<String>) {
     let word = match consistency {
         Consistency::Linearizable => None,
@@ -233,7 +248,8 @@ pub(crate) fn consistency_parameter(consistency: Consistency) -> (&'static str, 
     ("consistency", word.map(str::to_owned))
 }
 
-/// Adds the parameters that have a value to a target.
+/// Returns `target` with the parameters appended to its query. A parameter whose value is `None` is
+/// left out.
 pub(crate) fn with_query(target: &str, parameters: &[(&str, Option<String>)]) -> String {
     let mut target = target.to_owned();
     for (name, value) in parameters {

@@ -1,11 +1,21 @@
 //! Decides whether a request is tried again, and when the client gives up.
 //!
-//! The client moves to the next server if one is down, accepts no connection within 3 s (or a
-//! quarter of the timeout), does not respond while another does, is silent for 8 s, knows no
-//! leader, does not know the token, or is not a jangada server. It gives up at the timeout, after
-//! three rounds in which it has reached no server (unless it was told to wait for them), or when
-//! every server has rejected it permanently. Servers are told how much time is left, so that their
-//! refusal arrives before the timeout. A transfer that still makes progress is never cut off.
+//! The client tries the servers in turn. A *round* is one attempt at each server. The client moves
+//! to the next server if the current one:
+//!
+//! - is down, or accepts no connection within 3 s (or a quarter of the timeout);
+//! - does not respond while another server does, or sends nothing for 8 s;
+//! - knows no leader, does not know the token, or is not a jangada server.
+//!
+//! The client gives up:
+//!
+//! - at the timeout;
+//! - after three rounds in which it has reached no server, unless it is configured to wait for
+//!   servers that are starting;
+//! - when every server has rejected it permanently.
+//!
+//! Requests state how much time is left, so that a server's error response arrives before the
+//! timeout. A transfer that still makes progress is never cut off.
 
 use std::time::Duration;
 
@@ -15,7 +25,7 @@ use super::{Idempotency, Request};
 use crate::endpoint::Endpoint;
 use crate::error::{Error, FailureKind, Refusal};
 
-/// The attempts at a request so far.
+/// What the retry loop remembers about the failed attempts at one request.
 pub(super) struct RetryState<'a> {
     request: &'a Request,
     /// The number of configured servers.
@@ -30,11 +40,12 @@ pub(super) struct RetryState<'a> {
     /// How many consecutive attempts, up to the latest, could not reach their server or were
     /// rejected as unauthorized.
     unreachable: u32,
-    /// The request is a change, and a server may have received it.
+    /// Whether the outcome is unknown: the request is a change, and a server may have received it.
     pub(super) in_doubt: bool,
-    /// Servers that cannot be reached may be starting, so they are tried until the deadline.
+    /// Whether unreachable servers are tried until the deadline, because they may be starting.
     pub(super) waits_for_servers: bool,
-    /// A server has already started to serve the request, and may be restarting.
+    /// Whether a server has already started to serve the request. That server may be restarting, so
+    /// the client does not give up early if no server can be reached.
     begun: bool,
     /// The longest duration of a failed attempt that had no effect. Long polls do not count.
     slowest: Duration,
@@ -42,20 +53,22 @@ pub(super) struct RetryState<'a> {
     last_error: Option<Error>,
 }
 
+/// The error of one attempt, with the kind of failure, which decides whether to retry.
 pub(super) struct AttemptError {
     pub(super) error: Error,
     pub(super) kind: FailureKind,
 }
 
-/// How often all servers are tried if none is reachable.
+/// How many times each server is tried before the client concludes that none is reachable.
 const ROUNDS: u32 = 3;
-/// The least time for an attempt, unless the whole timeout is short.
+/// The least time that must be left to begin an attempt, unless the whole timeout is short.
 const MIN_ATTEMPT_TIME: Duration = Duration::from_millis(100);
-/// Stands for a timeout that overflows.
+/// About 34 years. Replaces a timeout that is too long to be added to an `Instant`.
 const FOREVER: Duration = Duration::from_secs(1 << 30);
 
 impl<'a> RetryState<'a> {
     pub(super) fn new(request: &'a Request, servers: usize, timeout: Duration) -> Self {
+        // For a long poll, the timeout starts when the server's wait ends.
         let began = request.waits_until.unwrap_or_else(Instant::now);
         Self {
             request,
@@ -77,19 +90,23 @@ impl<'a> RetryState<'a> {
         self.count += 1;
         let unreachable = matches!(kind, FailureKind::Unreachable | FailureKind::Unauthorized);
         self.unreachable = if unreachable { self.unreachable + 1 } else { 0 };
-        let waits = self.request.waits_until.is_some();
-        self.begun |= waits && !unreachable;
+
+        // A long poll that has reached a server counts as begun, even though it has failed.
+        let is_long_poll = self.request.waits_until.is_some();
+        self.begun |= is_long_poll && !unreachable;
+
         match kind {
             FailureKind::MaybeApplied => {
                 self.in_doubt = self.request.idempotency != Idempotency::ReadOnly;
             }
             // A long poll is slow by design, so its duration predicts nothing.
-            _ if waits => {}
+            _ if is_long_poll => {}
             _ => self.slowest = self.slowest.max(took),
         }
     }
 
-    /// The number of rounds over all servers, if one has just been completed.
+    /// Returns the number of completed rounds if the latest attempt has completed a round, and
+    /// `None` in the middle of a round.
     pub(super) fn completed_rounds(&self) -> Option<u32> {
         self.count.is_multiple_of(self.servers).then_some(self.rounds())
     }
@@ -98,7 +115,7 @@ impl<'a> RetryState<'a> {
         self.count / self.servers
     }
 
-    /// Why there is another attempt, if a server gave a reason.
+    /// Returns the latest reason that a reachable server gave for a failure, if there is one.
     pub(super) fn reason(&self) -> Option<String> {
         match &self.last_error {
             Some(Error::Unavailable(reason)) => Some(reason.clone()),
@@ -106,7 +123,7 @@ impl<'a> RetryState<'a> {
         }
     }
 
-    /// Whether retries cannot help after a failure of this kind.
+    /// Returns whether retries cannot help after a failure of this kind.
     pub(super) fn is_permanent(&self, kind: FailureKind) -> bool {
         match kind {
             FailureKind::Permanent => true,
@@ -116,10 +133,11 @@ impl<'a> RetryState<'a> {
         }
     }
 
-    /// The error to return after a permanent failure.
+    /// Returns the error for the caller, after an attempt has failed permanently with `error`.
     pub(super) fn give_up(&self, endpoint: &Endpoint, error: Error) -> Error {
         match error {
-            // The refusal says nothing about earlier attempts.
+            // An earlier attempt may have been applied, and this refusal does not rule that out. So
+            // the outcome stays unknown.
             Error::Refused(refusal) if self.in_doubt && !refusal.is_final() => {
                 self.last_attempt_error(format!("{endpoint}: {refusal}"))
             }
@@ -128,7 +146,8 @@ impl<'a> RetryState<'a> {
             error @ Error::Local { .. } if self.in_doubt => {
                 self.last_attempt_error(error.to_string())
             }
-            // Name the server: each has its own tokens.
+            // The server has rejected the client. Name the server in the message, because each
+            // server has its own tokens.
             Error::Refused(refusal) if self.unreachable > 0 => {
                 let detail = format!("{endpoint}: {refusal}");
                 Error::Refused(Refusal { detail, ..refusal })
@@ -137,7 +156,8 @@ impl<'a> RetryState<'a> {
         }
     }
 
-    /// The error to return if the last attempt had no effect: an earlier one may have had one.
+    /// Returns the error for a request whose last attempt had no effect: `Unknown` if an earlier
+    /// attempt may have been applied, and `Unavailable` otherwise.
     fn last_attempt_error(&self, reason: String) -> Error {
         if self.in_doubt {
             Error::Unknown(format!(
@@ -151,8 +171,8 @@ impl<'a> RetryState<'a> {
     /// Decides whether to make another attempt, after a pause, at the next server.
     ///
     /// # Errors
-    /// If another attempt is useless or there is no time for it: the error to return, which is that
-    /// of the last attempt or of an earlier one.
+    /// If another attempt is useless, or there is no time for it. The error is the request's final
+    /// result. It comes from the last attempt, or from an earlier attempt that explains more.
     pub(super) fn check_retry(
         &mut self,
         endpoint: &Endpoint,
@@ -169,8 +189,10 @@ impl<'a> RetryState<'a> {
         let all_tried = self.unreachable >= self.servers && self.rounds() >= ROUNDS;
         let none_reachable = all_tried && !self.begun;
         let unsafe_to_repeat = self.request.idempotency == Idempotency::Unkeyed && self.in_doubt;
-        // Waiting does not fix an untrusted certificate or a wrong scheme.
-        let is_hopeless = none_reachable && !(self.waits_for_servers && error.is_outage());
+        // Even a client that waits for servers to start does so only during an outage. Waiting does
+        // not fix an untrusted certificate or a wrong scheme.
+        let may_be_starting = self.waits_for_servers && error.is_outage();
+        let is_hopeless = none_reachable && !may_be_starting;
         if !is_hopeless && !unsafe_to_repeat && self.has_time(pause) {
             if self.unreachable == 0 {
                 self.last_error = Some(error);
@@ -185,6 +207,8 @@ impl<'a> RetryState<'a> {
             Some(earlier) if self.unreachable > 0 && !none_reachable => earlier,
             _ => error,
         };
+
+        // Add to the message what the user should know or check.
         let is_misconfigured = !error.is_outage();
         Err(match error {
             Error::Unavailable(reason)
@@ -204,17 +228,20 @@ impl<'a> RetryState<'a> {
         })
     }
 
-    /// Whether there is time for another attempt after a pause.
+    /// Returns whether there is time for another attempt after a pause.
     fn has_time(&self, pause: Duration) -> bool {
         let first_round = self.rounds() == 0;
-        // Large contents are offered to every server, however late: the first may have used up all
-        // the time.
+
+        // A large upload is tried once at every server, even after the deadline, because sending it
+        // to the first server may have used up the whole timeout.
         if first_round && self.request.is_large() {
             return true;
         }
-        // A server that has refused the request needs about as long to refuse it again. That
-        // estimate is not used for an attempt that may resolve an unknown outcome, which can be
-        // faster, or for an upload, which is not interrupted while its content is being sent.
+
+        // Estimate how long the next attempt takes. After the first round, assume that it takes as
+        // long as the slowest refusal so far, plus an eighth. There are two exceptions:
+        // - An attempt that may resolve an unknown outcome is worth making, and can be faster.
+        // - An upload is not interrupted by the deadline while its content is being sent.
         let needed = if first_round || self.in_doubt || self.request.size() > 0 {
             self.min_attempt_time
         } else {

@@ -26,7 +26,8 @@ pub struct Content {
     what: String,
     /// The state of the file when it was opened. Set only if other programs can modify the file.
     opened: Option<Opened>,
-    /// The hash that every complete read of the content must produce. See `steady.rs`.
+    /// The hash that every complete read of the content must produce. It is computed before an
+    /// upload, to detect that the file changes during the upload. See `steady.rs`.
     pinned: Option<blake3::Hash>,
 }
 
@@ -43,12 +44,11 @@ const SMALL: u64 = 4 << 20;
 const HASHED_AT_ONCE: usize = 256 << 10;
 
 impl Content {
-    /// A content from memory.
+    /// Creates a content from bytes in memory.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
-        let size = bytes.len() as u64;
         Self {
-            size,
+            size: bytes.len() as u64,
             source: Source::Memory(bytes),
             what: "memory".to_owned(),
             opened: None,
@@ -56,7 +56,7 @@ impl Content {
         }
     }
 
-    /// The content of a file. A pipe or a small file is read immediately, as by
+    /// Opens a file as a content. A pipe or a small file is read immediately, as by
     /// [`from_reader`](Self::from_reader). Any other file is read twice for each upload. The upload
     /// fails with [`Error::Conflict`] if the file is modified in the meantime, unless it is only
     /// appended to.
@@ -78,7 +78,7 @@ impl Content {
         }
     }
 
-    /// The `size` bytes of a file that begin at `start`.
+    /// Creates a content from the `size` bytes of a file that begin at offset `start`.
     pub(super) fn from_part(file: Arc<File>, start: u64, size: u64, what: String) -> Self {
         Self { source: Source::File(file, start), size, what, opened: None, pinned: None }
     }
@@ -93,9 +93,9 @@ impl Content {
         Self::read_limited(Capacity::default().file_bytes, reader, what.into())
     }
 
-    /// Reads a stream like [`from_reader`](Self::from_reader), but at most `most` bytes, because an
-    /// endless stream would fill the disk.
-    fn read_limited(most: u64, mut reader: impl Read, what: String) -> Result<Self, Error> {
+    /// Reads a stream like [`from_reader`](Self::from_reader), but fails beyond `max_size` bytes,
+    /// because an endless stream would fill the disk.
+    fn read_limited(max_size: u64, mut reader: impl Read, what: String) -> Result<Self, Error> {
         // A small stream stays in memory.
         let mut bytes = Vec::new();
         if let Err(error) = reader.by_ref().take(SMALL + 1).read_to_end(&mut bytes) {
@@ -108,17 +108,17 @@ impl Content {
         // A larger one is spooled to a temporary file, within the free space there.
         let spool = || {
             let mut file = tempfile::tempfile()?;
-            let most = most.min(spare_bytes(&file)).max(SMALL);
+            let limit = max_size.min(spare_bytes(&file)).max(SMALL);
             file.write_all(&bytes)?;
-            // `bytes` has one byte more than `SMALL`, so this copies up to one more than allowed,
-            // which shows that the content is too large.
-            io::copy(&mut reader.take(most - SMALL), &mut file)?;
+            // The file has `SMALL + 1` bytes so far, so the copy takes it to at most `limit + 1`.
+            // That extra byte tells a stream that is too large from one of exactly `limit` bytes.
+            io::copy(&mut reader.take(limit - SMALL), &mut file)?;
             let size = file.stream_position()?;
-            if size > most {
+            if size > limit {
                 let reason = format!(
                     "the input has more than {}, which is the limit set by the maximum file size \
                      or by the free space for temporary files",
-                    ByteSize(most)
+                    ByteSize(limit)
                 );
                 return Err(io::Error::other(reason));
             }
@@ -134,7 +134,7 @@ impl Content {
         }
     }
 
-    /// Its size in bytes.
+    /// Returns the size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -143,10 +143,10 @@ impl Content {
         &self.what
     }
 
-    /// Its BLAKE3 hash.
+    /// Reads the whole content, and returns its BLAKE3 hash.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the content cannot be read.
     pub async fn hash(&self) -> Result<blake3::Hash, Error> {
         let failed = |error| Error::Local { what: self.what.clone(), error };
         let mut hasher = blake3::Hasher::new();
@@ -155,6 +155,8 @@ impl Content {
             hasher.update(&piece.map_err(failed)?);
             yield_now().await;
         }
+
+        // If an earlier read has pinned the hash, a different hash means that the file has changed.
         let hash = hasher.finalize();
         self.check_pass(hash).map_err(|error| Self::explain(failed(error)))?;
         Ok(hash)
@@ -176,18 +178,19 @@ impl Content {
         sizes.iter().map(piece).collect()
     }
 
-    /// The error for a server that has stored different bytes under `name` than were uploaded.
+    /// Returns the error for a server that has stored different bytes under `name` than were
+    /// uploaded.
     pub(super) fn differs_from(&self, name: &str) -> Error {
         let what = &self.what;
         Error::Damaged(format!("{name}: the stored content differs from what was read from {what}"))
     }
 
-    /// Reads `most` bytes at offset `at`, or what is left if that is less.
+    /// Reads `max_length` bytes at offset `at`, or fewer if the content ends before that.
     ///
     /// # Errors
-    /// If it cannot be read, or was truncated meanwhile.
-    pub(super) fn read(&self, at: u64, most: usize) -> io::Result<Bytes> {
-        let length = (most as u64).min(self.size - at) as usize;
+    /// If the file cannot be read, or has been truncated since it was opened.
+    pub(super) fn read(&self, at: u64, max_length: usize) -> io::Result<Bytes> {
+        let length = (max_length as u64).min(self.size - at) as usize;
         match &self.source {
             Source::Memory(bytes) => Ok(bytes.slice(at as usize..at as usize + length)),
             Source::File(file, start) => {
@@ -204,8 +207,8 @@ impl Content {
     }
 }
 
-/// The maximum size of a temporary file: 90% of the free space on its file system, so that other
-/// programs have some left. There is no limit if the free space is unknown.
+/// Returns the maximum size of a temporary file: 90% of the free space on its file system, so that
+/// other programs have some left. There is no limit if the free space is unknown.
 fn spare_bytes(file: &File) -> u64 {
     let volume = rustix::fs::fstatvfs(file).ok().filter(|volume| volume.f_blocks > 0);
     volume.map_or(u64::MAX, |volume| (volume.f_bavail / 10 * 9).saturating_mul(volume.f_frsize))

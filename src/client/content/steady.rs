@@ -18,11 +18,11 @@ use std::sync::Arc;
 use super::{Content, SMALL, Source};
 use crate::error::Error;
 
-/// What a file was like when it was opened.
+/// The state of a file when it was opened, against which later changes are detected.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opened {
     status: Status,
-    /// The hash of the file's first and last page.
+    /// The hash of the file's first and last `PAGE` bytes.
     ends: blake3::Hash,
 }
 
@@ -34,14 +34,16 @@ type Status = (u64, i64, i64);
 #[error("it was changed while it was sent")]
 struct Changed;
 
-/// The largest memory page of any machine, in bytes.
+/// The largest size of a memory page on any machine, in bytes. A file up to this size counts as
+/// small.
 pub(super) const PAGE: u64 = 64 << 10;
 /// How many times a small file that keeps changing is read before giving up.
 const ATTEMPTS: u32 = 100;
 
 impl Content {
-    /// The content of a regular file. A file of at most one page is read immediately, because its
-    /// reported size may be wrong: files in /proc report 0, and those in /sys report one page.
+    /// Creates a content from a regular file. A file of at most one page is read immediately,
+    /// because its reported size may be wrong: files in /proc report 0, and those in /sys report
+    /// one page.
     pub(super) fn from_regular(file: File, what: String) -> Result<Self, Error> {
         Self::from_passes(file, what, || ())
     }
@@ -51,14 +53,19 @@ impl Content {
     fn from_passes(mut file: File, what: String, mut between: impl FnMut()) -> Result<Self, Error> {
         let failed = |error| Error::Local { what: what.clone(), error };
         for _ in 0..ATTEMPTS {
-            let status @ (size, ..) = status_of(&file.metadata().map_err(failed)?);
+            let status = status_of(&file.metadata().map_err(failed)?);
+            let (size, ..) = status;
+
+            // A large file is not read yet. Its two passes take place during the upload.
             if size > PAGE {
                 let opened = Some(Opened { status, ends: ends(&file, size).map_err(failed)? });
                 return Ok(Self { opened, ..Self::from_part(Arc::new(file), 0, size, what) });
             }
 
+            // Read a small file into memory, and accept it if a second pass finds the same bytes.
             let content = Self::from_reader(&file, &what)?;
             between();
+
             // If an unmodified file's content does not have the reported size, the file is virtual,
             // as in /proc. Each read generates it anew, so a second pass would prove nothing.
             let is_virtual =
@@ -78,20 +85,22 @@ impl Content {
             if file.read_exact_at(&mut again, 0).is_ok() && again == *bytes)
     }
 
-    /// Returns this content, pinned: reading it to its end fails if its file changes from now on.
-    /// The file may grow.
+    /// Hashes the content, and returns a clone that is pinned to that hash. Reading the clone to
+    /// its end fails if the file's bytes have changed since. Appending to the file is allowed.
+    ///
+    /// Returns a plain clone if the content is pinned already, or no other program can modify it.
     pub(crate) async fn pinned(&self) -> Result<Self, Error> {
         let (Source::File(file, _), Some(opened), None) = (&self.source, self.opened, self.pinned)
         else {
             return Ok(self.clone());
         };
         let pinned = Some(self.hash().await?);
+
         // If the file has grown, its first `size` bytes are the old content only if it was appended
         // to rather than rewritten. Comparing the first and last page tells the two apart.
         let (size, ..) = opened.status;
-        if file.metadata().is_ok_and(|now| now.len() > size)
-            && !ends(file, size).is_ok_and(|now| now == opened.ends)
-        {
+        let has_grown = file.metadata().is_ok_and(|metadata| metadata.len() > size);
+        if has_grown && !ends(file, size).is_ok_and(|hash| hash == opened.ends) {
             return Err(changed(&self.what));
         }
         Ok(Self { pinned, ..self.clone() })
@@ -101,7 +110,8 @@ impl Content {
         self.pinned.is_some()
     }
 
-    /// Checks the hash of a whole pass against the pinned one.
+    /// Fails if the content is pinned, and `hash`, which comes from reading all of the content,
+    /// differs from the pinned hash.
     pub(crate) fn check_pass(&self, hash: blake3::Hash) -> io::Result<()> {
         match self.pinned {
             Some(pinned) if pinned != hash => Err(io::Error::other(Changed)),
@@ -109,7 +119,8 @@ impl Content {
         }
     }
 
-    /// Turns the error of [`check_pass`](Self::check_pass) into a conflict, and keeps all others.
+    /// Converts an error from [`check_pass`](Self::check_pass), which means that the file has
+    /// changed, into `Error::Conflict`. Returns any other error as it is.
     pub(crate) fn explain(error: Error) -> Error {
         let is_changed = <dyn std::error::Error + Send + Sync>::is::<Changed>;
         match &error {
@@ -120,7 +131,7 @@ impl Content {
         }
     }
 
-    /// Whether the file's size or ctime has changed since it was opened.
+    /// Returns whether the file's size or ctime has changed since it was opened.
     pub(crate) fn is_touched(&self) -> bool {
         let (Source::File(file, _), Some(opened)) = (&self.source, self.opened) else {
             return false;
@@ -133,7 +144,7 @@ fn status_of(file: &Metadata) -> Status {
     (file.len(), file.ctime(), file.ctime_nsec())
 }
 
-/// The hash of the first page and the last one among the first `size` bytes of a file.
+/// Returns the hash of the first page and the last one among the first `size` bytes of a file.
 fn ends(file: &File, size: u64) -> io::Result<blake3::Hash> {
     let mut hasher = blake3::Hasher::new();
     let mut page = vec![0; PAGE as usize];
@@ -144,6 +155,7 @@ fn ends(file: &File, size: u64) -> io::Result<blake3::Hash> {
     Ok(hasher.finalize())
 }
 
+/// Returns the error for the file `what`, which has changed while it was read.
 fn changed(what: &str) -> Error {
     Error::Conflict(format!(
         "{what} was changed while it was read, and nothing was stored: repeat the command"

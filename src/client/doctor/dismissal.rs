@@ -14,7 +14,7 @@ use crate::call::request::Request;
 use crate::error::{Error, Refusal};
 use crate::procedure::{ClientProcedureExt, Procedure};
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] for jangada's own crates. They are not part of the public API.
 #[ext(ClientDismissalExt)]
 pub impl Client {
     /// Dismisses the finding with this name, and returns it. Requires the role `admin`.
@@ -29,8 +29,9 @@ pub impl Client {
             return Err(Refusal::predicted(404, "no_such_file", detail));
         };
 
-        // Dismiss the finding at every member first, because the servers check the role here,
-        // before any record is removed. Members that are down or too old are skipped.
+        // Dismiss the finding at every member first. These requests need the role `admin`, so a
+        // token without that role fails here, before any replicated record is removed. Members that
+        // are down or too old are skipped.
         let dismissal = &Dismissal { name: name.to_owned() };
         let dismiss_at = |endpoint| async move {
             let request = Request::idempotent(DISMISS).json(dismissal);
@@ -46,7 +47,8 @@ pub impl Client {
             }
         }
 
-        // The finding may also have a replicated record.
+        // Remove the replicated record, if there is one. An unfinished procedure has a record, and
+        // so does an incident that concerns the whole cluster.
         let may_have_record =
             finding.code == "unfinished" || Incident::of_record(&Record::new(name)).is_some();
         if may_have_record && self.has_procedure(name).await? {
@@ -57,7 +59,8 @@ pub impl Client {
 }
 
 impl Client {
-    /// Whether an unfinished procedure has this name. A custom state machine has no procedures.
+    /// Returns whether an unfinished procedure has this name. A custom state machine has no
+    /// procedures.
     async fn has_procedure(&self, name: &str) -> Result<bool, Error> {
         match self.unfinished_procedures().await {
             Err(error) if error.code() == "other_machine" => Ok(false),

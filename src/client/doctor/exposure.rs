@@ -14,10 +14,12 @@ use crate::doctor::{Finding, finding_of};
 use crate::members::ClientMembersExt;
 use crate::procedure::Procedure;
 
-/// Long enough for the election that follows the removal of a leader.
+/// The timeout for reading the cluster's settings. It is long enough for the election that follows
+/// the removal of a leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes `doctor` report that a removed server has the cluster's secrets, and returns that finding.
+/// Records that the server with the ID `removed` still has the cluster's secrets, so that
+/// `jangada doctor` reports it. Returns that finding.
 ///
 /// Returns `None` if the cluster has neither an S3 port nor an archive. If no server reports its
 /// settings, the secrets are assumed to be exposed.

@@ -21,9 +21,10 @@ pub(super) fn of_servers(status: &Status, reports: &[Report]) -> Vec<Finding> {
     for Report { checkup, .. } in reports {
         incidents.extend_from_slice(&checkup.open_incidents);
 
-        let repair = Incident::new(IncidentKind::DiskLosesData, checkup.status.id);
+        // An older server reports only when it last repaired its data. Turn a recent repair into
+        // the incident that a newer server would record.
         if checkup.incidents.hours_since_repair.is_some_and(|hours| hours < REPAIR_HOURS) {
-            incidents.push(repair);
+            incidents.push(Incident::new(IncidentKind::DiskLosesData, checkup.status.id));
         }
     }
 
@@ -39,7 +40,8 @@ pub(super) fn of_procedures(status: &Status, procedures: &[Procedure]) -> Vec<Fi
 
 /// Returns the findings for those incidents that still apply.
 fn still_open(status: &Status, mut incidents: Vec<Incident>) -> Vec<Finding> {
-    // Some incidents end when a server leaves the cluster, or returns to it.
+    // A rollback or a duplicate process stops mattering once that server has left the cluster.
+    // Conversely, a removed server's secrets no longer count as exposed if it is a member again.
     let is_member = |id| status.members.iter().any(|member| member.id == id);
     incidents.retain(|incident| match incident.kind {
         IncidentKind::RolledBack | IncidentKind::DuplicateServer => is_member(incident.server),
@@ -135,7 +137,8 @@ pub fn finding_of(incident: &Incident, members: usize) -> Finding {
     finding.dismissed_as(&incident.name())
 }
 
-/// Reports a command that runs, was interrupted, or has failed.
+/// Returns the finding for a multi-step command that is still running, was interrupted, or has
+/// failed.
 fn of_command(procedure: &Procedure) -> Finding {
     let what = subject_of(procedure).replace('-', " ");
     let mut again = "run it again".to_owned();

@@ -1,4 +1,13 @@
-//! Reports a cluster that has started without its data, and waits for a restore.
+//! Builds the findings of `jangada doctor` for a cluster that has lost the files of its archive.
+//!
+//! Servers send a warning in their health reports in two cases:
+//!
+//! - The cluster has started empty although its archive has restore points. It serves no files, and
+//!   waits for a restore.
+//! - The cluster is in use, but has far fewer files than an earlier cluster with the same archive.
+//!
+//! Each warning has the form `PROBLEM; REMEDY`. Several servers may send the same warning, so it is
+//! taken out of their reports, and becomes a single finding.
 
 use super::{Finding, Report};
 use crate::api::{DATA_MISSING, DATA_MISSING_REMEDY, NOT_RESTORED};

@@ -46,8 +46,8 @@ pub struct Finding {
 /// The checkup of one server.
 struct Report {
     checkup: Checkup,
-    /// Lower and upper bounds for the server's wall clock at the start of the diagnosis, in
-    /// milliseconds.
+    /// The earliest and the latest time that the server's wall clock can have shown at the start of
+    /// the diagnosis, in milliseconds of Unix time.
     clock: (i64, i64),
 }
 
@@ -72,25 +72,25 @@ impl Finding {
 }
 
 impl Client {
-    /// Examines all members, also those that are not among the endpoints. Returns nothing if all is
-    /// well.
+    /// Examines all members, including those that are not among the client's endpoints. Returns the
+    /// problems found, which is an empty list for a healthy cluster.
     ///
     /// # Errors
     /// If no server answers.
     pub async fn diagnose(&self) -> Result<Vec<Finding>, Error> {
-        // Ask every member for its checkup. The times of the request and of the response bound what
-        // the member's clock showed at `began`.
+        // Ask every member for its checkup.
         let roster = self.roster().await?;
         let began = Instant::now();
         let examine = |endpoint| async move {
-            let sent = began.elapsed().as_millis() as i64;
+            let sent_ms = began.elapsed().as_millis() as i64;
             let checkup: Checkup =
                 self.call_once(&endpoint, Request::get(CHECKUP)).await?.json()?;
-            let shown = checkup.clock_ms;
-            Ok(Report {
-                clock: (shown - began.elapsed().as_millis() as i64, shown - sent),
-                checkup,
-            })
+            let received_ms = began.elapsed().as_millis() as i64;
+
+            // The member read its clock between `sent_ms` and `received_ms` after `began`. Subtract
+            // both, to get bounds for its clock at `began`, which are comparable across members.
+            let clock = (checkup.clock_ms - received_ms, checkup.clock_ms - sent_ms);
+            Ok(Report { checkup, clock })
         };
         let answers = self.of_members(&roster).ask_all(examine).await;
         let mut answers: Vec<_> = roster
@@ -101,8 +101,9 @@ impl Client {
             .collect();
 
         // A member that has sent no checkup is a finding in itself.
-        let all_forbidden =
-            answers.iter().all(|(_, it)| it.as_ref().is_err_and(|it| it.code() == "forbidden"));
+        let all_forbidden = answers
+            .iter()
+            .all(|(_, answer)| answer.as_ref().is_err_and(|error| error.code() == "forbidden"));
         let mut findings = Vec::new();
         let mut reports = Vec::new();
         for member in &roster.status.members {
@@ -110,7 +111,8 @@ impl Client {
                 Some((_, Ok(report))) if report.checkup.status.id == member.id => {
                     reports.push(report);
                 }
-                // No server shows its checkup to a token with a scope, or without the role.
+                // If all members refuse, the problem is the token, and not the cluster. It is
+                // limited to some name prefixes, or lacks the necessary role.
                 Some((_, Err(error))) if all_forbidden => return Err(error),
                 other => findings.push(rules::silence(
                     member,
@@ -123,7 +125,9 @@ impl Client {
         // Apply the rules to the checkups. Missing data is reported before everything else.
         let missing_data = missing_data::take_finding(&mut reports);
         let has_data = missing_data.is_none();
-        findings.splice(..0, missing_data);
+        if let Some(finding) = missing_data {
+            findings.insert(0, finding);
+        }
         findings.extend(missing_data::take_not_restored(&mut reports));
         findings.extend(no_leader::finding(&roster, &reports));
         findings.extend(rules::of_cluster(&roster.status, &reports));
@@ -143,10 +147,13 @@ impl Client {
             }
         }
 
-        // Remove duplicates: several servers may report one incident, and a procedure may stand for
-        // it, too.
-        let mut names = BTreeSet::new();
-        findings.retain(|it| it.name.clone().is_none_or(|name| names.insert(name)));
+        // Keep only the first finding of each name. Several servers may report the same incident,
+        // and the replicated store may have a record of it, too.
+        let mut seen_names = BTreeSet::new();
+        findings.retain(|finding| match &finding.name {
+            Some(name) => seen_names.insert(name.clone()),
+            None => true,
+        });
         Ok(findings)
     }
 

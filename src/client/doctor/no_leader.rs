@@ -1,13 +1,17 @@
 //! Builds the advice of `jangada doctor` for a cluster that has no leader. Salvaging the wrong
 //! server loses data, so the advice also names every source that may have newer data than the
 //! recommended one.
+//!
+//! The inputs are the `Roster`, which lists the members and their endpoints, and one `Report` for
+//! each member that has sent its health report (its *checkup*). A server is *recovering* if it has
+//! started with an empty data directory, and a leader has not yet brought it up to date.
 
 use super::rules::named;
 use super::{Finding, Report};
 use crate::api::{ArchivePoint, Membership, Status};
 use crate::members::Roster;
 
-/// Returns the finding of a cluster without a leader.
+/// Returns the finding `no_leader`, or `None` if the cluster has a leader.
 pub(super) fn finding(roster: &Roster, reports: &[Report]) -> Option<Finding> {
     if roster.status.leader.is_some() {
         return None;
@@ -25,12 +29,14 @@ fn remedy(roster: &Roster, reports: &[Report]) -> String {
     let voters = Vec::from_iter(voters.map(|it| it.id));
     let running = reports.iter().map(|it| &it.checkup.status).filter(|it| voters.contains(&it.id));
     let recovering = Vec::from_iter(running.clone().filter(|it| it.recovering).map(|it| it.id));
-    let empty = format!("{} started with an empty data directory", named(&recovering));
+    let empty_disks = format!("{} started with an empty data directory", named(&recovering));
 
     // If half of the voters have lost their data, the others can never form a quorum.
     if !recovering.is_empty() && 2 * recovering.len() >= voters.len() {
-        return empty + &after_quorum_loss(roster, reports);
+        return empty_disks + &after_quorum_loss(roster, reports);
     }
+
+    // Look for a cause other than servers that are down.
     if let Some((id, member)) = unaware_of_member(reports) {
         return format!(
             "S{id} does not know that S{member} is a member. If this persists, start the other \
@@ -44,17 +50,19 @@ fn remedy(roster: &Roster, reports: &[Report]) -> String {
             .to_owned();
     }
 
+    // Too few voters are running and able to vote.
     let start =
         "start the servers that are down; if a majority is permanently lost, see `jangada salvage`";
     if recovering.is_empty() {
         return start.to_owned();
     }
-    format!("{empty} and cannot vote yet, so {start}")
+    format!("{empty_disks} and cannot vote yet, so {start}")
 }
 
-/// The advice for a cluster whose voters with data are not a majority. The text continues the
-/// sentence that names the servers with empty data directories.
+/// Returns the advice for a cluster whose voters with data are not a majority. The text continues
+/// the sentence that names the servers with empty data directories.
 fn after_quorum_loss(roster: &Roster, reports: &[Report]) -> String {
+    // Find the server with the most up-to-date log, among those that still have their data.
     let statuses = reports.iter().map(|it| &it.checkup.status);
     let survivors = statuses.filter(|it| !it.recovering && it.last_log_index > 0);
     let survivor = survivors.max_by_key(|it| (it.last_log_term, it.last_log_index));
@@ -82,14 +90,15 @@ fn after_quorum_loss(roster: &Roster, reports: &[Report]) -> String {
 
 /// Names the members that have sent no checkup, and the other endpoints that have not responded. A
 /// server without data knows only the initial members, so those endpoints may belong to members
-/// that joined later.
+/// that joined later. Returns `None` if all have responded.
 fn silent_servers(roster: &Roster, reports: &[Report]) -> Option<String> {
     let has_reported = |id: u64| reports.iter().any(|it| it.checkup.status.id == id);
     let members = roster.status.members.iter().filter(|it| !has_reported(it.id));
     let mut names = Vec::from_iter(members.map(|it| format!("S{}", it.id)));
 
     for endpoint in &roster.silent {
-        if roster.endpoints.iter().all(|(_, of_member)| of_member != endpoint) {
+        let belongs_to_member = roster.endpoints.iter().any(|(_, known)| known == endpoint);
+        if !belongs_to_member {
             names.push(format!("the server at {endpoint}"));
         }
     }
@@ -111,7 +120,9 @@ fn best_source(survivor: Option<&Status>, reports: &[Report]) -> String {
         );
     };
 
-    // Only a server with data knows which series of the archive belongs to its cluster.
+    // Compare the survivor's log with the last restore point. Take that point from the survivor's
+    // own checkup, because only a server with data knows which series of the archive belongs to
+    // its cluster.
     let checkup = reports.iter().map(|it| &it.checkup).find(|it| it.status.id == *id);
     let has_archive =
         checkup.and_then(|it| it.shared_settings.get("archive")).is_some_and(|it| it != "off");
@@ -144,9 +155,12 @@ fn restore_from(point: &ArchivePoint) -> String {
 /// Finds a running member whose configuration lacks another running member, and returns their IDs
 /// in that order. The first may have recorded the second as removed.
 fn unaware_of_member(reports: &[Report]) -> Option<(u64, u64)> {
-    let all = || reports.iter().map(|it| &it.checkup.status);
-    all().filter(|it| !it.members.is_empty()).find_map(|one| {
-        let is_unknown = |id| id != one.id && one.members.iter().all(|it| it.id != id);
-        Some((one.id, all().find(|it| is_unknown(it.id))?.id))
-    })
+    let statuses = || reports.iter().map(|report| &report.checkup.status);
+    for status in statuses().filter(|status| !status.members.is_empty()) {
+        let is_unknown = |id: u64| id != status.id && status.members.iter().all(|it| it.id != id);
+        if let Some(unknown) = statuses().find(|other| is_unknown(other.id)) {
+            return Some((status.id, unknown.id));
+        }
+    }
+    None
 }

@@ -21,20 +21,21 @@ const MAX_CLOCK_OFFSET_MS: i64 = 2000;
 pub(super) const MIN_CERTIFICATE_DAYS: i64 = 30;
 pub(super) const MIN_FREE_BYTES: u64 = 512 << 20;
 const MIN_HOURS_UNTIL_FULL: u64 = 4 * 24;
+/// The highest acceptable mean duration of an fsync.
 const MAX_SYNC_MS: u64 = 100;
 pub(super) const MAX_LAG_ENTRIES: u64 = 100_000;
 pub(super) const MAX_ELECTIONS_PER_HOUR: u64 = 10;
 const MAX_S3_ERROR_PERCENT: u64 = 5;
-/// A server that has just been started may not have all of its connections yet.
-const SETTLING_SECONDS: u64 = 10;
+/// A missing connection is reported only if both servers have run for this long. A server that has
+/// just started may not have all of its connections yet.
+const STARTUP_GRACE_SECONDS: u64 = 10;
 
-/// Explains why a member has sent no checkup. `error` is `None` if the client had no address at
-/// which to ask it.
-pub(super) fn silence(
-    &Member { id, connected, ref refusal, .. }: &Member,
-    error: Option<Error>,
-    has_leader: bool,
-) -> Finding {
+/// Returns the finding for a member that has sent no checkup. `error` is why the request failed, or
+/// `None` if the client had no address at which to ask the member.
+pub(super) fn silence(member: &Member, error: Option<Error>, has_leader: bool) -> Finding {
+    // `connected` and `refusal` are the view of the server that has listed this member. If that
+    // server is connected to the member, then the member is running.
+    let &Member { id, connected, ref refusal, .. } = member;
     let (code, problem, remedy) = match (error, refusal) {
         (Some(error), _) if matches!(error.code(), "unauthorized" | "forbidden") => (
             "token_refused",
@@ -101,6 +102,7 @@ pub(super) fn of_outsiders(roster: &Roster, reports: &[Report]) -> impl Iterator
 /// Reports the files that some servers cannot read. Servers with the same corrupted files share one
 /// finding.
 fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
+    // Group the servers by their number of corrupted files, and the names of the first few.
     let mut servers: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for Checkup { status, corrupted_files: CorruptedFiles { count, names }, .. } in checkups {
         if *count > 0 {
@@ -120,7 +122,9 @@ fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
         "upload them again, run `jangada restore` or `jangada sync` with an intact copy, or delete \
          them. Then replace the disk"
     };
-    let finding = |((count, names), ids): ((u64, &Vec<String>), Vec<u64>)| {
+
+    let mut findings = Vec::new();
+    for ((count, names), ids) in servers {
         let disks = Vec::from_iter(ids.iter().map(|id| format!("S{id}"))).join(", ");
         let quoted = names.iter().map(|name| format!("`{}`", name.escape_debug()));
         let mut list = Vec::from_iter(quoted).join(", ");
@@ -128,9 +132,9 @@ fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
             list += &format!(", and {} more", count - names.len() as u64);
         }
         let problem = format!("these files are corrupted on {disks}, and cannot be read: {list}");
-        Finding::new("corrupted_files", &ids, problem, remedy)
-    };
-    servers.into_iter().map(finding).collect()
+        findings.push(Finding::new("corrupted_files", &ids, problem, remedy));
+    }
+    findings
 }
 
 /// Returns the findings that follow from the most recent status and from the reports.
@@ -148,10 +152,13 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
         findings.push(Finding::new("changing", &[], "a membership change is not complete", remedy));
     }
 
+    // Examine each server on its own, and then compare the servers with each other.
     let checkups: Vec<_> = reports.iter().map(|report| &report.checkup).collect();
     for checkup in &checkups {
         findings.extend(of_server(checkup, status.leader.is_some()));
-        findings.extend(checkup.archive.iter().flat_map(|it| of_archive(checkup, it)));
+        if let Some(archive) = &checkup.archive {
+            findings.extend(of_archive(checkup, archive));
+        }
         findings.extend(of_disk(checkup.status.id, checkup.disk, checkup.status.disk_full));
     }
     findings.extend(of_corrupted_files(&checkups));
@@ -161,10 +168,11 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     findings.extend(of_clocks(reports));
     findings.extend(differences(&checkups));
 
-    // Only a leader can raise the feature level, and the first leader of a new cluster does so by
-    // itself.
+    // Report a feature level that all members could exceed. Skip this without a leader: only a
+    // leader can raise the level, and the first leader of a new cluster does so by itself.
+    let all_members_reported = checkups.len() == status.members.len();
     if status.leader.is_some()
-        && checkups.len() == status.members.len()
+        && all_members_reported
         && let Some(level) = checkups.iter().filter_map(|it| it.level).max()
         && checkups.iter().all(|it| it.understands > level)
     {
@@ -182,8 +190,9 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     findings
 }
 
-/// Returns warnings about the number of voters and their placement on these hosts. A cluster on the
-/// loopback addresses of one host is assumed to be intentional.
+/// Returns warnings about the number of voters and their placement on hosts. `voters` has the ID
+/// and the host of each voter. A cluster on the loopback addresses of one host is assumed to be
+/// intentional.
 pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let [(one, _), (other, _)] = *voters {
@@ -212,6 +221,7 @@ pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
         ));
     }
 
+    // Report each host that runs two or more voters.
     for (host, servers) in grouped(voters.iter().copied().filter(|(_, host)| !is_local(host))) {
         if let [_, .., last] = servers[..] {
             let problem =
@@ -241,6 +251,8 @@ fn of_server(checkup: &Checkup, has_leader: bool) -> Vec<Finding> {
         ));
     }
 
+    // Compute the whole days until a certificate expires, by the server's own clock. The number is
+    // negative if the certificate has expired.
     let days = checkup
         .certificate_valid_until
         .map(|until| (until - checkup.clock_ms / 1000).div_euclid(24 * 3600));
@@ -278,8 +290,8 @@ fn of_server(checkup: &Checkup, has_leader: bool) -> Vec<Finding> {
     findings
 }
 
-/// Reports that the expiry of files is postponed after a clock jump. A restart looks like a short
-/// jump, so jumps of less than a day are not reported.
+/// Reports that the leader postpones the expiry of files because its clock has jumped forward. The
+/// downtime of a restart looks like a short jump, so jumps of less than a day are not reported.
 fn of_postponed_expiry(checkup: &Checkup) -> Option<Finding> {
     let id = checkup.status.id;
     let count = checkup.postponed_expiry.count;
@@ -300,12 +312,13 @@ fn of_postponed_expiry(checkup: &Checkup) -> Option<Finding> {
 
 /// Reports an archive that fails or is behind, and any warning from the archiver.
 fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item = Finding> {
-    let last = archive.last_point.as_ref().map_or("no restore point is known".to_owned(), |it| {
-        format!(
-            "its last restore point is {} min old",
-            (leader.clock_ms - it.time_ms).max(0) / 60_000
-        )
-    });
+    let last = match &archive.last_point {
+        Some(point) => {
+            let age_minutes = (leader.clock_ms - point.time_ms).max(0) / 60_000;
+            format!("its last restore point is {age_minutes} min old")
+        }
+        None => "no restore point is known".to_owned(),
+    };
     let id = leader.status.id;
     let mut findings = Vec::new();
 
@@ -339,40 +352,38 @@ fn of_disk(id: u64, disk: DiskHealth, is_full: bool) -> impl Iterator<Item = Fin
         }
         _ => None,
     };
-    let filling = filling.map(|state| {
-        (
-            "disk_fills",
-            state,
-            "enlarge the disk, or delete files; `jangada du` shows what uses the most space",
-        )
-    });
-    let slow = disk.sync_ms.filter(|mean| *mean > MAX_SYNC_MS).map(|mean| {
-        (
-            "disk_slow",
-            format!("takes {mean} ms per fsync on average"),
-            "move the data directory to a dedicated SSD",
-        )
-    });
-    filling.into_iter().chain(slow).map(move |(code, state, remedy)| {
-        Finding::new(code, &[id], format!("the disk of S{id} {state}"), remedy)
-    })
+
+    let mut findings = Vec::new();
+    let mut report = |code: &'static str, state: &str, remedy: &str| {
+        findings.push(Finding::new(code, &[id], format!("the disk of S{id} {state}"), remedy));
+    };
+    if let Some(state) = filling {
+        let remedy =
+            "enlarge the disk, or delete files; `jangada du` shows what uses the most space";
+        report("disk_fills", &state, remedy);
+    }
+    if let Some(mean) = disk.sync_ms
+        && mean > MAX_SYNC_MS
+    {
+        let state = format!("takes {mean} ms per fsync on average");
+        report("disk_slow", &state, "move the data directory to a dedicated SSD");
+    }
+    findings.into_iter()
 }
 
 /// Finds the members that lag far behind the leader. Only the leader's status has their progress.
 fn of_lag(status: &Status) -> impl Iterator<Item = Finding> {
-    status.members.iter().filter_map(|&Member { id, ref progress, .. }| {
-        let lag = status
-            .last_log_index
-            .saturating_sub(progress.as_ref().filter(|it| it.alive)?.match_index);
+    status.members.iter().filter_map(|member| {
+        let id = member.id;
+        let progress = member.progress.as_ref()?;
+        let lag = status.last_log_index.saturating_sub(progress.match_index);
+        if !progress.alive || lag <= MAX_LAG_ENTRIES {
+            return None;
+        }
+
+        let problem = format!("S{id} is {lag} log entries behind the leader");
         let remedy = "wait if it is catching up; otherwise check its disk and its network";
-        (lag > MAX_LAG_ENTRIES).then(|| {
-            Finding::new(
-                "lags",
-                &[id],
-                format!("S{id} is {lag} log entries behind the leader"),
-                remedy,
-            )
-        })
+        Some(Finding::new("lags", &[id], problem, remedy))
     })
 }
 
@@ -402,16 +413,18 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
 /// Examines the link between each pair of servers that have both responded.
 fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut longest = None;
-    for (place, one) in checkups.iter().enumerate() {
-        for other in &checkups[place + 1..] {
-            let ids = [one.status.id, other.status.id];
-            let views = [(one, other), (other, one)]
+    let mut slowest_link = None;
+    for (index, first) in checkups.iter().enumerate() {
+        for second in &checkups[index + 1..] {
+            // Look up how each of the two servers sees the other in its list of members.
+            let ids = [first.status.id, second.status.id];
+            let views = [(first, second), (second, first)]
                 .map(|(from, to)| from.status.members.iter().find(|it| it.id == to.status.id));
             let [Some(there), Some(back)] = views else { continue };
-            let has_settled =
-                one.status.uptime_seconds.min(other.status.uptime_seconds) >= SETTLING_SECONDS;
-            if has_settled && !(there.connected && back.connected) {
+
+            let uptime_seconds = first.status.uptime_seconds.min(second.status.uptime_seconds);
+            let is_connected = there.connected && back.connected;
+            if uptime_seconds >= STARTUP_GRACE_SECONDS && !is_connected {
                 let why = reason(there.refusal.as_deref().or(back.refusal.as_deref()));
                 let problem =
                     format!("{} are running, but cannot reach each other{why}", named(&ids));
@@ -423,17 +436,18 @@ fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
                 ));
             }
 
-            // One slow ping may be chance, so the faster direction counts.
+            // Compare the round trip, in milliseconds, with the election timeout. A single slow
+            // ping may be chance, so use the faster of the two servers' measurements.
             let round_trip =
                 there.round_trip_micros.min(back.round_trip_micros).unwrap_or(0) / 1000;
-            if 2 * round_trip > one.election_timeout_ms.min(other.election_timeout_ms) {
-                longest = longest.max(Some((round_trip, ids)));
+            if 2 * round_trip > first.election_timeout_ms.min(second.election_timeout_ms) {
+                slowest_link = slowest_link.max(Some((round_trip, ids)));
             }
         }
     }
 
     // Only the slowest link is reported, because a timeout that suits it suits all others.
-    findings.extend(longest.map(|(round_trip, ids)| {
+    if let Some((round_trip, ids)) = slowest_link {
         let problem = format!(
             "a round trip between {} takes {round_trip} ms, which is over half the \
              election timeout",
@@ -444,8 +458,8 @@ fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
             4 * round_trip,
             8 * round_trip
         );
-        Finding::new("timeout_short", &ids, problem, remedy)
-    }));
+        findings.push(Finding::new("timeout_short", &ids, problem, remedy));
+    }
     findings
 }
 
@@ -458,30 +472,31 @@ fn of_clocks(reports: &[Report]) -> impl Iterator<Item = Finding> {
         let id = checkup.status.id;
         let median = median?;
 
-        // Each clock is known only within bounds, so use the smallest offset that they allow.
+        // Each clock is known only within bounds, so use the smallest offset that the bounds allow.
+        // At most one of `ahead` and `behind` is positive, and neither is if the bounds overlap.
         let (median_earliest, median_latest) = median.clock;
         let ahead = (earliest - median_latest, "ahead of");
         let behind = (median_earliest - latest, "behind");
         let (offset, way) = ahead.max(behind);
+        if offset <= MAX_CLOCK_OFFSET_MS {
+            return None;
+        }
+
         let problem = format!(
             "the clock of S{id} is {} s {way} that of S{}",
             offset / 1000,
             median.checkup.status.id
         );
-        (offset > MAX_CLOCK_OFFSET_MS).then(|| {
-            Finding::new(
-                "clock_apart",
-                &[id],
-                problem,
-                "run `timedatectl set-ntp true` on both hosts",
-            )
-        })
+        let remedy = "run `timedatectl set-ntp true` on both hosts";
+        Some(Finding::new("clock_apart", &[id], problem, remedy))
     })
 }
 
-/// Finds the versions and the shared settings that are not the same everywhere.
+/// Reports the versions, the trusted certificate authorities (CAs) and the shared settings that are
+/// not the same on all servers.
 fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
-    // A finding lists every value with its servers, and is attributed to the smallest group.
+    // Returns a finding if `value` differs between servers, ignoring those for which it is `None`.
+    // The finding lists every value with its servers. The smallest group counts as affected.
     let compare = |code, what: &str, remedy: &str, value: &dyn Fn(&Checkup) -> Option<String>| {
         let values = grouped(checkups.iter().filter_map(|it| Some((it.status.id, value(it)?))));
         let listed: Vec<_> = values
@@ -533,52 +548,50 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
 
 /// Reports the limits of the file store that are at least 80% used.
 pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
-    let both = [
+    let usages = [
         ("store-size", limits.used_bytes, limits.store_bytes),
         ("files", limits.used_files, limits.files),
     ];
-    both.into_iter().filter(|(_, used, limit)| is_nearly_full(*used, *limit)).map(
-        |(name, used, limit)| {
-            let problem =
-                format!("the file store has used {} of its limit `{name}`", share(used, limit));
-            Finding::new(
-                "store_fills",
-                &[],
-                problem,
-                format!("delete files, or raise the limit with `jangada limits --{name}`"),
-            )
-        },
-    )
+    let nearly_full = usages.into_iter().filter(|(_, used, limit)| is_nearly_full(*used, *limit));
+    nearly_full.map(|(name, used, limit)| {
+        let problem =
+            format!("the file store has used {} of its limit `{name}`", share(used, limit));
+        let remedy = format!("delete files, or raise the limit with `jangada limits --{name}`");
+        Finding::new("store_fills", &[], problem, remedy)
+    })
 }
 
 /// Reports a bucket that has used at least 80% of its quota. A quota of 0 means unlimited.
 pub(super) fn of_bucket(Bucket { name, bytes, settings, .. }: Bucket) -> Option<Finding> {
+    if settings.quota == 0 || !is_nearly_full(bytes, settings.quota) {
+        return None;
+    }
+
     let problem =
         format!("the bucket `{name}` has used {} of its quota", share(bytes, settings.quota));
     let remedy =
         format!("delete files, or raise the quota with `jangada bucket set {name} --quota SIZE`");
-    (settings.quota > 0 && is_nearly_full(bytes, settings.quota))
-        .then(|| Finding::new("bucket_fills", &[], problem, remedy))
+    Some(Finding::new("bucket_fills", &[], problem, remedy))
 }
 
 /// Reports that the usage of the store and its buckets could not be read. There is no finding if
 /// the cluster has no such limits, because it is too old or runs a custom state machine.
 pub(super) fn unknown_usage(error: &Error) -> Option<Finding> {
+    if matches!(error.code(), "other_machine" | "needs_upgrade" | "no_such_route") {
+        return None;
+    }
+
     let problem = format!("the limits of the file store could not be read: {error}");
-    (!matches!(error.code(), "other_machine" | "needs_upgrade" | "no_such_route")).then(|| {
-        Finding::new(
-            "usage_unknown",
-            &[],
-            problem,
-            "run `jangada limits` to see whether the error persists",
-        )
-    })
+    let remedy = "run `jangada limits` to see whether the error persists";
+    Some(Finding::new("usage_unknown", &[], problem, remedy))
 }
 
+/// Describes how much of a nearly exhausted limit is used, for a message.
 fn share(used: u64, limit: u64) -> &'static str {
     if used >= limit { "all" } else { "at least 80%" }
 }
 
+/// Returns whether at least 80% of the limit is used.
 fn is_nearly_full(used: u64, limit: u64) -> bool {
     used >= limit - limit / 5
 }

@@ -18,14 +18,14 @@ use super::endpoint::Endpoint;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The cluster or a server refused it. Nothing was changed.
+    /// The cluster or a server refused the request. Nothing was changed.
     #[error("{0}")]
     Refused(Refusal),
-    /// No server could do it: they are unreachable, know no leader, or are overloaded. Nothing was
-    /// changed, and it may work later.
+    /// No server could serve the request: the servers are unreachable, know no leader, or are
+    /// overloaded. Nothing was changed, and the request may succeed later.
     #[error("{0}")]
     Unavailable(String),
-    /// A server received it and did not answer in time. Nothing was changed.
+    /// A server received the request and did not answer in time. Nothing was changed.
     #[error(
         "{endpoint} received the request, but did not respond within {:.1} s",
         .within.as_secs_f64()
@@ -36,8 +36,8 @@ pub enum Error {
         /// How long the client waited.
         within: Duration,
     },
-    /// The outcome is unknown: a server may have received the change, and did not answer. It may
-    /// have been made, or may still be.
+    /// The outcome is unknown: a server may have received the change, and did not answer. The
+    /// change may have been applied, or may still be applied later.
     #[error("it is not known whether this was done: {0}")]
     Unknown(String),
     /// The request, or the options of the client, are invalid. Nothing was sent.
@@ -66,7 +66,7 @@ pub enum Error {
         /// The system's error.
         error: io::Error,
     },
-    /// The next changes are gone from the history, so the watch would have a gap.
+    /// A watch cannot continue without a gap, because the servers no longer keep its next changes.
     #[error(
         "the servers no longer keep the changes before log index {first}: read the files again, \
          then watch from {first}"
@@ -97,12 +97,12 @@ pub struct Refusal {
 pub enum FailureKind {
     /// The server cannot be reached: try another.
     Unreachable,
-    /// The server rejects the client, or is no jangada server: try another. Its tokens may be
-    /// outdated, or the address wrong.
+    /// The server rejects the client, or is not a jangada server: try another. This server's tokens
+    /// may be outdated, or its address may be wrong.
     Unauthorized,
     /// Nothing was changed: retry.
     NotApplied,
-    /// The change may have been made: retry only under the same key.
+    /// The change may have been made: retry only with the same idempotency key.
     MaybeApplied,
     /// A retry does not help.
     Permanent,
@@ -113,7 +113,8 @@ impl Error {
         Self::Local { what: what.display().to_string(), error }
     }
 
-    /// The code of a refusal; empty for everything else.
+    /// Returns the code of a refusal, such as `no_such_file`. Returns an empty string for any other
+    /// error.
     pub fn code(&self) -> &str {
         match self {
             Self::Refused(refusal) => &refusal.code,
@@ -121,8 +122,9 @@ impl Error {
         }
     }
 
-    /// Whether the cluster is down or did not answer, so that the same request may succeed later.
-    /// A configuration error, such as a wrong scheme or an untrusted certificate, is not an outage.
+    /// Returns whether the cluster is down or did not answer, so that the same request may succeed
+    /// later. A configuration error, such as a wrong scheme or an untrusted certificate, is not an
+    /// outage.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::Unavailable(reason) => !MISTAKES.iter().any(|mistake| reason.contains(mistake)),
@@ -130,19 +132,21 @@ impl Error {
         }
     }
 
-    /// Converts the error to [`Unknown`](Self::Unknown) if it is `in_doubt` whether the change was
-    /// made.
+    /// Converts the error to [`Unknown`](Self::Unknown) if `in_doubt` is set, which means that the
+    /// change may have been applied. Otherwise returns the error as it is.
     pub(super) fn or_unknown(self, in_doubt: bool) -> Self {
         if in_doubt { Self::Unknown(self.to_string()) } else { self }
     }
 
-    /// Whether the request needs history that the server no longer has.
+    /// Returns whether the request needs past changes or versions that the server no longer keeps.
     pub(super) fn is_history_gone(&self) -> bool {
         matches!(self, Self::Gone { .. }) || self.code() == "history_gone"
     }
 }
 
 impl Refusal {
+    /// Parses an error response. If the body is not in jangada's format, the response comes from a
+    /// proxy or the like. Its code is then `http_STATUS`, and the headers help to explain it.
     pub(super) fn with_headers(status: u16, headers: &HeaderMap, body: &[u8]) -> Self {
         serde_json::from_slice(body).unwrap_or_else(|_| {
             let detail = proxy::explain(status, headers, body);
@@ -150,7 +154,8 @@ impl Refusal {
         })
     }
 
-    /// Returns the refusal that a server would give, for a request that is not worth sending.
+    /// Creates a refusal in the client itself, in the form in which a server would send it. For
+    /// example, an invalid file name is refused without a request.
     pub(super) fn predicted(status: u16, code: &str, detail: impl Into<String>) -> Error {
         Error::Refused(Self {
             status,
@@ -160,8 +165,10 @@ impl Refusal {
         })
     }
 
-    /// Whether this refusal is the replicated result of the change. If so, no earlier attempt was
-    /// applied either, because the cluster would have returned that attempt's result instead.
+    /// Returns whether this refusal proves that the change was never applied, even by an earlier
+    /// attempt whose response was lost. That holds for a refusal that the cluster has recorded as
+    /// the result for the idempotency key. Had an earlier attempt been applied, the cluster would
+    /// have returned that attempt's result instead.
     ///
     /// `store_full` does not qualify, because full disks cannot record a refusal. Nor do
     /// `too_large` and `needs_upgrade`, which an older server returns before it checks for an
@@ -185,7 +192,7 @@ impl Refusal {
     }
 }
 
-/// The methods of [`Refusal`] that are for the other crates, and not for programs.
+/// Methods of [`Refusal`] for jangada's own crates. They are not part of the public API.
 #[ext(RefusalExt)]
 pub impl Refusal {
     /// Parses an error response. If it does not have problem details, it comes from something in
@@ -198,13 +205,14 @@ pub impl Refusal {
     fn kind(&self) -> FailureKind {
         match (self.code.as_str(), self.status) {
             ("outcome_unknown", _) => FailureKind::MaybeApplied,
-            // A full store stays full for a while. `not_ready` answers a readiness check.
+            // These codes are not retried, whatever their status. A full store stays full for a
+            // while, and `not_ready` is the regular negative answer to a readiness check.
             ("store_full" | "damaged" | "internal" | "not_ready", _) => FailureKind::Permanent,
-            // From a proxy: a server may have received the request.
+            // A gateway error from a proxy, which may have passed the request on to a server.
             (code, 500 | 502..=504 | 520..=524) if code.starts_with("http_") => {
                 FailureKind::MaybeApplied
             }
-            // The port for servers and native clients answers with 421.
+            // Status 421 means that the endpoint is a server's native port, not its HTTP port.
             (_, 401 | 403 | 421) => FailureKind::Unauthorized,
             (_, 408 | 429 | 502 | 503 | 504) => FailureKind::NotApplied,
             // From a website, or from a proxy that does not pass the request on.
@@ -215,7 +223,7 @@ pub impl Refusal {
 }
 
 /// The messages of connection failures that come from misconfiguration, so that waiting does not
-/// help. The last one is from rustls.
+/// help. `Error::is_outage` searches an error's text for them. The last message is from rustls.
 pub(super) const MISTAKES: [&str; 6] =
     [NO_TLS, NO_HTTP, NO_AUTHORITY, EXPIRED, NOT_VALID_YET, "invalid peer certificate"];
 
@@ -231,8 +239,8 @@ pub(super) const NO_HTTP: &str = "it does not speak HTTP; should its address beg
 pub(crate) const NO_AUTHORITY: &str = "its certificate is signed by an unknown certificate authority (CA); \
                             pass the CA's certificate, such as the cluster's ca.pem, with --cacert";
 
-/// Whether the request failed because this kind of request is not available: the server is too old,
-/// a proxy blocks the route, or the token lacks permission.
+/// Returns whether the request failed because this kind of request is not available: the server is
+/// too old, a proxy blocks the route, or the token lacks permission.
 pub(crate) fn is_unavailable(error: &Error) -> bool {
     matches!(
         error.code(),
@@ -240,7 +248,8 @@ pub(crate) fn is_unavailable(error: &Error) -> bool {
     )
 }
 
-/// Returns `None` in place of an error that says that a request [is unavailable](is_unavailable).
+/// Wraps the result of an optional request. Returns `Ok(None)` if that kind of request [is
+/// unavailable](is_unavailable), and passes on any other error.
 pub(crate) fn if_available<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if is_unavailable(&error) => Ok(None),

@@ -18,21 +18,22 @@ pub(crate) fn explain(status: u16, headers: &HeaderMap, body: &[u8]) -> String {
     // Quote the body only if it says more than the status line.
     let header = |name| headers.get(name).map(|it| quote(&String::from_utf8_lossy(it.as_bytes())));
     let reason = StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason());
-    let line = format!("{status} {}", reason.unwrap_or_default());
+    let status_line = format!("{status} {}", reason.unwrap_or_default());
     let who = header(SERVER).unwrap_or_else(|| "something".to_owned());
     let mut text =
-        format!("{who}, which is not a jangada server, responded with {}", line.trim_end());
-    let said = summary(&String::from_utf8_lossy(body));
-    if !said.is_empty() && !line.contains(&said) {
-        text += &format!(" ({said})");
+        format!("{who}, which is not a jangada server, responded with {}", status_line.trim_end());
+    let excerpt = summary(&String::from_utf8_lossy(body));
+    if !excerpt.is_empty() && !status_line.contains(&excerpt) {
+        text += &format!(" ({excerpt})");
     }
 
+    // Add the likely cause. Statuses from 520 on are specific to Cloudflare.
     let advice = match (status, header(LOCATION)) {
         (300..=399, Some(location)) => &format!(
             "it redirects to {location}, but the client does not send its token to another \
              address; if the servers are there, change the endpoint"
         ),
-        (400, _) if said.contains("HTTPS") => "should the endpoint begin with `https://`?",
+        (400, _) if excerpt.contains("HTTPS") => "should the endpoint begin with `https://`?",
         (401 | 403 | 407, _) => {
             "a proxy requires its own credentials, or denies access to this client"
         }
@@ -50,7 +51,8 @@ pub(crate) fn explain(status: u16, headers: &HeaderMap, body: &[u8]) -> String {
     format!("{text}: {advice}")
 }
 
-/// The title of an HTML page, or the first line of a plain text. Empty for markup without a title.
+/// Returns the title of an HTML page, or the first line of a plain text. Returns an empty string
+/// for markup without a title.
 fn summary(body: &str) -> String {
     let lower = body.to_ascii_lowercase();
     let title_start = lower.find("<title>").map(|start| start + "<title>".len());

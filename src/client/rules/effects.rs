@@ -1,5 +1,7 @@
 //! Summarizes the effects of bucket rules on a set of files, for display to the user: which files
-//! become public, and which ones expire. The input is one `Verdict` per file, from `judge.rs`.
+//! become public, and which ones expire. The *rules* are the settings of a bucket that have these
+//! effects. The input is one `Verdict` per file, which is the outcome that `judge.rs` predicts for
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +14,15 @@ use crate::api::{Plan, Verdict};
 /// The most names that a [`FileSample`] keeps.
 const EXAMPLES: usize = 3;
 
-/// What rules do to the files that have been [added](Self::add), by bucket.
+/// The effects of bucket rules on the files that have been [added](Self::add), keyed by the name of
+/// the bucket.
 #[derive(Debug, Default, Serialize)]
 pub struct RuleEffects(pub BTreeMap<String, BucketEffects>);
 
 /// What the rules of one bucket do to some of its files.
 #[derive(Debug, Default, Serialize)]
 pub struct BucketEffects {
-    /// The settings with those rules.
+    /// The bucket's settings, which contain the rules.
     #[serde(skip)]
     pub settings: BucketSettings,
     /// The files that everybody can read.
@@ -45,14 +48,16 @@ pub struct FileSample {
 }
 
 impl RuleEffects {
-    /// Adds a file with its verdict from a plan.
+    /// Adds a file like `add`, but takes the rules and the time from the `plan` that has its
+    /// verdict. Does nothing if the plan has no rules for the file's bucket.
     pub fn add_from(&mut self, plan: &Plan, name: &str, verdict: &Verdict) {
         if let Some(rules) = bucket_of(name).and_then(|bucket| plan.rules.get(bucket)) {
             self.add(rules, name, verdict, Timestamp::from_seconds(plan.now));
         }
     }
 
-    /// Adds a file with the verdict of these rules at the time `now`.
+    /// Counts the file `name` under each effect that its `verdict` predicts. `rules` are the
+    /// settings of its bucket, and `now` separates files that have expired from those that will.
     pub fn add(&mut self, rules: &BucketSettings, name: &str, verdict: &Verdict, now: Timestamp) {
         let is_affected = verdict.is_public || verdict.is_listed || verdict.expiry.is_some();
         if !is_affected {
@@ -60,8 +65,8 @@ impl RuleEffects {
         }
         let Some(bucket) = bucket_of(name) else { return };
 
-        let new = || BucketEffects { settings: rules.clone(), ..BucketEffects::default() };
-        let effects = self.0.entry(bucket.to_owned()).or_insert_with(new);
+        let new_entry = || BucketEffects { settings: rules.clone(), ..BucketEffects::default() };
+        let effects = self.0.entry(bucket.to_owned()).or_insert_with(new_entry);
         effects.public.add_if(verdict.is_public, name);
         effects.listed.add_if(verdict.is_listed, name);
 
@@ -76,6 +81,7 @@ impl RuleEffects {
 }
 
 impl FileSample {
+    /// Counts the file `name` if `belongs` is set, and keeps its name if it is among the first few.
     pub(crate) fn add_if(&mut self, belongs: bool, name: &str) {
         if !belongs {
             return;

@@ -3,7 +3,8 @@
 //! [`Facts`] holds the relevant state of the cluster and the permissions of the token.
 //! `Facts::judge` turns a `PlanRequest` into a `Plan`. The plan has a `Verdict` for each file
 //! (refused, public, expiring), and lists the *obstacles*: the limits and quotas that the writes
-//! would exceed. A token's *scope* is the set of name prefixes that it may use.
+//! would exceed. A token's *scope* is the set of name prefixes that it may use. A bucket's *rules*
+//! are its settings that make files public or let them expire.
 
 use jangada_files::{Bucket, BucketSettings, ByteSize, FeatureLevel, FileName, Refusal, Timestamp};
 
@@ -21,18 +22,19 @@ pub struct Facts {
     pub may_write: bool,
     /// Whether the token has the role `admin`.
     pub is_administrator: bool,
-    /// The prefixes of the token, or none if it may use all names.
+    /// The name prefixes that the token may use. Empty if it may use all names.
     pub scope: Vec<String>,
     /// The buckets that have settings.
     pub buckets: Vec<Bucket>,
-    /// The limits of the store, and its usage.
+    /// The limits of the store, and its usage. If this is `None`, no limit is checked.
     pub limits: Option<StoreLimits>,
-    /// The stored file that the request names.
+    /// The existing file that the request asks about in `PlanRequest::stored`, if there is one.
     pub stored: Option<PlannedFile>,
 }
 
 impl Facts {
-    /// Returns the facts of a cluster without rules and limits, and of a token that may do anything.
+    /// Returns the facts of a cluster without rules and limits, and of a token that may do
+    /// anything.
     pub fn new(now: Timestamp) -> Self {
         Self {
             now,
@@ -64,8 +66,11 @@ impl Facts {
         // Judge each file by the rules of its bucket, and check whether it would be refused.
         let verdict_on = |file: &PlannedFile| {
             let rules = bucket_of(&file.name).and_then(|bucket| plan.rules.get(bucket));
-            let rules = rules.filter(|_| self.covers(&file.name));
-            let verdict = rules.map(|it| apply_rules(it, file, self.now)).unwrap_or_default();
+            let verdict = match rules {
+                Some(rules) if self.covers(&file.name) => apply_rules(rules, file, self.now),
+                _ => Verdict::default(),
+            };
+
             let mut refusal = self.refusal_of(&file.name);
             if refusal.is_none() && request.is_upload {
                 refusal = self.refusal_of_upload(file);
@@ -75,6 +80,7 @@ impl Facts {
         plan.files = request.files.iter().map(verdict_on).collect();
         plan.stored = self.stored.as_ref().map(verdict_on);
 
+        // Check what concerns the writes as a whole.
         plan.settings_refusal = self.settings_refusal();
         if let Some(growth) = &request.growth {
             plan.obstacles = self.exceeded_limits(growth);
@@ -93,17 +99,19 @@ impl Facts {
         self.covers(prefix) || self.scope.iter().any(|own| own.starts_with(prefix))
     }
 
-    /// Returns the rules of a bucket that can publish or delete a file in the scope, if it has any.
+    /// Returns those rules of a bucket that can publish or delete a file in the token's scope, or
+    /// `None` if there are no such rules.
     fn rules_in_scope(&self, bucket: &str) -> Option<BucketSettings> {
-        let all = &self.buckets.iter().find(|it| it.name == bucket)?.settings;
+        let settings = &self.buckets.iter().find(|it| it.name == bucket)?.settings;
         let applies = |prefix: &str| self.overlaps(&format!("{bucket}/{prefix}"));
 
         let mut rules = BucketSettings::default();
-        rules.public_read = all.public_read.iter().filter(|it| applies(it)).cloned().collect();
-        rules.public_list = all.public_list.iter().filter(|it| applies(it)).cloned().collect();
-        rules.public_acls = all.public_acls && applies("");
-        rules.has_public_acl = all.has_public_acl && rules.public_acls;
-        rules.expiry = all.expiry.iter().filter(|rule| applies(&rule.prefix)).cloned().collect();
+        rules.public_read = settings.public_read.iter().filter(|it| applies(it)).cloned().collect();
+        rules.public_list = settings.public_list.iter().filter(|it| applies(it)).cloned().collect();
+        rules.public_acls = settings.public_acls && applies("");
+        rules.has_public_acl = settings.has_public_acl && rules.public_acls;
+        rules.expiry =
+            settings.expiry.iter().filter(|rule| applies(&rule.prefix)).cloned().collect();
         (rules != BucketSettings::default()).then_some(rules)
     }
 
@@ -118,13 +126,15 @@ impl Facts {
             && !is_folder_marker
             && FileName::new(name).is_err()
         {
+            // Below that feature level, a name must satisfy the stricter rules of `FileName::new`.
             Some(needs_level("the name", FeatureLevel::ATTRIBUTES))
         } else {
             None
         }
     }
 
-    /// Returns why an upload of this file would be refused for its time or its size.
+    /// Returns why an upload of this file would be refused because of its modification time or its
+    /// size, if it would be.
     fn refusal_of_upload(&self, file: &PlannedFile) -> Option<PlannedRefusal> {
         if file.modified_ns.is_some() && self.level < FeatureLevel::ATTRIBUTES {
             return Some(needs_level("a modification time", FeatureLevel::ATTRIBUTES));
@@ -153,21 +163,20 @@ impl Facts {
     /// Returns a message for each limit of the store that `growth` would exceed.
     fn exceeded_limits(&self, growth: &Growth) -> Vec<String> {
         let Some(current) = self.limits else { return Vec::new() };
-        let added = growth.bytes.values().copied().fold(0, u64::saturating_add);
+        let added_bytes = growth.bytes.values().copied().fold(0, u64::saturating_add);
+
         // Only an administrator may propose new limits. Any other token could discover the usage
         // outside its scope by trying different ones.
-        let new = if self.is_administrator { growth.limits } else { NewLimits::default() };
+        let proposed = if self.is_administrator { growth.limits } else { NewLimits::default() };
+        let max_file_bytes = proposed.file_bytes.unwrap_or(current.file_bytes);
+        let max_store_bytes = proposed.store_bytes.unwrap_or(current.store_bytes);
+        let max_files = proposed.files.unwrap_or(current.files);
 
         let mut exceeded = Vec::new();
         for (name, used, added, limit) in [
-            ("file-size", 0, growth.largest, new.file_bytes.unwrap_or(current.file_bytes)),
-            (
-                "store-size",
-                current.used_bytes,
-                added,
-                new.store_bytes.unwrap_or(current.store_bytes),
-            ),
-            ("files", current.used_files, growth.files, new.files.unwrap_or(current.files)),
+            ("file-size", 0, growth.largest, max_file_bytes),
+            ("store-size", current.used_bytes, added_bytes, max_store_bytes),
+            ("files", current.used_files, growth.files, max_files),
         ] {
             let needed = used.saturating_add(added);
             if added == 0 || needed <= limit {
@@ -195,10 +204,12 @@ impl Facts {
             let new_quota = if self.is_administrator { growth.quotas.get(name) } else { None };
             let quota = new_quota.copied().unwrap_or(settings.quota);
             let needed = bytes.saturating_add(added);
-            if added == 0 || quota == 0 || needed <= quota || !self.overlaps(&folder) {
+            let is_exceeded = added > 0 && quota > 0 && needed > quota;
+            if !is_exceeded || !self.overlaps(&folder) {
                 continue;
             }
 
+            // Reveal the bucket's usage only to a token whose scope includes the whole bucket.
             let remedy = if self.covers(&folder) {
                 format!("raise the quota of `{name}` above {}", ByteSize(needed))
             } else {
@@ -213,14 +224,15 @@ impl Facts {
 /// Returns what the rules of its bucket do to a file that is written at the time `now`.
 pub fn apply_rules(rules: &BucketSettings, file: &PlannedFile, now: Timestamp) -> Verdict {
     let (_, key) = file.name.split_once('/').unwrap_or_default();
-    let is_public = rules.lets_everybody_read(key) || rules.public_acls && file.has_public_acl;
-    // The marker of a folder has no content to publish.
+    let is_public = rules.lets_everybody_read(key) || (rules.public_acls && file.has_public_acl);
+    // A name that ends in `/` is an empty file that marks a folder. It has no content to publish.
     let is_marker = file.name.ends_with('/');
 
+    // Compute when each rule would delete the file. The earliest date counts.
     let modified = file.modified_ns.map_or(now, Timestamp::from_nanos);
-    let expiries = rules.expiry.iter().enumerate().filter_map(|(place, rule)| {
+    let expiries = rules.expiry.iter().enumerate().filter_map(|(index, rule)| {
         let date = rule.expiry_of(&file.name, file.size, Some(modified), &file.tags)?;
-        Some(Expiry { date: date.seconds(), rule: place })
+        Some(Expiry { date: date.seconds(), rule: index })
     });
 
     Verdict {
@@ -231,7 +243,8 @@ pub fn apply_rules(rules: &BucketSettings, file: &PlannedFile, now: Timestamp) -
     }
 }
 
-/// Returns the bucket of a file, unless the file is in none.
+/// Returns the bucket of a file, which is the part of its name before the first `/`. Returns `None`
+/// if the name has no `/`.
 pub(crate) fn bucket_of(name: &str) -> Option<&str> {
     Some(name.split_once('/')?.0)
 }
@@ -240,6 +253,7 @@ fn forbidden(detail: &str) -> PlannedRefusal {
     PlannedRefusal { status: 403, code: "forbidden".to_owned(), detail: detail.to_owned() }
 }
 
+/// Returns the refusal that says that `what` needs a higher feature level than the cluster has.
 pub(crate) fn needs_level(what: &str, level: FeatureLevel) -> PlannedRefusal {
     let detail = format!("{what} needs feature level {level}; see `jangada upgrade`");
     PlannedRefusal { status: 409, code: "needs_upgrade".to_owned(), detail }
