@@ -39,7 +39,7 @@ pub(crate) async fn revocations(store: &Client) -> Result<Revocations, ClientErr
     }
 }
 
-/// Returns `None` in place of a refusal.
+/// Turns a refusal by the file store into `Ok(None)`. Other errors, such as timeouts, stay errors.
 pub(crate) fn unless_refused<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match result {
         Err(ClientError::Refused(_)) => Ok(None),
@@ -47,6 +47,7 @@ pub(crate) fn unless_refused<T>(result: Result<T, ClientError>) -> Result<Option
     }
 }
 
+/// Sends a query and returns its answer, or `None` if the file store refuses the query.
 async fn ask(store: &Client, query: Query) -> Result<Option<Answer>, ClientError> {
     Ok(unless_refused(store.query(query).await)?.map(|response| response.answer))
 }

@@ -2,9 +2,14 @@
 //! directory of `cluster create` or `cluster up`. The operator copies the new files to the hosts,
 //! where the servers reload them.
 //!
-//! A rotation has three steps. `begin` creates the new CA in the subdirectory `next` of the old
-//! CA's directory. `switch` moves the new key out of `next`, and `finish` moves the new
-//! certificate. So the files always show which step comes next.
+//! A rotation has three steps, and the servers must load the files of each step before the next:
+//!
+//! 1. `begin` creates the new CA in the subdirectory `next` of the old CA's directory, and makes
+//!    every `ca.pem` trust both CAs.
+//! 2. `switch` replaces the old CA's key with the key in `next`, and reissues all certificates.
+//! 3. `finish` leaves only the new CA in every `ca.pem`, and removes `next`.
+//!
+//! So the content of `next` always shows which step is due.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,8 +28,8 @@ const NEXT: &str = "next";
 /// The files that a command has written, or why it has failed.
 type Written = Result<Vec<PathBuf>, String>;
 
-/// What a running server has loaded: its ID, the marks of the CAs that it trusts, and the mark of
-/// the CA that issued its certificate. A *mark* is a short text that identifies a CA.
+/// The TLS state that a running server has loaded: `(server ID, marks of the CAs that it trusts,
+/// mark of the CA that issued its certificate)`. A *mark* is a short fingerprint of a CA.
 type Loaded = (ServerId, Vec<String>, Option<String>);
 
 /// A CA, together with the certificates that were found in its directories.
@@ -37,17 +42,19 @@ pub struct Holdings {
     certificates: Vec<Certificate>,
 }
 
+/// A certificate file of a server or a client.
 struct Certificate {
     path: PathBuf,
     role: Role,
+    /// The host names for which the certificate is valid.
     hosts: Vec<String>,
 }
 
 impl Holdings {
-    /// Reads the directory of a cluster, or that of its certificate authority.
+    /// Finds the CA and its certificates. `dir` is the directory of a cluster or of a CA.
     pub fn open(dir: &Path) -> Result<Self, String> {
-        let places = [dir.to_owned(), dir.join("authority"), dir.join("tls")];
-        let home = places.into_iter().find(|it| it.join(CA_KEY).exists()).ok_or_else(|| {
+        let candidates = [dir.to_owned(), dir.join("authority"), dir.join("tls")];
+        let home = candidates.into_iter().find(|it| it.join(CA_KEY).exists()).ok_or_else(|| {
             format!(
                 "{} has no {CA_KEY}: specify the directory that `jangada cluster create` or \
                  `jangada cert ca` created",
@@ -73,7 +80,8 @@ impl Holdings {
                 .chain(["client".to_owned()]);
             folders.extend(names.map(|name| cluster.join(name)).filter(|it| it.join(CA).exists()));
         }
-        // The CA's own directory is written last, so that it shows that a step is complete.
+        // A step of a rotation writes the directories in this order. The CA's own directory comes
+        // last, so that a changed `ca.pem` there proves that all other directories are up to date.
         folders.push(home.clone());
 
         // Collect the certificates in all of these directories, with their roles and hosts.
@@ -96,12 +104,13 @@ impl Holdings {
                 home.display()
             ));
         }
-        certificates.sort_by(|one, other| one.path.cmp(&other.path));
+        certificates.sort_by(|left, right| left.path.cmp(&right.path));
         Ok(Self { authority, home, folders, certificates })
     }
 
     /// Renews the certificates of `owners`, or all certificates if `owners` is empty. Adds `hosts`
-    /// to the certificates of servers.
+    /// to the certificates of servers. An owner is a server, such as `S3` or `3`, or the name of a
+    /// client. If `has_new_keys` is set, the private keys are replaced, too.
     pub fn renew(
         &mut self,
         owners: &[&str],
@@ -109,14 +118,20 @@ impl Holdings {
         validity: Validity,
         has_new_keys: bool,
     ) -> Written {
-        let all = &mut self.certificates;
-        if let Some(owner) = owners.iter().find(|owner| !all.iter().any(|it| it.is_of(owner))) {
+        let certificates = &mut self.certificates;
+        let unknown_owner =
+            owners.iter().find(|owner| !certificates.iter().any(|it| it.belongs_to(owner)));
+        if let Some(owner) = unknown_owner {
             return Err(format!(
                 "there is no certificate for `{owner}`, so none was renewed: check the name and --dir"
             ));
         }
-        all.retain(|it| owners.is_empty() || owners.iter().any(|owner| it.is_of(owner)));
-        for server in all.iter_mut().filter(|it| matches!(it.role, Role::Server(_))) {
+        if !owners.is_empty() {
+            certificates
+                .retain(|certificate| owners.iter().any(|owner| certificate.belongs_to(owner)));
+        }
+
+        for server in certificates.iter_mut().filter(|it| matches!(it.role, Role::Server(_))) {
             for host in hosts {
                 if !server.hosts.contains(host) {
                     server.hosts.push(host.clone());
@@ -126,7 +141,8 @@ impl Holdings {
         self.certify(validity, has_new_keys)
     }
 
-    /// The first step of a rotation: creates a new CA, and makes every `ca.pem` trust both CAs.
+    /// Runs the first step of a rotation: creates a new CA, and makes every `ca.pem` trust both
+    /// CAs.
     pub fn begin(&self) -> Written {
         let next = self.home.join(NEXT);
         if !next.join(CA).exists() {
@@ -135,41 +151,48 @@ impl Holdings {
             Authority::create(&next, self.authority.cluster()).map_err(|it| it.to_string())?;
         }
 
-        // Remove the new CA from the old list first, in case this step is being repeated.
+        // If this step is being repeated, `ca.pem` already contains the new CA. Remove it from the
+        // old text, so that it is not listed twice.
         let new = trusted_in(&next)?;
         let old = trusted_in(&self.home)?.replace(&new, "");
         self.trust(&format!("{}\n{new}", old.trim_end()))
     }
 
-    /// The second step of a rotation: reissues all certificates from the new CA, with new keys.
-    /// Fails unless all `servers` trust the new CA.
+    /// Runs the second step of a rotation: reissues all certificates from the new CA, with new
+    /// keys. Fails unless all `servers` trust the new CA.
     pub fn switch(
         &mut self,
         validity: Validity,
         servers: impl FnOnce() -> Result<Vec<Loaded>, String>,
     ) -> Written {
-        let next = self.successor()?;
+        let next = self.new_authority_dir()?;
+        // If this step is being repeated, the new key has already been moved out of `next`.
         if next.join(CA_KEY).exists() {
             let new = Authority::open(&next).map_err(|it| it.to_string())?;
-            confirm("begin", &servers()?, |(_, trusted, _)| trusted.contains(&new.mark()))?;
+            require_loaded("begin", &servers()?, |(_, trusted, _)| trusted.contains(&new.mark()))?;
             fs::rename(next.join(CA_KEY), self.home.join(CA_KEY)).map_err(at(&next))?;
             self.authority = new;
         }
         self.certify(validity, true)
     }
 
-    /// The last step of a rotation: removes the old CA from every `ca.pem`. Fails unless all
+    /// Runs the last step of a rotation: removes the old CA from every `ca.pem`. Fails unless all
     /// `servers` use certificates of the new CA.
     pub fn finish(&self, servers: impl FnOnce() -> Result<Vec<Loaded>, String>) -> Written {
-        let next = self.successor()?;
-        let is_new = |it: &Certificate| self.authority.has_signed(&it.path).unwrap_or(false);
-        if next.join(CA_KEY).exists() || !self.certificates.iter().all(is_new) {
+        let next = self.new_authority_dir()?;
+        let is_key_moved = !next.join(CA_KEY).exists();
+        let is_reissued = |it: &Certificate| self.authority.has_signed(&it.path).unwrap_or(false);
+        let has_switched = is_key_moved && self.certificates.iter().all(is_reissued);
+        if !has_switched {
             return Err(
                 "the old CA is still in use: first run the step `switch` of `jangada cert rotate`"
                     .into(),
             );
         }
-        confirm("switch", &servers()?, |(_, _, issuer)| *issuer == Some(self.authority.mark()))?;
+        require_loaded("switch", &servers()?, |(_, _, issuer)| {
+            *issuer == Some(self.authority.mark())
+        })?;
+
         let written = self.trust(&trusted_in(&next)?)?;
         fs::remove_dir_all(&next).map_err(at(&next))?;
         Ok(written)
@@ -179,15 +202,16 @@ impl Holdings {
     pub fn host_of(&self, path: &Path) -> Option<&String> {
         // A server's own directory belongs to one host. The CA's directory has files for many
         // hosts, so there the file name must match, too.
-        let mut beside = self.certificates.iter().filter(|it| it.path.parent() == path.parent());
+        let mut in_same_dir =
+            self.certificates.iter().filter(|it| it.path.parent() == path.parent());
         let is_outside_home = !path.starts_with(&self.home);
         let certificate =
-            beside.find(|it| is_outside_home || it.path.file_stem() == path.file_stem())?;
+            in_same_dir.find(|it| is_outside_home || it.path.file_stem() == path.file_stem())?;
         certificate.hosts.first()
     }
 
     /// Returns the directory of the new CA. Fails unless [`begin`](Self::begin) is complete.
-    fn successor(&self) -> Result<PathBuf, String> {
+    fn new_authority_dir(&self) -> Result<PathBuf, String> {
         let next = self.home.join(NEXT);
         if next.join(CA).exists() && trusted_in(&self.home)?.contains(&trusted_in(&next)?) {
             Ok(next)
@@ -205,9 +229,9 @@ impl Holdings {
             let key_path = path.with_extension("key");
             let keeps_key = !has_new_keys && key_path.exists();
             let kept_key = keeps_key.then_some(key_path.as_path());
-            let made = self.authority.certify(role, hosts, validity, kept_key);
+            let issued = self.authority.certify(role, hosts, validity, kept_key);
             let (certificate, key) =
-                made.map_err(|error| format!("{}: {error}", path.display()))?;
+                issued.map_err(|error| format!("{}: {error}", path.display()))?;
             if !keeps_key {
                 files.push((key_path, key));
             }
@@ -227,7 +251,8 @@ impl Holdings {
 }
 
 impl Certificate {
-    fn is_of(&self, owner: &str) -> bool {
+    /// Returns whether `owner` names this certificate's server, as in `S3` or `3`, or its client.
+    fn belongs_to(&self, owner: &str) -> bool {
         match &self.role {
             Role::Server(id) => owner.trim_start_matches(['S', 's']).parse() == Ok(id.0),
             Role::Client(name) => name == owner,
@@ -250,12 +275,12 @@ fn trusted_in(folder: &Path) -> Result<String, String> {
 }
 
 /// Fails if any server has not yet loaded the files of `step`, the previous step of a rotation.
-fn confirm(
+fn require_loaded(
     step: &str,
     servers: &[Loaded],
-    has_taken: impl Fn(&Loaded) -> bool,
+    has_loaded_step: impl Fn(&Loaded) -> bool,
 ) -> Result<(), String> {
-    let Some((id, ..)) = servers.iter().find(|it| !has_taken(it)) else { return Ok(()) };
+    let Some((id, ..)) = servers.iter().find(|it| !has_loaded_step(it)) else { return Ok(()) };
     Err(format!(
         "{id} has not loaded the files of `{step}`: copy them to its host, wait a few seconds, \
          and try again"

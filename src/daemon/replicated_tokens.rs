@@ -1,4 +1,5 @@
-//! Keeps the tokens that a file server accepts in step with the replicated state.
+//! Keeps the bearer tokens that a server's HTTP API accepts in step with the replicated state. A
+//! background task polls the file store for them.
 //!
 //! A server that starts without a leader has only its snapshot, which may be old. It would then
 //! accept revoked tokens, and refuse newer ones such as its operator's. So it also keeps a copy of
@@ -28,17 +29,26 @@ const FILE: &str = "replicated-tokens";
 const FORMAT: u32 = 1;
 const MAX_FILE_BYTES: u64 = 8 << 20;
 
+/// The state of the task that polls the replicated tokens and saves a copy of them.
 pub(crate) struct ReplicatedTokens {
     environment: Environment,
+    /// The path of the copy in the data directory.
     path: PathBuf,
+    /// The tokens against which the HTTP API checks requests.
     tokens: Arc<Tokens>,
-    /// The index and the checksum of the copy with which the server has started.
+    /// The log index and the checksum of the copy with which the server has started.
     at_start: (u64, u64),
-    /// The text that still has to be written to the file, and whether a failure to write it has
-    /// been logged.
-    unsaved: Arc<Mutex<Option<(String, bool)>>>,
+    /// The new content of the file, until it has been written.
+    unsaved: Arc<Mutex<Option<PendingWrite>>>,
     /// Whether the last attempt to write the file has failed.
     is_unsaved: AtomicBool,
+}
+
+/// Text that still has to be written to the file.
+struct PendingWrite {
+    text: String,
+    /// Whether a failure to write this text has been logged, so that retries do not log it again.
+    is_failure_logged: bool,
 }
 
 /// The JSON format of the copy in the data directory.
@@ -55,12 +65,17 @@ impl ReplicatedTokens {
     pub(crate) fn open(environment: &Environment, data: &Path, tokens: Arc<Tokens>) -> Self {
         let path = Self::path_in(data);
         let files = &environment.files;
-        let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
-        let saved = read.transpose().inspect_err(|why| {
-            // No finding: the server gets the tokens from a leader or a peer.
-            log::warn!("ignoring the saved tokens in {}: {why}", path.display());
-        });
-        let saved = saved.ok().flatten().unwrap_or_default();
+        let mut saved = Saved::default();
+        if files.status(&path).is_some() {
+            match files.read_text(&path, MAX_FILE_BYTES).and_then(|text| decode(&text)) {
+                Ok(decoded) => saved = decoded,
+                Err(why) => {
+                    // No finding: the server gets the tokens from a leader or a peer.
+                    log::warn!("ignoring the saved tokens in {}: {why}", path.display());
+                }
+            }
+        }
+
         tokens.set_replicated(saved.index, &saved.tokens);
         Self {
             environment: environment.clone(),
@@ -80,23 +95,26 @@ impl ReplicatedTokens {
     /// Returns whether the copy in this data directory has a valid token.
     pub(crate) fn exist_in(environment: &Environment, data: &Path) -> bool {
         let text = environment.files.read_text(&Self::path_in(data), MAX_FILE_BYTES);
-        text.and_then(|it| decode(&it)).is_ok_and(|it| it.tokens.iter().any(|it| !it.is_revoked))
+        let saved = text.and_then(|text| decode(&text));
+        saved.is_ok_and(|saved| saved.tokens.iter().any(|token| !token.is_revoked))
     }
 
     /// Polls the replicated tokens, and applies and saves every change. Runs until it is dropped.
     pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
-        let at_leader = server.client().with_retry_timeout(Duration::ZERO);
+        let leader_client = server.client().with_retry_timeout(Duration::ZERO);
         let (mut latest_index, mut known_checksum) = self.at_start;
-        let stale = at_leader.with(Consistency::Stale);
-        let here = stale.waiting_at(server.id());
+        let stale_client = leader_client.with(Consistency::Stale);
+        let local_client = stale_client.waiting_at(server.id());
 
-        for round in 0_usize.. {
+        for poll_number in 0_usize.. {
             let is_ready = admin.ready().is_ok();
             let was_current = self.tokens.is_current();
 
-            // A server that is not ready may miss revocations, so it stops being current. But at a
-            // feature level without authors, tokens cannot be revoked. There, a server stays
-            // current once it has been ready, which is also when it has learnt the level.
+            // A server that is not ready may miss revocations, so its tokens stop being current.
+            //
+            // The exception is a feature level that is too old to record the authors of changes,
+            // because such a level cannot revoke tokens either. There, the tokens stay current once
+            // the server has been ready. (Before that, it may not know the cluster's level.)
             let is_current = if admin.keeps_authors() {
                 is_ready && was_current
             } else {
@@ -104,13 +122,16 @@ impl ReplicatedTokens {
             };
             self.tokens.set_current(is_current);
 
-            // Choose whom to ask: this server if its tokens are current, and otherwise the leader.
-            let client = match (self.tokens.is_current(), is_ready) {
-                (true, _) => admin.keeps_authors().then(|| here.clone()),
-                (false, true) => Some(at_leader.clone()),
+            // Choose which server to ask for the tokens, if any.
+            let client = if self.tokens.is_current() {
+                // The local state suffices. At the old feature level, there is nothing to poll.
+                if admin.keeps_authors() { Some(local_client.clone()) } else { None }
+            } else if is_ready {
+                Some(leader_client.clone())
+            } else {
                 // Without a leader, for example after this server's removal, any other server may
-                // know more.
-                (false, false) => connected_server(admin, round).map(|id| stale.at(id)),
+                // have newer tokens.
+                connected_server(admin, poll_number).map(|id| stale_client.at(id))
             };
 
             // Accept only newer tokens, because the server that responds may lag behind.
@@ -120,21 +141,16 @@ impl ReplicatedTokens {
             {
                 if index.0 > latest_index && checksum != known_checksum {
                     self.tokens.set_replicated(index.0, &tokens);
-                    let text = serde_json::to_string(&Saved {
-                        format: FORMAT,
-                        index: index.0,
-                        checksum,
-                        tokens,
-                    });
-                    *lock(&self.unsaved) =
-                        Some((text.expect("invariant: tokens serialize"), false));
+                    let saved = Saved { format: FORMAT, index: index.0, checksum, tokens };
+                    let text = serde_json::to_string(&saved).expect("invariant: tokens serialize");
+                    *lock(&self.unsaved) = Some(PendingWrite { text, is_failure_logged: false });
                     known_checksum = checksum;
                 }
                 latest_index = latest_index.max(index.0);
                 self.tokens.set_current(is_ready);
             }
 
-            // Save the copy. A write that fails is retried in the next round.
+            // Save the copy. A write that fails is retried after the next poll.
             if lock(&self.unsaved).is_some() {
                 self.save().await;
                 self.is_unsaved.store(lock(&self.unsaved).is_some(), Relaxed);
@@ -156,17 +172,17 @@ impl ReplicatedTokens {
         let unsaved = Arc::clone(&self.unsaved);
         let write = move || {
             let mut unsaved = lock(&unsaved);
-            if let Some((text, was_logged)) = unsaved.take()
+            if let Some(PendingWrite { text, is_failure_logged }) = unsaved.take()
                 && let Err(error) = file.replace(&text)
             {
-                if !was_logged {
+                if !is_failure_logged {
                     // Finding: setup
                     log::warn!(
                         "cannot write {} yet, and will retry: {error}",
                         file.path().display()
                     );
                 }
-                *unsaved = Some((text, true));
+                *unsaved = Some(PendingWrite { text, is_failure_logged: true });
             }
         };
         self.environment.threads.run_blocking(Box::new(write)).await;
@@ -174,9 +190,12 @@ impl ReplicatedTokens {
 }
 
 /// Picks one of the connected servers, round-robin. Returns `None` if there is none.
-fn connected_server(admin: &dyn Admin, round: usize) -> Option<ServerId> {
-    let all = admin.connected_servers();
-    Some(all[round.checked_rem(all.len())?])
+fn connected_server(admin: &dyn Admin, poll_number: usize) -> Option<ServerId> {
+    let servers = admin.connected_servers();
+    if servers.is_empty() {
+        return None;
+    }
+    Some(servers[poll_number % servers.len()])
 }
 
 fn decode(text: &str) -> Result<Saved, String> {

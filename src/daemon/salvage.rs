@@ -31,8 +31,8 @@ pub struct Salvaged {
 /// Creates the data directory `data` for a new cluster, from everything in the directory `old`; see
 /// [`DataDir::salvage`].
 ///
-/// Also returns the number of files that are lost together with their names, and the names of the
-/// files whose content is partly lost.
+/// Returns three values: where the salvaged log ends, the number of files that are lost together
+/// with their names, and the names of the files whose content is partly lost.
 ///
 /// # Errors
 /// Fails for the same reasons as [`DataDir::salvage`], or if the old disk has lost something else
@@ -63,14 +63,16 @@ pub fn salvage_corrupted(
     copy(old, data, cluster, tolerance_of(old))
 }
 
-/// Returns which losses a salvage of this directory can tolerate. Only a file store can survive the
-/// loss of more than chunks.
+/// Returns which losses a salvage of this directory can tolerate. Only for a file store does it
+/// tolerate lost log records and lost lists of chunks, because only a file store can report the
+/// effects of such losses.
 fn tolerance_of(data: &DataPath) -> Tolerance {
     let is_file_store = data.machine().is_ok_and(|name| MachineName::FILES.admits(name));
     if is_file_store { Tolerance::Structure } else { Tolerance::Chunks }
 }
 
-/// Does the work of a salvage: copies the data, and records what the operator must check.
+/// Copies the data from the directory `old` into the new directory `data`, for the new cluster with
+/// the UUID `cluster`, and records what the operator must check.
 fn copy(
     old: &DataPath,
     data: &DataPath,
@@ -80,7 +82,7 @@ fn copy(
     let mut corruption = Corruption::default();
     let machine = old.machine()?;
     let server = old.identify(ExpectedIdentity::default())?.server;
-    let (salvage, former) = old.salvage(data, cluster, tolerance, |storage, lost| {
+    let (salvage, former_cluster) = old.salvage(data, cluster, tolerance, |storage, lost| {
         // Only the file store can recover from a snapshot with missing chunks.
         if let Some(chunk) = lost.chunks.first()
             && !MachineName::FILES.admits(machine)
@@ -91,7 +93,8 @@ fn copy(
         Ok(())
     })?;
 
-    // Without this file, the new server would trust a clock that the old one has seen jump.
+    // Copy the history of wall-clock jumps, which keeps files from expiring early. Without it, the
+    // new server would trust a clock that the old server has seen jump.
     if let Ok(clocks) = old.join(CLOCKS_FILE).read_to_string()
         && let Err(error) = data.join(CLOCKS_FILE).replace(&clocks)
     {
@@ -101,16 +104,20 @@ fn copy(
 
     // Record what the operator must check. The new server reports these incidents, and resolves
     // those that its archive can resolve.
-    let incidents = incidents_to_review(server, &former.members, &corruption, machine);
+    let incidents = incidents_to_review(server, &former_cluster.members, &corruption, machine);
     // If log entries were lost, the data is only known to be complete up to the snapshot.
-    let complete = if corruption.lost_entries > 0 { salvage.snapshot } else { salvage.last };
-    let bootstrap_id = bootstrap_id_in(server, former.charter.as_deref());
+    let complete_through =
+        if corruption.lost_entries > 0 { salvage.snapshot } else { salvage.last };
+    let bootstrap_id = bootstrap_id_in(server, former_cluster.charter.as_deref());
+
     let mut written = Ok(());
     if !incidents.is_empty() {
         written = OpenIncidents::write(data, &incidents);
     }
     if MachineName::FILES.admits(machine) {
-        let record = SalvageRecord::new(salvage.old_cluster, bootstrap_id, complete.index.0);
+        // With this record, the new server can look up in the archive which revocations it lacks.
+        let record =
+            SalvageRecord::new(salvage.old_cluster, bootstrap_id, complete_through.index.0);
         written = written.and_then(|()| record.write(data));
     }
     if let Err(error) = written {
@@ -130,12 +137,14 @@ fn incidents_to_review(
 ) -> Vec<Incident> {
     let incident = |kind, detail| Incident { kind, server: server.0, detail };
     let mut incidents = Vec::new();
-    if !members.is_empty() && !members.contains(&server) {
+    let was_removed = !members.is_empty() && !members.contains(&server);
+    if was_removed {
         let later_members = Vec::from_iter(members.iter().map(ToString::to_string)).join(", ");
         incidents.push(incident(IncidentKind::SalvagedAfterRemoval, later_members));
     }
 
-    // A server that was alone has all acknowledged writes, unless its disk has lost some.
+    // Any missing write may have been a revocation of access. Only the sole member of a cluster is
+    // sure to have all acknowledged writes, and only if its disk has lost no log entries.
     let may_lack_writes = members != [server] || corruption.lost_entries > 0;
     if may_lack_writes && MachineName::FILES.admits(machine) {
         let detail = format!("the salvaged data of {server} may lack the last writes");
@@ -161,12 +170,14 @@ pub fn inspect_corruption(
     }
 }
 
-/// Returns the files that lost bytes to an earlier corruption, in a directory that is intact now
-/// because the corrupted block was replaced.
+/// Returns the files that lost content to an earlier corruption, or `None` if none are found. A
+/// directory can have such files although all its checksums are valid, because the corrupted block
+/// has been replaced since.
 ///
-/// This reads the whole directory again, so it does that only if the server has ever saved a list
+/// The search reads the whole directory again, so it only runs if the server has ever saved a list
 /// of corrupted files.
 pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Corruption> {
+    // Stop unless the list exists. Its content does not matter.
     data.join(crate::corrupted_files::FILE).read_to_string().ok()?;
     let (storage, lost) = data.find_losses(inspection.identity, tolerance_of(data)).ok()?;
     find_corruption(&storage, &lost).ok().filter(|corruption| !corruption.files.is_empty())
@@ -175,7 +186,8 @@ pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Co
 /// Returns a line for everything that is missing or corrupted, with the files last.
 pub fn corruption_report(corruption: &Corruption) -> Vec<String> {
     // Losses without names are reported as counts, each with its remedy.
-    let nameless = corruption.missing_files.saturating_sub(corruption.missing_names.len() as u64);
+    let nameless_files =
+        corruption.missing_files.saturating_sub(corruption.missing_names.len() as u64);
     let counts = [
         (
             "log entries lost",
@@ -183,7 +195,11 @@ pub fn corruption_report(corruption: &Corruption) -> Vec<String> {
             "the recent writes in them are undone, although they may have been acknowledged: \
              repeat them, and check that no revoked token or access key has come back",
         ),
-        ("files lost with their names", nameless, "restore them from the archive or a backup"),
+        (
+            "files lost with their names",
+            nameless_files,
+            "restore them from the archive or a backup",
+        ),
         (
             "unfinished uploads lost",
             corruption.missing_uploads,
@@ -236,7 +252,10 @@ pub fn corruption_report(corruption: &Corruption) -> Vec<String> {
 
 /// Returns what an operator must do about corrupted files and uploads, if there are any.
 pub fn corruption_remedy(corruption: &Corruption) -> Option<&'static str> {
-    (!corruption.files.is_empty() || !corruption.uploads.is_empty()).then_some(
+    if corruption.files.is_empty() && corruption.uploads.is_empty() {
+        return None;
+    }
+    Some(
         "start the server. It repairs what its archive has, and serves all other files. Upload \
          each file that stays corrupted (marked `damaged`) again, restore it or delete it, and \
          abort each corrupted upload, for example with `jangada uploads --abort NAME`",

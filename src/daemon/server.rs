@@ -52,17 +52,18 @@ impl Server {
         Self::start_observed(config, |_, _, _| {})
     }
 
-    /// A handle to use the server without HTTP: its status, its leader, and clients for its files.
+    /// Returns a handle to use the server without HTTP. The handle provides the server's status,
+    /// its leader, and clients for its files.
     pub fn handle(&self) -> ReplicaHandle {
         self.control.handle().clone()
     }
 
-    /// The address for HTTP clients, as `host:port`.
+    /// Returns the address for HTTP clients, as `host:port`.
     pub fn http_address(&self) -> &str {
         self.control.http_address()
     }
 
-    /// The address for other servers and native clients, as `host:port`.
+    /// Returns the address for other servers and native clients, as `host:port`.
     pub fn peer_address(&self) -> &str {
         self.control.peer_address()
     }
@@ -71,15 +72,15 @@ impl Server {
     /// longer than the `shutdown_timeout` of its settings, unless its disk hangs.
     ///
     /// # Errors
-    /// If the server had failed before, or its disk fails.
+    /// Fails if the server had already failed, or if its disk fails during the shutdown.
     pub fn stop(self) -> Result<(), ServerError> {
-        // Fails if the server has ended by itself.
+        // Sending fails if the server has ended by itself. Its thread then returns the reason.
         let _ = self.stop.send(());
-        outcome(self.thread)
+        join_server_thread(self.thread)
     }
 }
 
-/// The methods of [`Server`] that are for the other crates, and not for programs.
+/// The methods of [`Server`] that only jangada's own crates use. They are not public API.
 #[ext(ServerExt)]
 pub impl Server {
     /// Like [`start_with`](Server::start_with). The server's thread calls `on_role` with its role,
@@ -88,8 +89,8 @@ pub impl Server {
         config: Config,
         on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
     ) -> Result<Server, ServerError> {
-        let (on_start, started) = channel();
-        let on_start = move |control| drop(on_start.send(control));
+        let (started_sender, started) = channel();
+        let on_start = move |control| drop(started_sender.send(control));
         let (stop, thread) = spawn(
             Environment::system(),
             config.into_host(),
@@ -100,14 +101,15 @@ pub impl Server {
         )?;
         match started.recv() {
             Ok(control) => Ok(Self { control, stop, thread }),
-            Err(_) => Err(outcome(thread).err().unwrap_or_else(unexpected_end)),
+            // The thread has dropped `on_start` without calling it, so the server did not start.
+            Err(_) => Err(join_server_thread(thread).err().unwrap_or_else(unexpected_end)),
         }
     }
 }
 
 /// Waits for the server's thread to end, and returns its result.
-fn outcome(thread: JoinHandle<Result<(), ServerError>>) -> Result<(), ServerError> {
-    // If it panicked, the panic hook has printed why.
+fn join_server_thread(thread: JoinHandle<Result<(), ServerError>>) -> Result<(), ServerError> {
+    // If the thread panicked, the panic hook has printed why.
     thread.join().unwrap_or_else(|_| Err(unexpected_end()))
 }
 
@@ -118,10 +120,11 @@ fn outcome(thread: JoinHandle<Result<(), ServerError>>) -> Result<(), ServerErro
 /// [`Server`].
 ///
 /// It reads certificates and tokens again when their files change. On SIGHUP it also calls `read`
-/// to read the settings again. Only the log filter takes effect; the others need a restart.
+/// to read the settings again. Only a new log filter takes effect; other settings need a restart.
 ///
 /// # Errors
-/// Why it could not start, or failed. [`ServerError::exit_code`] is the exit code for it.
+/// Returns why the server could not start, or why it failed later. [`ServerError::exit_code`] gives
+/// the matching exit code for the process.
 pub fn serve(
     settings: Settings,
     read: impl Fn() -> Result<Settings, ConfigError> + 'static,
@@ -133,7 +136,7 @@ impl Config {
     /// Checks these settings as [`check`] does, including those that [`Settings`] lacks.
     ///
     /// # Errors
-    /// Why the server would not start.
+    /// Returns why the server would not start.
     pub fn check(&self) -> Result<(), ServerError> {
         self.clone().into_host().check(&Environment::system(), &file_store())
     }
@@ -141,7 +144,7 @@ impl Config {
     /// Like [`serve`], but with a full `Config`.
     ///
     /// # Errors
-    /// Why the server could not start, or failed.
+    /// Returns why the server could not start, or why it failed later.
     pub fn serve(
         self,
         read: impl Fn() -> Result<Self, ConfigError> + 'static,
@@ -156,7 +159,7 @@ impl Config {
 /// make a peer or a client refuse the server or fail to reach it.
 ///
 /// # Errors
-/// Why the server would not start with these settings.
+/// Returns why the server would not start with these settings.
 pub fn check(settings: &Settings) -> Result<(), ServerError> {
     Config::from(settings.clone()).check()
 }

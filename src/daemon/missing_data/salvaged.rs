@@ -1,8 +1,13 @@
-//! Compares salvaged data with the archive, because the salvaged server may have missed the last
-//! revocations of its old cluster.
+//! Keeps a salvage from bringing back access that had been revoked.
 //!
-//! If the archive has a later restore point of that cluster, the server repeats the revocations in
-//! it, and tells the operator that the restore point exists.
+//! A salvage creates a new cluster from the data of one server. That server may have missed the
+//! last writes of its old cluster, including *revocations*: the removal of a token, of an access
+//! key, or of public access to a bucket.
+//!
+//! So the salvage leaves a `SalvageRecord` in the new data directory, and `MissingData` compares
+//! that record with the archive when the server starts. If the archive has a later restore point of
+//! the old cluster, the server repeats the revocations in that restore point, and tells the
+//! operator that it exists.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,12 +39,14 @@ const FORMAT: u32 = 1;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SalvageRecord {
     format: u32,
-    /// The uuid and the bootstrap ID of the old cluster.
+    /// The UUID of the old cluster.
     cluster: Uuid,
+    /// The bootstrap ID of the old cluster.
     bootstrap_id: Option<Uuid>,
     /// The salvaged data has all log entries up to this index.
     index: u64,
-    /// The public buckets, with their settings, when the server began to serve without a comparison.
+    /// The public buckets, with their settings, at the moment when the server began to serve files.
+    /// Only recorded if the server could not compare its data with the archive before that moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     public_buckets: Option<BTreeMap<String, BucketSettings>>,
 }
@@ -53,8 +60,8 @@ impl SalvageRecord {
         directory.join(FILE).replace(&self.encode())
     }
 
-    /// Reads the record, or returns `None` if it is missing or unreadable. The operator is still
-    /// warned then, by the incident that the salvage recorded.
+    /// Reads the record, or returns `None` if it is missing or unreadable. Even without the record,
+    /// the operator is warned by the incident that the salvage stored separately.
     pub(super) fn read(directory: &DataPath) -> Option<Self> {
         Self::decode(&directory.join(FILE).read_to_string().ok()?)
     }
@@ -67,8 +74,9 @@ impl SalvageRecord {
         serde_json::from_str::<Self>(text).ok().filter(|record| record.format == FORMAT)
     }
 
-    /// Records which buckets are public, unless an earlier start has done so. A later comparison
-    /// must not remove the access that an administrator grants from now on.
+    /// Records which buckets are public, unless an earlier start has done so. A later call of
+    /// `compare` can then recognize the access that an administrator has granted in the meantime,
+    /// which it must not remove.
     pub(super) async fn note_public_buckets(&mut self, client: &Client) -> Result<(), ClientError> {
         if self.public_buckets.is_none() {
             let buckets = configured_buckets(client).await?.into_iter();
@@ -91,6 +99,7 @@ impl SalvageRecord {
         let identity = series_identity(self.cluster, self.bootstrap_id);
         let point = archive.last_point(Some(&identity)).await.map_err(|it| unreadable(&it))?;
         let Some(point) = point else { return Ok(false) };
+        // The salvaged data already contains everything that is in the restore point.
         if point.summary.index <= self.index {
             return Ok(true);
         }
@@ -102,8 +111,9 @@ impl SalvageRecord {
         // A corrupted restore point may lack keys and settings that were never revoked, so only a
         // complete one is compared.
         if later.is_complete {
-            let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
-            let writer = if admin.keeps_authors() { &writer } else { client };
+            // Name an author for the audit log, if all servers support that.
+            let client_with_author = client.clone().by(Author::new(Via::Http, AUTHOR, None));
+            let writer = if admin.keeps_authors() { &client_with_author } else { client };
             revoke_keys(&later, &point, writer).await.map_err(|it| it.to_string())?;
             self.limit_public_access(&later, writer).await.map_err(|it| it.to_string())?;
         }
@@ -126,11 +136,14 @@ impl SalvageRecord {
     ) -> Result<(), ClientError> {
         for bucket in configured_buckets(client).await? {
             let name = &bucket.name;
-            let is_granted_since = self.public_buckets.as_ref().is_some_and(|salvaged| {
-                salvaged.get(name).is_none_or(|salvaged| bucket.settings.grants_more_than(salvaged))
-            });
+            let is_widened_since_salvage = match &self.public_buckets {
+                None => false,
+                Some(public_at_start) => public_at_start
+                    .get(name)
+                    .is_none_or(|old_settings| bucket.settings.grants_more_than(old_settings)),
+            };
             let limit = later.buckets.get(name).cloned().unwrap_or_default();
-            if bucket.settings.grants_more_than(&limit) && !is_granted_since {
+            if bucket.settings.grants_more_than(&limit) && !is_widened_since_salvage {
                 // Finding: archive_is_newer
                 log::warn!("removing public access to `{name}`, as the earlier cluster had done");
                 let change = bucket.settings.limit_access_to(&limit);
@@ -150,15 +163,18 @@ async fn revoke_tokens(
     let found = client.query(Query::Tokens { known: None }).await.map_err(|it| it.to_string())?;
     let Answer::Tokens { tokens: replicated, .. } = found.answer else { return Ok(()) };
 
+    // The server accepts the tokens of its token file and the replicated tokens. If a token is in
+    // both, the replicated record decides whether it is revoked.
     let mut accepted = tokens.in_file();
     accepted.retain(|token| replicated.iter().all(|other| other.hash != token.hash));
     accepted.extend(replicated.into_iter().filter(|token| !token.is_revoked));
-    let saved = std::slice::from_ref(&later.credentials.tokens);
-    revocations::repeat(saved, &accepted, tokens, client).await
+
+    let archived_token_lists = std::slice::from_ref(&later.credentials.tokens);
+    revocations::repeat(archived_token_lists, &accepted, tokens, client).await
 }
 
-/// Revokes the access keys that the `later` restore point lists as revoked, or lacks although they
-/// existed before it.
+/// Revokes each access key that the restore point lists as revoked, and each key that is older than
+/// the restore point but missing from it. `later` holds the settings of the restore point `point`.
 async fn revoke_keys(
     later: &StoreSettings,
     point: &Point,
@@ -170,7 +186,8 @@ async fn revoke_keys(
         // while the archive could not be read.
         let is_older = key.created.is_none_or(|created| created <= point_time);
         let is_absent = later.credentials.keys.iter().all(|it| it.id != key.id);
-        if (is_absent && is_older) || later.revocations.access_keys.contains(&key.id) {
+        let was_removed = is_absent && is_older;
+        if was_removed || later.revocations.access_keys.contains(&key.id) {
             // Finding: archive_is_newer
             log::warn!("revoking the access key `{}`, as the earlier cluster had done", key.label);
             unless_refused(client.propose(Command::RevokeAccessKey { id: key.id }).await)?;

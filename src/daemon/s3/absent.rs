@@ -1,5 +1,8 @@
-//! Stands in for `gateway.rs` in a build without the feature `s3`. Its root key type is
-//! uninhabited, so no S3 port can be loaded.
+//! Stands in for `gateway.rs` in a build without the feature `s3`, so that the rest of the daemon
+//! compiles without `cfg` attributes.
+//!
+//! Every `S3Port` contains a `RootKey`, which is an empty enum here. So no port can be created, and
+//! the methods below are never called.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +26,7 @@ impl RootKey {
     }
 }
 
+/// Always returns `None`, which the caller reports as a binary without the feature `s3`.
 pub(super) fn root_key(_: &[u8]) -> Option<RootKey> {
     None
 }

@@ -2,10 +2,11 @@
 //!
 //! A bucket in the setting can have the suffix `:public` or `:private`:
 //!
-//! - `:public` makes the bucket public, and marks that in the bucket's settings. It never undoes a
-//!   command that has removed public access.
-//! - Without a suffix, a bucket with that mark becomes private again.
-//! - `:private` also makes a bucket private that was made public in another way.
+//! - `:public` makes the bucket public, and records in the bucket's own settings that it was
+//!   *declared public*. If a command has removed the bucket's public access, `:public` is ignored.
+//! - Without a suffix, a bucket that was declared public earlier becomes private again. A bucket
+//!   that was made public in another way stays public.
+//! - `:private` makes the bucket private, no matter how it was made public.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -23,7 +24,10 @@ use crate::queries::{revocations, unless_refused};
 const RETRY: Duration = Duration::from_secs(5);
 /// How often a waiting request polls the progress. Requests wait only while the server starts.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The time until the next attempt after the cluster has not responded.
+const RETRY_WITHOUT_RESPONSE: Duration = Duration::from_millis(50);
 
+/// The buckets of the setting `buckets`, and how far their creation has got.
 pub(crate) struct DeclaredBuckets {
     buckets: Vec<DeclaredBucket>,
     progress: Mutex<Progress>,
@@ -37,7 +41,8 @@ enum Progress {
     Delayed,
     /// The store has refused a bucket, for this reason.
     Refused(String),
-    /// Creation waits for a restore, which needs the server to be ready.
+    /// The buckets will be created after a restore. The server counts as ready meanwhile, because
+    /// the restore needs a ready server.
     Deferred,
     Done,
 }
@@ -48,7 +53,8 @@ impl DeclaredBuckets {
         Self { buckets: buckets.to_vec(), progress: Mutex::new(progress) }
     }
 
-    /// Lets the server be ready before [`create`](Self::create) is called.
+    /// Lets the server report that it is ready before [`create`](Self::create) is called. This is
+    /// for a cluster that must be restored before the buckets are created.
     pub(crate) fn defer(&self) {
         *lock(&self.progress) = Progress::Deferred;
     }
@@ -59,7 +65,7 @@ impl DeclaredBuckets {
             while let Err(error) = create(&client, bucket).await {
                 let ClientError::Refused(refusal) = error else {
                     *lock(&self.progress) = Progress::Delayed;
-                    sleep(25 * POLL_INTERVAL).await;
+                    sleep(RETRY_WITHOUT_RESPONSE).await;
                     continue;
                 };
 
@@ -78,14 +84,16 @@ impl DeclaredBuckets {
         *lock(&self.progress) = Progress::Done;
     }
 
-    /// Returns a line for each bucket that is declared public, from which a fingerprint is made.
-    /// Servers that disagree on these buckets undo each other's changes whenever they start.
+    /// Returns the names of the buckets that are declared public, each preceded by a newline.
+    ///
+    /// The caller hashes these lines to detect servers whose settings differ. Such servers would
+    /// undo each other's changes to public access whenever they start.
     pub(super) fn public(&self) -> Vec<String> {
         let public = self.buckets.iter().filter(|it| it.is_public == Some(true));
         public.map(|it| format!("\n{}", it.name)).collect()
     }
 
-    /// Returns why the server is not ready, unless all buckets exist.
+    /// Returns why the buckets keep the server from being ready, or `None` if they do not.
     pub(crate) fn unready_reason(&self) -> Option<String> {
         match &*lock(&self.progress) {
             Progress::Deferred | Progress::Done => None,
@@ -109,10 +117,12 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
 
     // Create the bucket's own record, the file `NAME/`. Without that record, a bucket disappears
     // with its last file.
-    if unless_refused(client.details(&format!("{name}/")).await)?.is_none() {
+    let has_record = unless_refused(client.details(&format!("{name}/")).await)?.is_some();
+    if !has_record {
         let exists = unless_refused(client.bucket(name).await)?.is_some();
         match client.create_bucket(name).await {
-            // A full store must not keep the server from serving the bucket.
+            // The store may refuse the record because it is full. If the bucket exists without the
+            // record, that must not keep the server from serving the bucket.
             Err(ClientError::Refused(_)) if exists => {}
             created => _ = created?,
         }
@@ -124,11 +134,12 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
         found => found?.settings,
     };
 
-    let is_marked = settings.was_declared_public();
     if *is_public == Some(true) {
         return make_public(client, name, &settings).await;
     }
-    if is_marked || (*is_public == Some(false) && settings.is_public()) {
+
+    let contradicts_private_suffix = *is_public == Some(false) && settings.is_public();
+    if settings.was_declared_public() || contradicts_private_suffix {
         client.configure_bucket(name, settings.declare_private()).await?;
         log::info!("the bucket `{name}` is private now");
     }
@@ -141,15 +152,19 @@ async fn make_public(
     name: &str,
     settings: &BucketSettings,
 ) -> Result<(), ClientError> {
-    let is_marked = settings.was_declared_public();
-    if is_marked && settings.lets_everybody_read("") {
+    let was_declared_public = settings.was_declared_public();
+    if was_declared_public && settings.lets_everybody_read("") {
         return Ok(());
     }
 
+    // Public access was removed by a command in any of these cases:
+    // - The bucket was declared public earlier, but is no longer readable as a whole.
+    // - The bucket's settings say that a command has made it private.
+    // - The cluster has recorded a revocation, for a deleted bucket or for an earlier cluster.
     let revocations = revocations(client).await?;
     let is_revoked =
         revocations.buckets.iter().chain(&revocations.limited_buckets).any(|it| it == name);
-    if is_marked || settings.was_made_private() || is_revoked {
+    if was_declared_public || settings.was_made_private() || is_revoked {
         // No finding: the files are less exposed than the setting says.
         log::warn!(
             "the setting `buckets` has `{name}:public`, but a command has removed public access \

@@ -40,7 +40,7 @@ const XML: &str = "application/xml";
 /// The operation name in metrics and logs for a request that is refused before it is routed.
 const UNKNOWN: &str = "Unknown";
 
-/// The S3 port of one worker.
+/// Handles the S3 requests of one HTTP worker thread.
 struct Gateway {
     store: Rc<StoreClients>,
     port: Arc<S3Port>,
@@ -56,7 +56,9 @@ struct PortHost {
 
 /// The body of a request, in the pieces in which it arrives.
 struct Incoming {
+    /// The read of the next piece, or `None` after the end of the body or an error.
     next: Option<NextPiece>,
+    /// The metric that counts the received bytes.
     received: Counter,
 }
 
@@ -67,11 +69,14 @@ type NextPiece = Pin<Box<dyn Future<Output = (Box<Body>, Result<Option<Bytes>, P
 struct Outgoing {
     size: BodySize,
     pieces: RequestBody,
+    /// The metric that counts the sent bytes.
     sent: Counter,
     /// Marks the request as in flight, so that pipelined requests stay unread in the socket.
     _in_flight: Option<InFlight>,
 }
 
+/// Derives the root key from the content of the `s3-secret` file. The result is an `Option` only
+/// because this function's counterpart for builds without S3, in `absent.rs`, returns `None`.
 pub(super) fn root_key(material: &[u8]) -> Option<RootKey> {
     Some(RootKey::new(material))
 }
@@ -81,11 +86,13 @@ impl S3Port {
     pub(crate) fn responder(self: Arc<Self>, store: StoreClients) -> Rc<dyn Responder> {
         let store = Rc::new(store);
         let host = Rc::new(PortHost { store: Rc::clone(&store), port: Arc::clone(&self) });
-        let chosen = self.chosen_keys().zip(&self.users);
+        // The chosen keys are the access keys in the server's settings, one for each of `users`.
+        let chosen_keys = self
+            .chosen_keys()
+            .zip(&self.users)
+            .map(|(key, user)| ChosenKey { key, secret: user.secret.clone() });
         let service = Service::new(host, self.secret.root.clone(), &self.domains)
-            .with_chosen_keys(
-                chosen.map(|(key, user)| ChosenKey { key, secret: user.secret.clone() }),
-            )
+            .with_chosen_keys(chosen_keys)
             .with_previous_root(self.previous_secret.as_ref().map(|it| it.root.clone()));
         Rc::new(Gateway { store, port: self, service: Rc::new(service) })
     }
@@ -110,6 +117,7 @@ impl S3Port {
         };
         // Browsers omit the default port from `Host`, and the signature covers that header.
         let host = endpoint.authority()?.as_str().trim_end_matches(default_port);
+
         let path = format!("/{}", signer::encode(&link.name));
         let secret = self.secret_of(key)?;
         let request = signer::Request::with_key("GET", &path, (&link.key, &secret), now);
@@ -133,6 +141,7 @@ impl Responder for Gateway {
 }
 
 impl Gateway {
+    /// Responds to a health check or to an S3 request. Only S3 requests count in the metrics.
     async fn respond(&self, request: HttpRequest, payload: Payload) -> HttpResponse {
         let began = Instant::now();
         let shared = &self.store.shared;
@@ -162,28 +171,34 @@ impl Gateway {
         let _permit = match self.store.shared.acquire_request() {
             Ok(permit) => permit,
             Err(problem) => {
-                self.log(request, UNKNOWN, unread("SlowDown", &problem.detail));
-                return (UNKNOWN, self.response(request, slow_down(&problem.detail)));
+                self.log_refusal(request, UNKNOWN, early_refusal("SlowDown", &problem.detail));
+                return (UNKNOWN, self.convert_response(request, slow_down(&problem.detail)));
             }
         };
-        let converted = self.request(request, payload);
+
+        let converted = self.convert_request(request, payload);
         let Answer { operation, response, refusal } = self.service.answer(converted).await;
         if let Some(refusal) = refusal {
-            self.log(request, operation, refusal);
+            self.log_refusal(request, operation, refusal);
         }
-        (operation, self.response(request, response))
+        (operation, self.convert_response(request, response))
     }
 
-    /// Logs why a request was refused. Many clients show nothing of an error but its status.
-    fn log(&self, from: &HttpRequest, operation: &str, refusal: Refusal) {
+    /// Logs why a request was refused. Many clients show only the HTTP status of an error, so the
+    /// log may be the only place where the operator can find the reason.
+    fn log_refusal(&self, http_request: &HttpRequest, operation: &str, refusal: Refusal) {
         let Refusal { code, reason, request, access_key } = refusal;
-        let limiter = &self.port.refusal_logs[usize::from(access_key.is_some())];
+        // A refusal only names an access key if the request's signature was valid.
+        let [unsigned_limiter, signed_limiter] = &self.port.refusal_logs;
+        let limiter = if access_key.is_some() { signed_limiter } else { unsigned_limiter };
         let access_key = access_key.unwrap_or_default();
+
         // Log equal refusals once a minute, so that a client that is refused for each of its files
         // does not flood the log.
         let kind = format!("{access_key} {operation} {code} {reason}");
         let Some(left_out) = lock(limiter).allow_new(kind) else { return };
-        let client = from.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
+        let client =
+            http_request.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
         log::info!(
             operation, request:%, code:%, reason:%, access_key:%, client:%, left_out;
             "an S3 request was refused"
@@ -192,11 +207,16 @@ impl Gateway {
 
     /// Converts an actix request for the S3 service. The URI is passed unchanged, because the
     /// signature covers it as it was sent.
-    fn request(&self, request: &HttpRequest, payload: Payload) -> http02::Request<RequestBody> {
+    fn convert_request(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> http02::Request<RequestBody> {
         let body = Body::raw(request, payload, &self.store.shared.config.limits);
         let next = next_piece(Box::new(body));
         let received = self.port.metrics.received.clone();
         let body: RequestBody = Box::pin(Incoming { next: Some(next), received });
+
         let mut converted = http02::Request::new(body);
         *converted.method_mut() = request.method().clone();
         *converted.uri_mut() = request.uri().clone();
@@ -212,7 +232,7 @@ impl Gateway {
     }
 
     /// Converts a response of the S3 service for actix.
-    fn response(
+    fn convert_response(
         &self,
         request: &HttpRequest,
         response: http02::Response<jangada_s3::internal::Body>,
@@ -272,14 +292,15 @@ impl Host for PortHost {
         let owner = Owner::access_key(access_key);
         Box::pin(async move {
             let shared = &self.store.shared;
-            let mut public = None;
-            if direction == Direction::PublicResponse {
-                public = Some(
-                    Arc::clone(&self.port.public_memory)
-                        .try_acquire_many_owned(bytes as u32)
-                        .ok()?,
-                );
-            }
+
+            // A response to an anonymous read must also fit into the smaller budget for such reads.
+            let public_permits = if direction == Direction::PublicResponse {
+                let budget = Arc::clone(&self.port.public_memory);
+                Some(budget.try_acquire_many_owned(bytes as u32).ok()?)
+            } else {
+                None
+            };
+
             let permits = match direction {
                 Direction::Request => shared.reserve_for_request_of(owner, bytes).await,
                 Direction::ChunkedRequest => self.store.reserve_for_chunks(owner, bytes).await,
@@ -287,7 +308,7 @@ impl Host for PortHost {
                     shared.reserve_for_response_of(owner, bytes)
                 }
             };
-            Some(Box::new((permits.ok()?, public)) as Reservation)
+            Some(Box::new((permits.ok()?, public_permits)) as Reservation)
         })
     }
 
@@ -312,16 +333,20 @@ impl Host for PortHost {
     }
 
     fn admit_anonymous(&self, is_preflight: bool) -> bool {
-        let (limiters, rate) = &self.port.anonymous;
-        limiters[usize::from(is_preflight)].try_acquire(*rate, Instant::now())
+        let ([read_limiter, preflight_limiter], rate) = &self.port.anonymous;
+        let limiter = if is_preflight { preflight_limiter } else { read_limiter };
+        limiter.try_acquire(*rate, Instant::now())
     }
 }
 
 /// Returns the refusal to log for a request that was refused before it was read.
-fn unread(code: &str, reason: &str) -> Refusal {
-    let code = code.to_owned();
-    let reason = reason.to_owned();
-    Refusal { code, reason, request: String::new(), access_key: None }
+fn early_refusal(code: &str, reason: &str) -> Refusal {
+    Refusal {
+        code: code.to_owned(),
+        reason: reason.to_owned(),
+        request: String::new(),
+        access_key: None,
+    }
 }
 
 fn next_piece(mut body: Box<Body>) -> NextPiece {
@@ -343,16 +368,17 @@ impl Stream for Incoming {
             this.received.inc_by(piece.len() as u64);
             this.next = Some(next_piece(body));
         }
-        let failure = |problem: Problem| match problem.code {
+
+        let to_io_error = |problem: Problem| match problem.code {
             Code::TooSlow => io::Error::new(io::ErrorKind::TimedOut, problem.detail.clone()),
             _ => io::Error::other(problem.detail.clone()),
         };
-        Poll::Ready(piece.map_err(failure).transpose())
+        Poll::Ready(piece.map_err(to_io_error).transpose())
     }
 }
 
 impl MessageBody for Outgoing {
-    /// After an error, the connection is closed, before all of the body was sent.
+    /// On an error, actix-web closes the connection without sending the rest of the body.
     type Error = io::Error;
 
     fn size(&self) -> BodySize {
@@ -388,7 +414,8 @@ fn raw_refusal(problem: &Problem) -> RawResponse {
     RawResponse { status: StatusCode::BAD_REQUEST, kind: XML, body: body.into_bytes() }
 }
 
-/// An error as S3 writes it. The message must be the server's own text: it is not escaped.
+/// Formats an error in S3's XML format. `message` is not escaped, so it must not contain text from
+/// a client.
 fn error_document(code: &str, message: &str) -> String {
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\

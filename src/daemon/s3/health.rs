@@ -25,14 +25,17 @@ pub(super) fn respond(
     }
 
     if request.query_string().contains("maintenance=true") {
-        // MinIO responds with 200 only if the server can be stopped without an outage.
+        // With this parameter, the caller asks whether the server can be stopped without an outage.
+        // These checks cannot tell, so refuse the request: MinIO's users would take a 200 for a
+        // yes.
         let detail = "`maintenance` is not supported: use `jangada doctor` before a restart";
         return Some(Problem::new(Code::PreconditionFailed, detail).response());
     }
     Some(health(check(admin)).unwrap_or_else(|problem| problem.response()))
 }
 
-/// Whether a request with the path of a health check is really meant for a bucket or an object.
+/// Returns whether a request with the path of a health check is really meant for a bucket or an
+/// object, such as a bucket that is called `livez`.
 fn is_s3_request(request: &HttpRequest, domains: &[String]) -> bool {
     let query = request.query_string();
     let is_signed = query.contains("Signature=")
@@ -41,9 +44,15 @@ fn is_s3_request(request: &HttpRequest, domains: &[String]) -> bool {
     // Only MinIO's health checks have query parameters.
     let has_s3_parameters = !query.is_empty() && !request.path().starts_with("/minio/");
 
-    let host = request.headers().get(HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    let host =
-        host.split(':').next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+    // A virtual-hosted-style request names its bucket in the host name, as in `BUCKET.DOMAIN`.
+    let host_and_port =
+        request.headers().get(HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let host = host_and_port
+        .split(':')
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches('.')
+        .to_ascii_lowercase();
     let has_bucket_in_host =
         !domains.contains(&host) && domains.iter().any(|it| host.ends_with(&format!(".{it}")));
 

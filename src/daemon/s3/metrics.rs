@@ -11,10 +11,15 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 pub(crate) struct S3Metrics {
+    /// The number of requests, by operation and class of status.
     requests: Family<Labels<2>, Counter>,
+    /// The durations of requests, by operation.
     durations: Family<Labels<1>, Histogram>,
+    /// The bytes in the bodies of requests.
     pub(super) received: Counter,
+    /// The bytes in the bodies of responses.
     pub(super) sent: Counter,
+    /// The number of access keys that were created with an `s3-secret` that this server lacks.
     pub(crate) foreign_keys: Gauge,
     /// The number of all requests, and the number of those that ended in a server error.
     totals: [Counter; 2],
@@ -22,8 +27,14 @@ pub(crate) struct S3Metrics {
 
 impl S3Metrics {
     pub(super) fn new() -> Self {
-        let (requests, received, sent, foreign_keys, totals) = Default::default();
-        Self { requests, durations: durations(), received, sent, foreign_keys, totals }
+        Self {
+            requests: Family::default(),
+            durations: durations(),
+            received: Counter::default(),
+            sent: Counter::default(),
+            foreign_keys: Gauge::default(),
+            totals: Default::default(),
+        }
     }
 
     pub(super) fn record(&self, operation: &'static str, status: u16, took: Duration) {
@@ -33,6 +44,7 @@ impl S3Metrics {
         let class = if status == 501 { "501" } else { status_class(status) };
         self.requests.get_or_create(&[operation, ("status", class)]).inc();
         self.durations.get_or_create(&[operation]).observe(took.as_secs_f64());
+
         let [all, server_errors] = &self.totals;
         all.inc();
         if class == "5xx" {

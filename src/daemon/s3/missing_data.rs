@@ -1,5 +1,8 @@
-//! Closes the S3 port while [the cluster's data is missing](MissingData). A restore does not use that
-//! port, and S3 clients would conclude from an empty bucket that their objects do not exist.
+//! Refuses all S3 requests while [the cluster's data is missing](MissingData), that is, while the
+//! cluster is empty although its archive has restore points of an earlier cluster.
+//!
+//! S3 clients would otherwise conclude from an empty bucket that their objects do not exist. The
+//! restore itself is not affected, because it does not use the S3 port.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -52,8 +55,10 @@ impl Barrier {
     async fn refusal(&self, request: &HttpRequest) -> Option<HttpResponse> {
         let _in_flight = self.shared.begin(request);
 
-        // Let a liveness check pass, because a restart would not help. Also let a readiness check
-        // pass that fails for another reason, so that it responds at once.
+        // Leave two kinds of health checks to the gateway:
+        // - A liveness check. If it failed, the server would be restarted, which would not help.
+        // - A readiness check that fails anyway, for another reason. It need not wait for the
+        //   decision below.
         let health = health::respond(request, &self.port.domains, &*self.shared.admin);
         if let Some(health) = &health
             && (request.path().contains("live") || !health.status().is_success())
@@ -61,10 +66,12 @@ impl Barrier {
             return None;
         }
 
+        // Wait briefly for the decision whether the cluster's data is missing.
         let verdict = self.missing_data.verdict(&self.client, None).await;
         if verdict == Verdict::Serve {
             return None;
         }
+
         let mut response = match health {
             Some(_) => Problem::new(Code::NotReady, verdict.explanation()).response(),
             None => service_unavailable(verdict.explanation()),
@@ -74,6 +81,7 @@ impl Barrier {
     }
 }
 
+/// Returns a 503 response with `message` in S3's XML format for errors.
 fn service_unavailable(message: &str) -> HttpResponse {
     let message = message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     HttpResponse::ServiceUnavailable().content_type("application/xml").body(format!(

@@ -28,17 +28,18 @@ use metrics::S3Metrics;
 use secret::Secret;
 use tokio::sync::Semaphore;
 
-/// What the workers of the S3 port share.
+/// The state of the S3 port, which all HTTP worker threads share.
 pub(crate) struct S3Port {
+    /// The setting `s3-secret`.
     pub(crate) secret: Secret,
-    /// The secret from before a rotation.
+    /// The setting `s3-previous-secret`, which keeps older keys valid while `secret` is rotated.
     pub(crate) previous_secret: Option<Secret>,
-    /// The access keys whose secrets are in the settings.
+    /// The chosen keys: the access keys whose secrets are in the settings.
     users: Vec<S3User>,
     pub(crate) buckets: DeclaredBuckets,
     /// The names of the access keys that still use `previous_secret`.
     unrotated_keys: Mutex<Vec<String>>,
-    /// `None` for plain HTTP.
+    /// The port's certificate, or `None` if it serves plain HTTP.
     pub(crate) tls: Option<Arc<Https>>,
     pub(crate) metrics: S3Metrics,
     /// The scheme of the port, and the address on which it listens.
@@ -57,7 +58,8 @@ pub(crate) struct S3Port {
 }
 
 impl S3Port {
-    /// Reads the port's secret. `tls` is the certificate with which the host serves the port.
+    /// Reads the port's secrets, and creates its state. `tls` is the certificate with which the
+    /// port is served. `body_memory` is the server's memory limit for all HTTP bodies, in bytes.
     pub(crate) fn load(
         files: &Arc<dyn FileSystem>,
         settings: &S3Settings,
@@ -83,11 +85,12 @@ impl S3Port {
         })
     }
 
+    /// Returns the current secret, and then the previous secret if there is one.
     fn secrets(&self) -> impl Iterator<Item = &Secret> {
         [&self.secret].into_iter().chain(&self.previous_secret)
     }
 
-    /// Returns the access keys that are in the settings, each named by its ID.
+    /// Returns the access keys that are in the settings. The label of each key is its ID.
     pub(crate) fn chosen_keys(&self) -> impl Iterator<Item = AccessKey> {
         self.users.iter().map(|user| {
             let mut key = self.secret.new_key(&user.key.name);
@@ -105,11 +108,14 @@ impl S3Port {
         self.fingerprint(self.users.iter().map(line).collect())
     }
 
-    /// Returns a short hash of the buckets that are declared public, for the same comparison.
+    /// Returns a short hash of the buckets that the setting `buckets` declares public, which shows
+    /// whether two servers declare different ones.
     pub(crate) fn public_buckets_fingerprint(&self) -> String {
         format!("{} (public ones)", self.fingerprint(self.buckets.public()))
     }
 
+    /// Describes `lines` by their number and a short hash, which does not depend on their order.
+    /// The function that derives the secret of an access key serves as a keyed hash.
     fn fingerprint(&self, mut lines: Vec<String>) -> String {
         lines.sort();
         match lines.len() {
@@ -123,7 +129,8 @@ impl S3Port {
         if let Some(user) = self.users.iter().find(|user| user.key.name == key.id) {
             return Some(user.secret.clone());
         }
-        Some(self.secrets().find(|it| it.has_created(key))?.of_key(&key.id))
+        let creating_secret = self.secrets().find(|it| it.has_created(key))?;
+        Some(creating_secret.of_key(&key.id))
     }
 
     /// Returns the keys that were created with a secret that this server does not have.
@@ -134,11 +141,11 @@ impl S3Port {
     /// Returns the problems with the port's secrets and certificate, for `jangada doctor`.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.secrets().filter_map(Secret::permission_warning));
-        if let all @ [first, ..] = lock(&self.unrotated_keys).as_slice() {
+        if let unrotated @ [first, ..] = lock(&self.unrotated_keys).as_slice() {
             warnings.push(format!(
                 "the rotation of `s3-secret` is not finished: replace and revoke the access keys \
                  that still use `s3-previous-secret` ({} left, starting with `{}`)",
-                all.len(),
+                unrotated.len(),
                 first.escape_debug()
             ));
         }
@@ -147,6 +154,7 @@ impl S3Port {
                 "this server refuses access keys that were created with a different `s3-secret`";
             warnings.push(why.to_owned());
         }
+
         let Some(tls) = &self.tls else { return warnings };
         let uncovered = self.domains.iter().filter(|it| !tls.is_valid_for(&format!("bucket.{it}")));
         warnings.extend(uncovered.map(|domain| {

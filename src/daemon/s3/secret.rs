@@ -56,12 +56,12 @@ impl Secret {
         AccessKey::new(id, self.root.check())
     }
 
-    /// The secret of the key with this id.
+    /// Derives the secret of the access key with this ID.
     pub(super) fn of_key(&self, id: &str) -> String {
         self.root.secret(id)
     }
 
-    /// Whether the key was created with this secret.
+    /// Returns whether the access key was created with this secret.
     pub(super) fn has_created(&self, key: &AccessKey) -> bool {
         key.check == self.root.check()
     }

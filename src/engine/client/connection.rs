@@ -18,22 +18,23 @@ use crate::messages::pending_calls::PendingCalls;
 use crate::runtime::clock::{Clock, ClockExt};
 use crate::runtime::random::{RngStream, seeded_rng};
 
-/// Sends calls to servers over connections.
+/// Sends calls to servers over TCP connections, and matches the responses to the calls.
 struct RemoteTransport {
     peers: Peers,
     pending_calls: Arc<PendingCalls>,
     /// The number of voters that are up, and the number of all voters, if `set_voters_up` has been
     /// called.
-    up: Cell<Option<(usize, usize)>>,
+    voters_up: Cell<Option<(usize, usize)>>,
 }
 
 /// Creates clients that share one process's connections to the servers of a cluster. They use the
 /// servers' own protocol, on the native port.
 ///
-/// Throughput comes from many concurrent calls: those that are made during one socket write are
-/// batched into the next, and responses arrive in any order. Concurrent calls can come from several
-/// clients, or from clones of one [`Client`](crate::Client). Clones share a session, which allows
-/// at most [`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes in flight.
+/// For high throughput, make many calls concurrently. The calls that are made during one socket
+/// write are batched into the next write, and responses arrive in any order. Concurrent calls can
+/// come from several clients, or from clones of one [`Client`](crate::Client). Clones share a
+/// session, which allows at most [`Limits::unacknowledged`](jangada_files::Limits::unacknowledged)
+/// changes in flight.
 ///
 /// A connection is bound to the bootstrap ID of the first server that responds. If the cluster is
 /// bootstrapped again, the clients fail with [`NotDone::OtherCluster`]: open another connection.
@@ -77,11 +78,11 @@ pub struct Connection {
 
 impl Connection {
     /// Starts to connect. The configuration names the servers, the role, and whether to use TLS.
-    /// Every process needs a different seed. The connections run as tasks of the current tokio
-    /// runtime, which can be of any kind.
+    /// Every process needs a different `config.seed`. The connections run as tasks of the current
+    /// tokio runtime, which can be of any kind.
     ///
     /// # Errors
-    /// If the configuration asks to listen, and that fails.
+    /// Fails if the configuration has an address to listen on, and listening fails.
     pub async fn open(config: PeersConfig) -> Result<Self, PeersError> {
         Self::open_with(None, config).await
     }
@@ -91,7 +92,7 @@ impl Connection {
     /// servers do.
     ///
     /// # Errors
-    /// If the configuration asks to listen, and that fails.
+    /// Fails if the configuration has an address to listen on, and listening fails.
     pub async fn open_for(machine: MachineName, config: PeersConfig) -> Result<Self, PeersError> {
         Self::open_with(Some(machine), config).await
     }
@@ -101,18 +102,22 @@ impl Connection {
         config: PeersConfig,
     ) -> Result<Self, PeersError> {
         let seed = config.seed;
+        // Calls are numbered from a start that depends on the seed. Halving it leaves room to count
+        // upwards.
         let pending_calls = Arc::new(PendingCalls::new(seed >> 1));
-        let calls = pending_calls.clone();
+        let calls_to_complete = pending_calls.clone();
         let inbound = move |delivery| {
             if let Delivery::Answer { number, answer, .. } = delivery {
-                calls.complete(number, answer);
+                calls_to_complete.complete(number, answer);
             }
         };
         let peers = match machine {
             Some(machine) => Peers::start_for(machine, config, inbound).await?,
             None => Peers::start(config, inbound).await?,
         };
-        let transport = Rc::new(RemoteTransport { peers, pending_calls, up: Cell::new(None) });
+
+        let transport =
+            Rc::new(RemoteTransport { peers, pending_calls, voters_up: Cell::new(None) });
         Ok(Self { transport, clock: Clock::start(), seed, clients: Rc::default() })
     }
 
@@ -121,6 +126,7 @@ impl Connection {
         StateMachineClient::new(self.requester())
     }
 
+    /// Creates the `Requester` of a new client, with its own stream of random numbers.
     pub(crate) fn requester(&self) -> Requester {
         let number = self.clients.get();
         self.clients.set(number + 1);
@@ -128,9 +134,9 @@ impl Connection {
         Requester::new(self.transport.clone(), self.clock, rng)
     }
 
-    /// Returns a way to send opaque commands and queries to one server, for a state machine other
-    /// than the file store. A server that does not lead refuses, and names the leader if it knows
-    /// it.
+    /// Returns a handle that sends opaque commands and queries to one server, for a state machine
+    /// other than the file store. If that server is not the leader, it refuses, and names the
+    /// leader if it knows one.
     pub fn proposer(&self, server: ServerId) -> Proposer {
         let peers = self.transport.peers.clone();
         let pending_calls = self.transport.pending_calls.clone();
@@ -143,12 +149,12 @@ impl Connection {
     }
 }
 
-/// The methods of [`Connection`] that are for the other crates, and not for programs.
+/// The methods of [`Connection`] that only jangada's own crates use. They are not public API.
 #[ext(ConnectionExt)]
 pub impl Connection {
     /// Sets how many of the voters are up, so that clients fail at once if there is no quorum.
     fn set_voters_up(&self, up: usize, voters: usize) {
-        self.transport.up.set(Some((up, voters)));
+        self.transport.voters_up.set(Some((up, voters)));
     }
 }
 
@@ -177,10 +183,10 @@ impl ClientTransport for RemoteTransport {
     fn portable(&self) -> Option<PortableTransport> {
         let peers = self.peers.clone();
         let pending_calls = self.pending_calls.clone();
-        Some(Box::new(|| Rc::new(Self { peers, pending_calls, up: Cell::new(None) })))
+        Some(Box::new(|| Rc::new(Self { peers, pending_calls, voters_up: Cell::new(None) })))
     }
 
     fn voters_up(&self) -> Option<(usize, usize)> {
-        self.up.get()
+        self.voters_up.get()
     }
 }

@@ -3,6 +3,12 @@
 //! A [`Requester`] asks one server after the other, follows their hints about the leader, and
 //! retries until its timeout. It keeps track of whether a failed write may have been applied. The
 //! [`StateMachineClient`] and the file store's [`Client`](crate::Client) are both built on it.
+//!
+//! - An *attempt* sends the request to one server, the *target*, and waits for its answer.
+//! - The *known leader* is the leader according to a server in the client's own process. A client
+//!   in another process has none, and finds the leader only through the hints in refusals.
+//! - A chunk of an upload needs a *permit* from the upload window, which limits the bytes in
+//!   flight.
 
 #[cfg(feature = "tcp")]
 pub(crate) mod connection;
@@ -39,18 +45,19 @@ pub(crate) struct Requester {
     pub(crate) transport: Rc<dyn ClientTransport>,
     pub(crate) clock: Clock,
     pub(crate) rng: RefCell<ChaCha8Rng>,
-    /// The server that answered last, or was named as the leader.
+    /// The server to ask next: usually the one that answered last, or was named as the leader.
     target: Cell<Option<ServerId>>,
+    /// How long to keep trying a request, unless its `Attempts` has another timeout.
     pub(crate) timeout: Cell<Duration>,
     /// Whether to send some requests twice, to test deduplication.
     pub(crate) duplicates_requests: Cell<bool>,
-    /// The state machine that the requests are for. `None` leaves that to the transport.
+    /// The state machine that the requests are for. If `None`, the transport's own one is assumed.
     machine: Option<MachineName>,
     /// The window for uploads, unless the transport has one for all its clients.
     own_window: UploadWindow,
 }
 
-/// Which servers a request is sent to, and when it is given up.
+/// The retry policy of a request: which servers it is sent to, and when the client gives up.
 #[derive(Clone, Copy)]
 pub(crate) struct Attempts {
     /// The only server to ask; without it, the client looks for the leader.
@@ -62,7 +69,7 @@ pub(crate) struct Attempts {
     pub(crate) retry_timeout: Duration,
     /// How long to wait for one server, unless it is the known leader or its link is busy.
     pub(crate) per_server: Duration,
-    /// The timeout, if it is not that of the requester.
+    /// The timeout of the whole request, if it overrides `Requester::timeout`.
     pub(crate) timeout: Option<Duration>,
     /// Whether to probe the server during a query, and keep waiting while it reports that it is
     /// running the query.
@@ -70,7 +77,7 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Any server, as often as the timeout allows.
+    /// The default policy: ask any server, and retry as often as the timeout allows.
     pub(crate) const UNLIMITED: Self = Self {
         pinned: None,
         at_most_once: false,
@@ -84,7 +91,7 @@ impl Attempts {
 /// One attempt at a request.
 struct Attempt<'a> {
     target: ServerId,
-    /// The leader that was known when it began.
+    /// The known leader at the start of the attempt.
     known: Option<ServerId>,
     attempts: Attempts,
     /// The request's place in the upload window, if it is a chunk.
@@ -117,6 +124,7 @@ impl Timeout {
 
 /// The outcome of a request.
 pub(crate) struct Outcome {
+    /// The response, or the reason why the client gave up.
     pub(crate) answered: Result<Response, NotDone>,
     /// Whether a server received the write and did not answer. The write may then be applied,
     /// whatever other servers say.
@@ -163,7 +171,8 @@ pub enum NotDone {
     /// The server that was asked last is down.
     #[error("{0} is down")]
     Down(ServerId),
-    /// The client runs beside a server that was removed, so the members refuse its calls.
+    /// The client runs in the process of a server that was removed from the cluster, so the members
+    /// refuse its calls.
     #[error("{0} is not a member of the cluster: use another server")]
     NotMember(ServerId),
     /// No server confirmed a chunk of an upload in time.
@@ -188,7 +197,7 @@ pub enum NotDone {
         wanted: MachineName,
     },
     /// The cluster has been bootstrapped again since this client's connection got its first answer.
-    /// Its sessions and log indexes would mean something else there.
+    /// The client's sessions and log indexes would mean something else in the new cluster.
     #[error(
         "{server} has a different bootstrap ID than the cluster that this client used before: the \
          cluster was bootstrapped again, and has none of the earlier data. Open a new connection \
@@ -209,7 +218,7 @@ impl NotDone {
         runs: Option<MachineName>,
         wanted: MachineName,
     ) -> Option<Self> {
-        (!wanted.admits(runs)).then_some(Self::OtherMachine { server, runs, wanted })
+        if wanted.admits(runs) { None } else { Some(Self::OtherMachine { server, runs, wanted }) }
     }
 }
 
@@ -221,8 +230,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A link counts as busy if it has moved data within this time.
 pub(crate) const BUSY_WITHIN: Duration = Duration::from_millis(500);
-/// How long an at-most-once write keeps waiting for a deposed leader. If that leader has handed
-/// over, it may still refuse the write, which is better than an unknown outcome.
+/// How long an at-most-once write keeps waiting for the old leader after another server has become
+/// the leader. After a leadership transfer, the old leader may still send a refusal. That proves
+/// that the write was not applied, whereas giving up would leave its outcome unknown.
 const LAST_ANSWER_TIME: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts.
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_millis(40);
@@ -271,35 +281,41 @@ impl Requester {
         let length = attempts.timeout.unwrap_or(self.timeout.get());
         let mut timeout = Timeout { from: began, length };
 
-        // Remember informative errors to report instead of the last one, which may only name the
-        // leader.
+        // The error of the last attempt may say little, for example only who the leader is. So
+        // remember the more informative errors of earlier attempts, to report one of them instead.
         let mut disk_full = None;
         let mut last_refusal = None;
-        let mut mismatch = None;
-        let mut known = None;
+        let mut last_mismatch = None;
+
+        let mut known_leader = None;
         let answered = loop {
             // Make one attempt. Prefer a leader that has become known since the previous attempt,
-            // and skip a server that runs a different state machine.
-            let previously_known = std::mem::replace(&mut known, self.known_leader());
-            let new_leader = if known == previously_known { None } else { known };
+            // and skip a server that has a different state machine or bootstrap ID (a mismatch).
+            let previous_leader = known_leader;
+            known_leader = self.known_leader();
+            let new_leader = if known_leader == previous_leader { None } else { known_leader };
             let target = self.target(pinned.or(new_leader));
-            let attempt = Attempt { target, known, attempts, permit: permit.as_ref() };
-            let unsuited = self.transport.mismatch(target, self.machine);
-            let answer = match unsuited {
+            let attempt =
+                Attempt { target, known: known_leader, attempts, permit: permit.as_ref() };
+            let target_mismatch = self.transport.mismatch(target, self.machine);
+            let answer = match target_mismatch {
                 Some(_) => Err(CallError::Unreachable),
                 None => self.call_server(attempt, &request, &mut timeout).await,
             };
 
-            // The permit is released here, so that other chunks need not wait while this one backs
-            // off.
-            if let Some(permit) = permit.filter(|_| answer.is_ok()) {
+            // Release the permit even if the attempt has failed, so that other chunks need not wait
+            // while this one backs off.
+            if answer.is_ok()
+                && let Some(permit) = permit.take()
+            {
                 permit.confirm();
             }
+            drop(permit);
 
             // Determine which server to ask next, and which error to report if this attempt is the
             // last.
-            let mut leader = None;
-            let mut next = None;
+            let mut leader_hint = None;
+            let mut next_target = None;
             let reason = match answer {
                 Ok(answered) => {
                     self.target.set(Some(target));
@@ -309,26 +325,28 @@ impl Requester {
                     let refused = NotDone::Refused { server: target, refusal };
                     match refusal {
                         Refusal::TooLarge => break Err(refused),
-                        Refusal::NotLeader(it) | Refusal::HandingOver(it) => leader = Some(it),
+                        Refusal::NotLeader(leader) | Refusal::HandingOver(leader) => {
+                            leader_hint = Some(leader);
+                        }
                         Refusal::DiskFull => disk_full = disk_full.or(Some(refused)),
                         _ => {}
                     }
-                    if leader.is_none() {
+                    if leader_hint.is_none() {
                         last_refusal = Some(refused);
                     }
                     // Retry the leader if one is known: another server could only redirect to it,
                     // and may itself be down.
-                    next = leader.or(known);
+                    next_target = leader_hint.or(known_leader);
                     disk_full.unwrap_or(refused)
                 }
                 Err(CallError::Unreachable) => {
                     if began.elapsed() >= retry_timeout.min(NON_MEMBER_TIMEOUT)
-                        && let Some(own) = self.transport.non_member()
+                        && let Some(own_server) = self.transport.non_member()
                     {
-                        break Err(NotDone::NotMember(own));
+                        break Err(NotDone::NotMember(own_server));
                     }
-                    mismatch = unsuited.or(mismatch);
-                    last_refusal.or(mismatch).unwrap_or(NotDone::Down(target))
+                    last_mismatch = target_mismatch.or(last_mismatch);
+                    last_refusal.or(last_mismatch).unwrap_or(NotDone::Down(target))
                 }
                 Err(CallError::Unknown) => {
                     maybe_applied |= matches!(request, Request::Write(_));
@@ -338,22 +356,23 @@ impl Requester {
                     NotDone::Timeout(began.elapsed())
                 }
             };
-            self.target.set(next.or_else(|| self.next_server(target)));
+            self.target.set(next_target.or_else(|| self.next_server(target)));
 
             // Give up if retrying is pointless or not allowed, or if the time is up.
-            if let Some(hopeless) = self.no_quorum(pinned) {
-                break Err(hopeless);
+            if let Some(no_quorum) = self.no_quorum(pinned) {
+                break Err(no_quorum);
             }
-            let is_unsuited = |id| self.transport.mismatch(id, self.machine).is_some();
-            let all_are_unsuited =
-                unsuited.is_some() && self.transport.servers().into_iter().all(is_unsuited);
-            let must_not_retry =
-                pinned.is_some() || (at_most_once && maybe_applied) || all_are_unsuited;
-            let is_refused = last_refusal.is_some() && leader.is_none() && !maybe_applied;
-            if must_not_retry
-                || timeout.has_expired()
-                || (is_refused && began.elapsed() >= retry_timeout)
-            {
+            let has_mismatch = |id| self.transport.mismatch(id, self.machine).is_some();
+            let no_server_matches =
+                target_mismatch.is_some() && self.transport.servers().into_iter().all(has_mismatch);
+            let could_apply_twice = at_most_once && maybe_applied;
+            if pinned.is_some() || could_apply_twice || no_server_matches || timeout.has_expired() {
+                break Err(reason);
+            }
+            // The shorter `retry_timeout` only applies to a request that was refused, has no leader
+            // hint to follow, and has certainly not been applied.
+            let is_refused = last_refusal.is_some() && leader_hint.is_none() && !maybe_applied;
+            if is_refused && began.elapsed() >= retry_timeout {
                 break Err(reason);
             }
 
@@ -363,7 +382,7 @@ impl Requester {
             tokio::select! {
                 biased;
                 () = sleep(Duration::from_nanos(nanoseconds)) => {}
-                () = self.leader_other_than([known, None]) => {}
+                () = self.leader_other_than([known_leader, None]) => {}
             }
             permit = match chunk_bytes {
                 Some(bytes) => self.admit(bytes, &mut timeout).await,
@@ -377,15 +396,15 @@ impl Requester {
         Outcome { answered, maybe_applied }
     }
 
-    /// Asks one server. If the server does not answer in time, it may still have accepted the
-    /// request.
+    /// Makes one attempt. Returns `CallError::Unknown` if the server does not answer in time,
+    /// because it may still have accepted the request. `timeout` is the limit of the whole request.
     async fn call_server(
         &self,
-        Attempt { target, known, attempts, permit }: Attempt<'_>,
+        Attempt { target, known: leader_at_start, attempts, permit }: Attempt<'_>,
         request: &Request,
         timeout: &mut Timeout,
     ) -> Result<Response, CallError> {
-        // Simulate a network that duplicates requests, if that is enabled.
+        // If enabled, simulate a network that duplicates one request in eight.
         if self.duplicates_requests.get() && self.rng.borrow_mut().next_u64().is_multiple_of(8) {
             let (reply, _) = oneshot::channel();
             self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
@@ -396,38 +415,44 @@ impl Requester {
         if attempts.probes
             && let Request::Read(query, _) = request
         {
-            return self.await_query(target, known, attempts, query, answer, timeout).await;
+            return self
+                .await_query(target, leader_at_start, attempts, query, answer, timeout)
+                .await;
         }
 
         // Wait for the answer, until a time limit expires or another server becomes the leader.
         let length = if attempts.at_most_once { timeout.length } else { attempts.per_server };
-        let mut attempt = Timeout { from: Instant::now(), length };
+        let mut attempt_timeout = Timeout { from: Instant::now(), length };
         loop {
             tokio::select! {
                 biased;
                 answer = &mut answer => return answer.unwrap_or(Err(CallError::Unknown)),
-                () = sleep_until(attempt.end().min(timeout.end())) => {}
-                // A host that has vanished closes no connection, so watch for a new leader too.
-                () = self.leader_other_than([known, Some(target)]), if attempts.pinned.is_none() => {
+                () = sleep_until(attempt_timeout.end().min(timeout.end())) => {}
+                // If the target's host has vanished, its connection stays open and no error
+                // arrives. A new leader is then the first sign of the failure.
+                () = self.leader_other_than([leader_at_start, Some(target)]),
+                    if attempts.pinned.is_none() =>
+                {
                     break;
                 }
             }
 
             // Progress of the upload renews both time limits. The attempt also continues while the
-            // target leads or its link is busy, because a retry would only queue behind it.
-            let advanced = permit.and_then(Permit::advanced_at);
-            timeout.restart(advanced);
-            attempt.restart(advanced);
+            // target leads or its link is busy, because a retry would only queue behind this
+            // attempt.
+            let upload_advanced_at = permit.and_then(Permit::advanced_at);
+            timeout.restart(upload_advanced_at);
+            attempt_timeout.restart(upload_advanced_at);
             if self.known_leader() == Some(target) || self.transport.is_busy(target) {
-                attempt.restart(Some(Instant::now()));
+                attempt_timeout.restart(Some(Instant::now()));
             }
-            if attempt.has_expired() || timeout.has_expired() {
+            if attempt_timeout.has_expired() || timeout.has_expired() {
                 return Err(CallError::Unknown);
             }
         }
 
-        // Another server leads now. The old leader may still refuse the write, which is better than
-        // an unknown outcome.
+        // Another server has become the leader. Wait briefly for the target's answer: a refusal
+        // would prove that the write was not applied, whereas giving up leaves its outcome unknown.
         if attempts.at_most_once
             && let Ok(Ok(answer)) = timeout_at(Instant::now() + LAST_ANSWER_TIME, answer).await
         {
@@ -436,6 +461,8 @@ impl Requester {
         Err(CallError::Unknown)
     }
 
+    /// Returns the upload window: the transport's shared window if it has one, or else this
+    /// requester's own.
     pub(crate) fn window(&self) -> &UploadWindow {
         self.transport.upload_window().unwrap_or(&self.own_window)
     }
@@ -456,7 +483,8 @@ impl Requester {
         }
     }
 
-    /// Waits until a chunk may be sent for the first time, with a timeout of this `length`.
+    /// Waits for the permit to send a chunk of `bytes` for the first time. Fails if the upload
+    /// window stays full, and no other chunk is confirmed, for the duration `length`.
     pub(crate) async fn admit_new(
         &self,
         bytes: usize,
@@ -470,10 +498,10 @@ impl Requester {
         *self.transport.leader()?.borrow()
     }
 
-    /// Waits until a leader is known that is not one of `these`. Never completes if the transport
+    /// Waits until a leader is known that is not in `excluded`. Never completes if the transport
     /// does not track the leader.
-    async fn leader_other_than(&self, these: [Option<ServerId>; 2]) {
-        let is_other = |leader: &Option<ServerId>| leader.is_some() && !these.contains(leader);
+    async fn leader_other_than(&self, excluded: [Option<ServerId>; 2]) {
+        let is_other = |leader: &Option<ServerId>| leader.is_some() && !excluded.contains(leader);
         if let Some(mut leader) = self.transport.leader().cloned()
             && leader.wait_for(is_other).await.is_ok()
         {
@@ -482,6 +510,8 @@ impl Requester {
         std::future::pending::<()>().await;
     }
 
+    /// Returns the server to ask: `preferred` if there is one, otherwise the server that the last
+    /// attempt has chosen, and otherwise the transport's default.
     fn target(&self, preferred: Option<ServerId>) -> ServerId {
         preferred.or(self.target.get()).unwrap_or_else(|| self.transport.default_server())
     }
@@ -492,16 +522,21 @@ impl Requester {
         servers.iter().find(|id| **id > asked).or(servers.first()).copied()
     }
 
-    /// Returns an error if too few voters are up to elect a leader.
+    /// Returns an error if too few voters are known to be up to elect a leader. A request for a
+    /// `pinned` server never gets this error.
     fn no_quorum(&self, pinned: Option<ServerId>) -> Option<NotDone> {
         let (up, servers) = self.transport.voters_up()?;
-        let hopeless = up <= servers / 2 && pinned.is_none();
-        hopeless.then_some(NotDone::NoQuorum { up, servers })
+        let has_quorum = up > servers / 2;
+        if has_quorum || pinned.is_some() {
+            return None;
+        }
+        Some(NotDone::NoQuorum { up, servers })
     }
 }
 
 impl Outcome {
-    /// Returns the answer as bytes, which only the state machine understands.
+    /// Returns the response without decoding it. A failure becomes `RequestError::Unknown` if the
+    /// write may have been applied.
     pub(crate) fn into_raw(self) -> Result<Response, RequestError> {
         self.answered.map_err(|reason| {
             if self.maybe_applied { RequestError::Unknown } else { RequestError::NotDone(reason) }

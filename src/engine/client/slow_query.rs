@@ -1,6 +1,9 @@
-//! Waits for the answer to a query that may be slow. Sending such a query to the next server would
-//! block that server too, so the client [probes](Probe) the first one, and stays with it for as long
-//! as it is running the query.
+//! Waits for the answer to a query that may be slow.
+//!
+//! A client normally moves on to the next server if it gets no answer in time. But a slow query
+//! would then block that server too. So while the client waits, it sends [probes](Probe): small
+//! requests that ask whether the query is queued, running or absent at the server. The client keeps
+//! waiting for as long as the server reports that it has the query.
 
 use std::time::Duration;
 
@@ -18,38 +21,48 @@ use crate::messages::query_probe::{Probe, Progress};
 const TIMEOUT_WHILE_RUNNING: Duration = Duration::from_secs(3);
 
 impl Requester {
-    /// Waits for the `answer` of the server `target`. `known` is the leader that was known when the
-    /// query was sent.
+    /// Waits for the `answer` of the server `target`. `leader_at_start` is the leader that was
+    /// known when the query was sent.
     ///
-    /// If the server dies while it runs the query, `timeout` is set to zero. The query may have
-    /// caused the crash, so it must not be sent to another server.
+    /// `timeout` is the limit of the whole request. If the server dies while it runs the query,
+    /// this function sets `timeout` to zero, so that the caller does not retry. The query may have
+    /// caused the crash, and could crash the next server too.
     pub(super) async fn await_query(
         &self,
         target: ServerId,
-        known: Option<ServerId>,
+        leader_at_start: Option<ServerId>,
         attempts: Attempts,
         query: &[u8],
         mut answer: oneshot::Receiver<Result<Response, CallError>>,
         timeout: &mut Timeout,
     ) -> Result<Response, CallError> {
-        let mut attempt = Timeout { from: Instant::now(), length: attempts.per_server };
+        let mut attempt_timeout = Timeout { from: Instant::now(), length: attempts.per_server };
+        // Whether a probe has shown that the target has started the query.
         let mut is_running = false;
-        let mut is_deposed = false;
+        // Whether a server other than the target has become the leader.
+        let mut has_new_leader = false;
         let mut is_probe_due = false;
+
         loop {
             // Each iteration either waits or sends a probe, and the two alternate.
             let now = Instant::now();
-            let end = attempt.end().min(timeout.end());
-            let follows_leader = attempts.pinned.is_none() && !is_running && !is_deposed;
-            let step = async {
+            let end = attempt_timeout.end().min(timeout.end());
+            let watches_for_new_leader =
+                attempts.pinned.is_none() && !is_running && !has_new_leader;
+            let sleep_or_probe = async {
                 if !is_probe_due {
                     sleep_until(end.min(now + attempts.per_server / 2)).await;
                     return None;
                 }
-                let end = if is_deposed && !is_running { now + LAST_ANSWER_TIME } else { end };
-                Some(Box::pin(self.probe(target, query, end)).await)
+                // After a change of leader, the target gets only a moment to report that it is
+                // already running the query.
+                let probe_deadline =
+                    if has_new_leader && !is_running { now + LAST_ANSWER_TIME } else { end };
+                Some(Box::pin(self.probe(target, query, probe_deadline)).await)
             };
 
+            // `progress` is the result of a probe, or `None` if this iteration has not completed
+            // one.
             let progress = tokio::select! {
                 biased;
                 answer = &mut answer => {
@@ -59,9 +72,11 @@ impl Requester {
                     }
                     return answer;
                 }
-                progress = step => progress,
-                () = self.leader_other_than([known, Some(target)]), if follows_leader => {
-                    is_deposed = true;
+                progress = sleep_or_probe => progress,
+                () = self.leader_other_than([leader_at_start, Some(target)]),
+                    if watches_for_new_leader =>
+                {
+                    has_new_leader = true;
                     None
                 }
             };
@@ -72,21 +87,23 @@ impl Requester {
             }
             let Some(progress) = progress else { continue };
 
-            // A server that runs the query gets more time. Any sign of progress renews the attempt.
+            // A server that is running the query may take longer to answer the next probes.
             if progress == Progress::Running {
                 is_running = true;
-                attempt.length = attempt.length.max(TIMEOUT_WHILE_RUNNING);
+                attempt_timeout.length = attempt_timeout.length.max(TIMEOUT_WHILE_RUNNING);
             }
+
+            // Keep waiting if the target has the query, is the leader, or has a busy link.
             if progress != Progress::Absent
                 || self.known_leader() == Some(target)
                 || self.transport.is_busy(target)
             {
-                attempt.restart(Some(Instant::now()));
+                attempt_timeout.restart(Some(Instant::now()));
             }
 
-            // After a change of leader, stay with the old one only if it is already running the
+            // After a change of leader, keep waiting only if the target is already running the
             // query.
-            if attempt.has_expired() || (is_deposed && !is_running) {
+            if attempt_timeout.has_expired() || (has_new_leader && !is_running) {
                 return Err(CallError::Unknown);
             }
         }

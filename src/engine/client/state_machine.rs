@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use super::{Attempt, Attempts, NotDone, RequestError, Requester, Timeout};
 
 /// Sends opaque commands and queries to the leader, for a state machine of your own. Clones share
-/// the timeout, and stay on their thread.
+/// the timeout, and cannot be sent to another thread.
 ///
-/// The client of `jangada-machine` has types and sessions, and works on any thread.
+/// For typed commands, sessions and use from any thread, see the client of `jangada-machine`.
 ///
 /// This client behaves the same whether it comes from a [`Sandbox`](crate::Sandbox), a
 /// [`Connection`](crate::Connection) or a [`ReplicaHandle`](crate::ReplicaHandle).
@@ -38,13 +38,13 @@ impl StateMachineClient {
         Self { requester: Rc::new(requester), attempts: Attempts::UNLIMITED }
     }
 
-    /// Returns the same client, which keeps trying each request for this long, whatever
+    /// Returns a clone that keeps trying each request for `timeout`, regardless of what
     /// [`set_timeout`](Self::set_timeout) says. Other clones are not affected.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { attempts: Attempts { timeout: Some(timeout), ..self.attempts }, ..self.clone() }
     }
 
-    /// Sets how long to keep trying, for all clones, too.
+    /// Sets how long this client and all its clones keep trying each request.
     pub fn set_timeout(&self, timeout: Duration) {
         self.requester.timeout.set(timeout);
     }
@@ -85,11 +85,14 @@ impl StateMachineClient {
         if let Some(mismatch) = self.requester.transport.mismatch(server, self.requester.machine) {
             return Err(mismatch);
         }
+
         let attempts = Attempts { pinned: Some(server), ..attempts };
         let attempt = Attempt { target: server, known: None, attempts, permit: None };
         let mut limit = Timeout { from: Instant::now(), length: *timeout };
         self.requester.call_server(attempt, request, &mut limit).await.map_err(|error| {
             let spent = limit.from.elapsed().min(*timeout);
+            // `call_server` sets `limit.length` to zero if the server died while it ran a query, so
+            // that no time is left to send that query to another server.
             *timeout = limit.length.saturating_sub(spent);
             match error {
                 CallError::Refused(refusal) => NotDone::Refused { server, refusal },
@@ -100,7 +103,8 @@ impl StateMachineClient {
     }
 }
 
-/// The methods of [`StateMachineClient`] that are for the other crates, and not for programs.
+/// The methods of [`StateMachineClient`] that only jangada's own crates use. They are not public
+/// API.
 #[ext(StateMachineClientExt)]
 pub impl StateMachineClient {
     /// Makes the client send one request in eight twice, as a faulty network might.
@@ -109,7 +113,7 @@ pub impl StateMachineClient {
     }
 
     /// Sends an idempotent request, with retries, to the `pinned` server or else to the leader.
-    /// Also returns whether an attempt that got no answer may have been applied.
+    /// The `bool` in the result is `true` if an attempt got no answer, and may have been applied.
     async fn repeat(
         &self,
         request: Request,
@@ -121,14 +125,15 @@ pub impl StateMachineClient {
         (outcome.answered, outcome.maybe_applied)
     }
 
-    /// Sends a query of a typed state machine to the leader, like [`repeat`](Self::repeat). A server
-    /// that is running the query gets the whole timeout.
+    /// Sends a query of a typed state machine to the leader, like [`repeat`](Self::repeat). A
+    /// server that is running the query gets the whole timeout.
     async fn repeat_query(&self, query: Request, timeout: Duration) -> Result<Response, NotDone> {
         let attempts = Attempts { timeout: Some(timeout), probes: true, ..Attempts::UNLIMITED };
         self.requester.call(query, attempts, None).await.answered
     }
 
-    /// Sends a request to one server, once. That does not affect where other requests go.
+    /// Sends a request to one server, once. The outcome does not affect which server later requests
+    /// are sent to.
     async fn ask_once(
         &self,
         server: ServerId,
@@ -141,8 +146,8 @@ pub impl StateMachineClient {
     }
 
     /// Sends a query of a typed state machine to one server, once. The server gets the whole
-    /// `timeout` if it starts the query within the `start_timeout`. `timeout` is reduced to the time
-    /// that is left for other servers.
+    /// `timeout` if it starts the query within the `start_timeout`. `timeout` is reduced to the
+    /// time that is left for other servers.
     async fn query_once(
         &self,
         server: ServerId,
@@ -154,7 +159,7 @@ pub impl StateMachineClient {
         self.ask(server, query, attempts, timeout).await
     }
 
-    /// Returns the servers that it can ask.
+    /// Returns the servers that this client can ask.
     fn servers(&self) -> Vec<ServerId> {
         self.requester.transport.servers()
     }

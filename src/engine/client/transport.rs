@@ -18,7 +18,8 @@ pub(crate) type PortableTransport = Box<dyn FnOnce() -> Rc<dyn ClientTransport> 
 
 /// Sends calls to the servers of one cluster.
 pub(crate) trait ClientTransport {
-    /// Sends a call to a server. The call is answered, or its reply dropped.
+    /// Sends a call to a server. The transport either answers through the call's reply channel, or
+    /// drops that channel.
     fn call(&self, to: ServerId, call: Call);
 
     /// Returns every server, running or not.
@@ -48,13 +49,14 @@ pub(crate) trait ClientTransport {
         None
     }
 
-    /// Whether some server's disk is known to be nearly full after `rest` more bytes.
+    /// Returns whether some server's disk is known to be nearly full once the `rest` of an upload,
+    /// in bytes, has been written to it.
     fn is_short_of_space(&self, _rest: u64) -> bool {
         false
     }
 
-    /// Whether the client checks stored bytes for corruption before a command, such as a copy,
-    /// reuses them. A sandbox skips that query, so that its traces and lessons show only the
+    /// Returns whether the client checks stored bytes for corruption before a command, such as a
+    /// copy, reuses them. A sandbox skips that query, so that its traces and lessons show only the
     /// command.
     fn verifies_reused_bytes(&self) -> bool {
         true
@@ -65,23 +67,25 @@ pub(crate) trait ClientTransport {
         None
     }
 
-    /// Whether the client runs beside a server that has found corruption which it cannot repair.
+    /// Returns whether the client runs beside a server that has found corruption which it cannot
+    /// repair.
     fn has_corruption(&self) -> bool {
         false
     }
 
-    /// Whether the client runs beside a server that repairs corruption from an archive.
+    /// Returns whether the client runs beside a server that repairs corruption from an archive.
     fn has_archive(&self) -> bool {
         false
     }
 
-    /// Returns who leads, if the client runs beside a server that knows.
+    /// Returns a channel with the current leader, if the client runs beside a server. The value in
+    /// the channel is `None` while that server knows no leader.
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
         None
     }
 
-    /// Whether the link to this server is moving data, so that a call may just be queued behind
-    /// that data.
+    /// Returns whether the link to this server is moving data, so that a call may just be queued
+    /// behind that data.
     fn is_busy(&self, server: ServerId) -> bool;
 
     /// Returns a function that builds an equivalent transport on another thread, if that is

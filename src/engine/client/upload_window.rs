@@ -8,6 +8,11 @@
 //! That keeps a high-latency link full, and the queue of a low-bandwidth (*narrow*) link short.
 //! Only response times are measured, so it does not matter whether a link, a disk or the processor
 //! is the bottleneck.
+//!
+//! An upload asks `sizes` how large its next chunk should be, and gets a `Permit` for the chunk
+//! from `admit`. When the cluster has the chunk, `Permit::confirm` adjusts the window. The *base
+//! time* is the shortest response time of any chunk, and whatever a chunk takes beyond it is its
+//! *queueing delay*.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -22,20 +27,22 @@ use tokio::time::Instant;
 const FIRST_BYTES: usize = 128 << 10;
 /// The initial window is what the link carries in this time, at the speed of the first chunk.
 const FIRST_TIME: Duration = Duration::from_millis(300);
-/// The largest window. A full disk must have space for the deletion that comes after its chunks.
+/// The largest window. If the chunks in flight fill a disk, there must still be space for the
+/// deletion that follows them in the log.
 const MAX_BYTES: usize = 16 * CHUNK_BYTES;
-/// The smallest chunk: the file store would copy a smaller one.
+/// The smallest chunk. The file store would copy the bytes of a smaller chunk instead of sharing
+/// them with the log entry.
 const MIN_CHUNK_BYTES: usize = 16 << 10;
 /// The smallest window: one chunk is sent while the answer to another is on its way.
 const MIN_BYTES: usize = 2 * MIN_CHUNK_BYTES;
-/// The acceptable queueing delay of a chunk is this time plus the time that a chunk takes alone.
-/// The second term is there because TCP's pauses grow with the round-trip time.
+/// The acceptable queueing delay of a chunk is this constant plus the base time. The base time is
+/// added because TCP's pauses grow with the round-trip time.
 const BASE_QUEUEING: Duration = Duration::from_millis(150);
 /// The upper limit of the acceptable queueing delay.
 const MAX_QUEUEING: Duration = Duration::from_millis(500);
-/// The upper limit of that delay on a narrow link, which has a short round trip but a window below
-/// one full chunk. There, a chunk is slow because of its size, and lock renewals must still get
-/// through.
+/// The upper limit of the acceptable queueing delay on a narrow link, which is recognized by a
+/// short round trip and a window below one full chunk. On such a link, a long base time is due to
+/// the chunk's size rather than to latency, and a long queue would hold up the renewals of locks.
 const NARROW_QUEUEING: Duration = Duration::from_millis(200);
 /// A chunk is *prompt* if it is confirmed within this time, plus a share of `PROMPT_QUEUEING`. A
 /// link counts as fast, and gets large chunks, after `MAX_BYTES` of prompt chunks in a row. That is
@@ -47,9 +54,9 @@ const PROMPT_QUEUEING: Duration = Duration::from_millis(100);
 /// An unused window halves in this time, because the link may have changed.
 const HALF_LIFE: Duration = Duration::from_millis(500);
 /// After this long without an upload, the measurements are discarded.
-const MEMORY: Duration = Duration::from_secs(10);
+const RESET_AFTER_IDLE: Duration = Duration::from_secs(10);
 
-/// The window that the uploads of a client share, or those of a process.
+/// The window that all uploads of one client share, or all uploads of one process.
 #[derive(Default)]
 pub(crate) struct UploadWindow {
     state: Mutex<State>,
@@ -57,7 +64,7 @@ pub(crate) struct UploadWindow {
     /// order.
     turn: tokio::sync::Mutex<()>,
     /// Notified whenever a chunk leaves the window.
-    room: Notify,
+    space_freed: Notify,
 }
 
 struct State {
@@ -65,12 +72,13 @@ struct State {
     bytes: usize,
     /// The target size of the next chunks.
     chunk_bytes: usize,
+    /// The bytes of all chunks that have a permit.
     in_flight: usize,
     /// How many bytes of [prompt](PROMPT_TIME) chunks were confirmed in a row, up to `MAX_BYTES`.
     prompt_bytes: usize,
     /// The shortest response time of a chunk, which estimates the time without any queueing.
-    alone: Option<Duration>,
-    /// The shortest time that any other request took.
+    base_time: Option<Duration>,
+    /// The shortest response time of a request that was not a chunk.
     round_trip: Option<Duration>,
     /// The most recently confirmed chunk: when it was sent, and when it was confirmed.
     latest: Option<(Instant, Instant)>,
@@ -81,9 +89,10 @@ struct State {
 /// The place of one chunk in the window.
 pub(crate) struct Permit<'a> {
     window: &'a UploadWindow,
+    /// The size of the chunk.
     pub(crate) bytes: usize,
     sent: Instant,
-    /// The bytes in flight when it was sent, including its own.
+    /// The bytes in flight when the chunk was sent, including the chunk itself.
     in_flight: usize,
 }
 
@@ -94,7 +103,7 @@ impl Default for State {
             chunk_bytes: MIN_CHUNK_BYTES,
             in_flight: 0,
             prompt_bytes: 0,
-            alone: None,
+            base_time: None,
             round_trip: None,
             latest: None,
             idle_since: None,
@@ -106,10 +115,12 @@ impl State {
     /// Shrinks the window after an idle period, and resets it after a long one.
     fn age(&mut self) {
         let Some(idle) = self.idle_since.map(|since| since.elapsed()) else { return };
-        if idle >= MEMORY {
+        if idle >= RESET_AFTER_IDLE {
             *self = Self { round_trip: self.round_trip, ..Self::default() };
         } else if idle >= HALF_LIFE {
-            let halved = self.bytes >> (idle.div_duration_f64(HALF_LIFE) as u32);
+            // Halve the window once for each half-life, but not to less than `FIRST_BYTES`.
+            let half_lives = idle.div_duration_f64(HALF_LIFE) as u32;
+            let halved = self.bytes >> half_lives;
             self.bytes = halved.max(self.bytes.min(FIRST_BYTES));
             self.chunk_bytes = self.chunk_bytes.min(self.bytes / 2).min(CHUNK_BYTES);
             self.prompt_bytes = 0;
@@ -122,34 +133,37 @@ impl State {
     /// The first chunk also sets the initial window. Up to two round trips of its time are due to
     /// TCP's slow start, and say nothing about the bandwidth, so they are subtracted.
     fn measure(&mut self, in_flight: usize, took: Duration) -> Duration {
-        if self.alone.is_none() {
-            let sending = took.saturating_sub(2 * self.round_trip.unwrap_or_default());
-            let carried = (in_flight as f64 * FIRST_TIME.div_duration_f64(sending)) as usize;
-            self.bytes = carried.clamp(MIN_BYTES, FIRST_BYTES);
+        if self.base_time.is_none() {
+            let transfer_time = took.saturating_sub(2 * self.round_trip.unwrap_or_default());
+            let initial_window =
+                (in_flight as f64 * FIRST_TIME.div_duration_f64(transfer_time)) as usize;
+            self.bytes = initial_window.clamp(MIN_BYTES, FIRST_BYTES);
         }
-        let alone = self.alone.map_or(took, |alone| alone.min(took));
-        self.alone = Some(alone);
-        alone
+
+        let base_time = self.base_time.map_or(took, |shortest| shortest.min(took));
+        self.base_time = Some(base_time);
+        base_time
     }
 
-    /// The number of bytes that may be in flight. It is zero until a chunk has been measured, so
-    /// that the first chunk goes alone. Otherwise several chunks would be committed together, and
-    /// the measured time would cover all of them.
+    /// Returns the number of bytes that may be in flight. It is zero until a chunk has been
+    /// measured, so that the first chunk goes alone. Otherwise several chunks would be committed
+    /// together, and the measured time would cover all of them.
     fn limit(&self) -> usize {
-        if self.alone.is_some() { self.bytes } else { 0 }
+        if self.base_time.is_some() { self.bytes } else { 0 }
     }
 }
 
 impl UploadWindow {
-    /// Returns the size of the next chunk if `at_hand` bytes are ready to be sent, and the size of
-    /// the window.
-    pub(crate) fn sizes(&self, at_hand: usize) -> (usize, usize) {
+    /// Returns `(size of the next chunk, size of the window)` for an upload that has `ready_bytes`
+    /// to send.
+    pub(crate) fn sizes(&self, ready_bytes: usize) -> (usize, usize) {
         let state = &mut *lock(&self.state);
         state.age();
         // Split the bytes into equal parts of about the target size, so that no tiny chunk is left
         // over.
-        let parts = (at_hand + state.chunk_bytes / 2) / state.chunk_bytes;
-        (at_hand.div_ceil(parts.max(1)).min(MAX_DATA), state.limit())
+        let parts = (ready_bytes + state.chunk_bytes / 2) / state.chunk_bytes;
+        let next_chunk_bytes = ready_bytes.div_ceil(parts.max(1)).min(MAX_DATA);
+        (next_chunk_bytes, state.limit())
     }
 
     /// Records how long a request took that was not a chunk.
@@ -158,21 +172,22 @@ impl UploadWindow {
         *shortest = Some(shortest.map_or(took, |shortest| shortest.min(took)));
     }
 
-    /// Returns whether chunks may be large.
+    /// Returns whether the link has been fast for long enough to get chunks of `LARGE_CHUNK_BYTES`.
     pub(crate) fn is_fast(&self) -> bool {
         let state = &mut *lock(&self.state);
         state.age();
         state.chunk_bytes == LARGE_CHUNK_BYTES
     }
 
-    /// Waits until a chunk fits. One that is larger than the window is sent alone.
+    /// Waits until a chunk of `bytes` fits into the window. A chunk that is larger than the whole
+    /// window is admitted once nothing else is in flight.
     pub(crate) async fn admit(&self, bytes: usize) -> Permit<'_> {
         let _turn = self.turn.lock().await;
         loop {
             if let Some(permit) = self.try_admit(bytes) {
                 return permit;
             }
-            self.room.notified().await;
+            self.space_freed.notified().await;
         }
     }
 
@@ -196,8 +211,8 @@ impl Permit<'_> {
     /// Returns when the latest chunk was confirmed, if it was sent before this one. That shows that
     /// the queue ahead of this chunk is moving.
     pub(crate) fn advanced_at(&self) -> Option<Instant> {
-        let latest = lock(&self.window.state).latest;
-        latest.filter(|(sent, _)| *sent <= self.sent).map(|(_, confirmed)| confirmed)
+        let (sent, confirmed) = lock(&self.window.state).latest?;
+        if sent <= self.sent { Some(confirmed) } else { None }
     }
 
     /// Records that the cluster has the chunk, and adjusts the window.
@@ -208,32 +223,40 @@ impl Permit<'_> {
         state.latest = Some((self.sent, now));
 
         // The first measurement must come from a chunk that was sent alone.
-        if state.alone.is_none() && self.in_flight > self.bytes {
+        let was_sent_alone = self.in_flight <= self.bytes;
+        if state.base_time.is_none() && !was_sent_alone {
             return;
         }
 
         // `scale` is the ratio of the acceptable response time to the measured one.
-        let alone = state.measure(self.in_flight, took);
+        let base_time = state.measure(self.in_flight, took);
         let is_narrow = state.bytes < CHUNK_BYTES && state.round_trip < Some(NARROW_QUEUEING / 2);
         let max_queueing = if is_narrow { NARROW_QUEUEING } else { MAX_QUEUEING };
-        let acceptable = alone + (BASE_QUEUEING + alone).min(max_queueing);
+        let acceptable = base_time + (BASE_QUEUEING + base_time).min(max_queueing);
         let scale = acceptable.div_duration_f64(took);
+
         // If even the smallest window takes too long, the link's latency may have grown, so measure
-        // it again.
-        if scale < 1.0 && state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes) {
-            state.alone = None;
+        // the base time again.
+        let used_smallest_window =
+            state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes);
+        if scale < 1.0 && used_smallest_window {
+            state.base_time = None;
         }
 
-        // Each chunk scales its own share, so one round trip scales the whole window. The window
-        // doubles at most, because a link may let a first burst pass at any speed. It does not grow
-        // while the source is the bottleneck.
+        // Multiply this chunk's share of the window by `scale`. When all chunks in flight have done
+        // so, after one round trip, the whole window has been scaled.
+        //
+        // The window at most doubles per round trip, because even a slow link may let a first burst
+        // pass quickly. If less than half of the window was in use, the source of the data is the
+        // bottleneck, and the window does not grow at all.
         let is_window_used = 2 * self.in_flight >= state.bytes;
         let max_scale = if is_window_used { 2.0 } else { 1.0 };
         let scaled = (self.bytes as f64 * scale.min(max_scale)) as usize;
         state.bytes = (state.bytes + scaled).saturating_sub(self.bytes).clamp(MIN_BYTES, MAX_BYTES);
 
-        // A chunk is a quarter of the expected window, so that every hop has something to do. Only
-        // a link that has been fast for a whole window of the maximum size gets large chunks.
+        // Choose the size of the next chunks: a quarter of the size to which the window is expected
+        // to grow. With several chunks in flight, all hops on their way can work at the same time.
+        // Only a link that has been fast for a whole window of the maximum size gets large chunks.
         let quarter = (state.bytes as f64 * scale.max(1.0) / 4.0) as usize;
         let fill_ratio = self.in_flight as f64 / MAX_BYTES as f64;
         let is_prompt = took <= PROMPT_TIME + PROMPT_QUEUEING.mul_f64(fill_ratio);
@@ -251,7 +274,7 @@ impl Drop for Permit<'_> {
         let state = &mut *lock(&self.window.state);
         state.in_flight -= self.bytes;
         state.idle_since = (state.in_flight == 0).then(Instant::now);
-        self.window.room.notify_one();
+        self.window.space_freed.notify_one();
     }
 }
 

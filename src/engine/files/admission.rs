@@ -30,7 +30,9 @@ use crate::seam::{Admission, ReserveClaim};
 pub(crate) struct FileAdmission {
     cluster: Uuid,
     shared: SharedStatus,
+    /// Holds back the renewals of locks, to propose them in batches.
     renewals: Renewals,
+    /// Holds back the chunks of uploads, so that small requests can overtake them.
     bulk: BulkQueue,
     /// The bootstrap ID, if it was known when the current batch began.
     founding: Option<Uuid>,
@@ -56,29 +58,34 @@ impl FileAdmission {
         }
     }
 
-    /// Returns the timestamp for a command. That is `own`, the time of this server's clock, unless
-    /// the other servers' clocks are far ahead.
-    fn corrected(&self, command: &Bytes, own: Timestamp) -> Timestamp {
+    /// Returns the timestamp for a command. That is `own_time`, the time of this server's clock,
+    /// unless the other servers' clocks are far ahead.
+    fn timestamp_for(&self, command: &Bytes, own_time: Timestamp) -> Timestamp {
         if is_on(Bug::DatesByOwnClock) {
-            return own;
+            return own_time;
         }
-        let Some(agreed) = self.shared.agreed_date() else { return own };
+        // `agreed` is a lower and an upper bound on the time, derived from the voters' clocks.
+        // `for_change` replaces `own_time` by a bound that is far ahead of it. It uses the upper
+        // bound if its second argument is `true`, and the lower bound otherwise.
+        let Some(agreed) = self.shared.agreed_date() else { return own_time };
 
         // Warn once when this server's clock falls behind.
-        let latest = agreed.for_change(own, true);
-        let is_behind = latest != own;
+        let latest = agreed.for_change(own_time, true);
+        let is_behind = latest != own_time;
         let was_behind = self.is_clock_behind.replace(is_behind);
         if is_behind && !was_behind {
-            let seconds = latest.seconds() - own.seconds();
+            let seconds = latest.seconds() - own_time.seconds();
             // Finding: clock_apart
             log::warn!(seconds; "other servers' clocks are ahead of this server's, so new files \
                 may get their timestamps from those clocks: synchronize the clocks of all hosts, \
                 for example with NTP");
         }
 
-        // A timestamp from a slow clock could make the new file expire too early.
-        let may_expire = is_behind && self.shared.may_expire(|it| may_date_in(command, it));
-        agreed.for_change(own, may_expire)
+        // If the command writes to a bucket with lifecycle rules, use the upper bound. A timestamp
+        // from a slow clock could make the new file expire too early.
+        let may_expire =
+            is_behind && self.shared.may_expire(|buckets| may_date_in(command, buckets));
+        agreed.for_change(own_time, may_expire)
     }
 }
 
@@ -93,6 +100,7 @@ impl Admission for FileAdmission {
         self.adds_time = level >= FeatureLevel::ATTRIBUTES;
         self.keeps_authors = level >= FeatureLevel::BUCKET_SETTINGS;
         self.founding = network.founding();
+
         self.bulk.hold_or_release(calls, node);
         self.renewals.hold_or_release(calls, node.role())
     }
@@ -103,11 +111,12 @@ impl Admission for FileAdmission {
 
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         let command = if self.keeps_authors { command } else { without_author(command) };
-        // Impose the level first, because the envelope that carries the time would count as raising
-        // the level.
+        // Keep the command from raising the feature level above the recorded one. Do this before
+        // the time is added, because the envelope that carries the time would count as raising the
+        // level.
         let mut command = self.shared.feature_level().impose_on(command);
 
-        let time = if self.adds_time { Some(self.corrected(&command, date())) } else { None };
+        let time = if self.adds_time { Some(self.timestamp_for(&command, date())) } else { None };
         if let Some(history) = self.shared.clock_history()
             && let Some(time) = time
         {
@@ -116,11 +125,13 @@ impl Admission for FileAdmission {
         if let Some(time) = time {
             command = timed(command, time);
         }
+
         if is_on(Bug::TokensIgnoreFounding) {
             return with_cluster(command, self.cluster);
         }
-        // Lock tokens carry the bootstrap ID, because a cluster that is bootstrapped again keeps
-        // its UUID.
+        // Lock tokens name the cluster that issued them. Identify it by its bootstrap ID if
+        // possible: a cluster that is bootstrapped again keeps its UUID, but must not accept the
+        // old tokens.
         with_cluster(command, self.founding.unwrap_or(self.cluster))
     }
 
@@ -128,14 +139,15 @@ impl Admission for FileAdmission {
         self.shared.feature_level().get() >= FeatureLevel::BUCKET_SETTINGS
     }
 
+    /// Decides whether a command may use the disk space that a full disk reserves for deletions.
     fn reserve_claim(&self, command: &Bytes) -> ReserveClaim {
         if renews(command) {
-            // Renewals never end and free nothing, so they would use up the whole reserve.
+            // Lock renewals keep arriving and free nothing, so they would use up the whole reserve.
             ReserveClaim::Never
         } else if without_scope(command) == open_session() {
             ReserveClaim::Session
         } else if without_scope(command) == close_session(0) {
-            // This is what `Client::check_writable` sends.
+            // `Client::check_writable` sends this no-op to test whether the cluster accepts writes.
             ReserveClaim::Probe
         } else {
             ReserveClaim::IfItRemoves

@@ -3,8 +3,9 @@
 //! the leader change. It proceeds in small steps, each of which may propose one log entry.
 //!
 //! A wall clock that jumps forward makes data look older than it is. The server's [`ClockHistory`]
-//! therefore remembers the clocks from before each jump. If data has expired by the current clock
-//! but not by one of those former clocks, the leader *postpones* its deletion.
+//! therefore keeps a *former clock* for each jump: the time as it would be without that jump. If
+//! data has expired by the current clock but not by a former clock, the leader *postpones* its
+//! deletion.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,7 +22,9 @@ use crate::runtime::clock_history::{ClockHistory, Postponed, Search};
 const STEP_INTERVAL: Duration = Duration::from_millis(50);
 /// How often an idle leader checks whether a sweep is due.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// An hour, in seconds.
 const HOUR: i64 = 60 * 60;
+/// A day, in seconds.
 const DAY: u64 = 24 * 60 * 60;
 
 /// The progress of one server's sweeps.
@@ -30,8 +33,8 @@ pub(super) struct Sweeper {
     /// The term, the checksum of the rules and the hour when the last sweep began. A change of any
     /// of them triggers the next sweep.
     last_trigger: Option<(Term, Option<u64>, i64)>,
-    /// The remainder of the current sweep; `None` between sweeps.
-    rest: Option<Sweep>,
+    /// Where the current sweep continues; `None` between sweeps.
+    cursor: Option<Sweep>,
     /// The deletions that the current sweep has postponed so far.
     postponed: Postponed,
     /// When to take the next step, by the runtime's monotonic clock.
@@ -41,6 +44,9 @@ pub(super) struct Sweeper {
 impl Sweeper {
     /// Takes one step of the sweep if it is due, and returns an entry that deletes what the step
     /// has found. If that entry is lost, the next sweep finds the same data again.
+    ///
+    /// `now` is the monotonic time. `date` is the wall-clock time on which the voters agree, and no
+    /// step is taken while it is `None`.
     pub(super) fn step(
         &mut self,
         store: &FileStore,
@@ -60,11 +66,11 @@ impl Sweeper {
         let trigger = (term, store.rules_checksum(), hour);
         // A running sweep is never restarted, or frequent changes would keep it from reaching the
         // last buckets.
-        if self.rest.is_none() && self.last_trigger != Some(trigger) {
+        if self.cursor.is_none() && self.last_trigger != Some(trigger) {
             self.last_trigger = Some(trigger);
-            self.rest = Some(Sweep::Uploads(None));
+            self.cursor = Some(Sweep::Uploads(None));
         }
-        let sweep = self.rest.take()?;
+        let sweep = self.cursor.take()?;
 
         let things = match &sweep {
             Sweep::Uploads(_) => "unfinished uploads".to_owned(),
@@ -72,13 +78,14 @@ impl Sweeper {
         };
 
         // Delete only what has expired by the former clocks too, and count the rest as postponed.
-        let mut confirms = |lifetimes: &[Range<Timestamp>]| {
+        let mut may_delete = |lifetimes: &[Range<Timestamp>]| {
             let reason = history.and_then(|history| reason_to_wait(history, lifetimes, date));
+            // The default value has a count of zero, and adds nothing.
             self.postponed.add(reason.unwrap_or_default());
             reason.is_none()
         };
-        let (due, rest) = store.sweep(sweep, date, &mut confirms);
-        if rest.is_none()
+        let (due, next_cursor) = store.sweep(sweep, date, &mut may_delete);
+        if next_cursor.is_none()
             && let Some(history) = history
         {
             report(history, std::mem::take(&mut self.postponed));
@@ -87,15 +94,16 @@ impl Sweeper {
         if !due.is_empty() {
             log::info!(count = due.len(); "expiry rules delete {things}");
         }
-        self.rest = rest;
+        self.cursor = next_cursor;
         self.next_step = now + STEP_INTERVAL;
-        (!due.is_empty()).then(|| expire_by_rules(date, due))
+        if due.is_empty() { None } else { Some(expire_by_rules(date, due)) }
     }
 }
 
 /// Returns why the deletion of a file or an upload is postponed, or `None` if it may be deleted.
 ///
-/// The item has one lifetime for each rule that deletes it. It may be deleted as soon as one
+/// A *lifetime* is the span of time for which a rule keeps the file or upload, and there is one for
+/// each rule that deletes it. The item may be deleted as soon as one
 /// lifetime has ended by all clocks, so the shortest wait decides.
 fn reason_to_wait(
     history: &ClockHistory,
@@ -103,11 +111,11 @@ fn reason_to_wait(
     date: Timestamp,
 ) -> Option<Postponed> {
     let reasons = lifetimes.iter().map(|lifetime| history.postpones(lifetime, date));
-    // `None` sorts before any wait.
+    // `None`, which means that there is no reason to wait, is the minimum.
     reasons.min_by_key(|reason| reason.map(|it| it.wait_seconds))?
 }
 
-/// Publishes what a whole sweep has postponed.
+/// Publishes what a whole sweep has postponed, and warns if the cause is a jump of a day or more.
 fn report(history: &ClockHistory, postponed: Postponed) {
     history.set_postponed(Search::LifecycleRules, postponed);
     if postponed.jump_seconds >= DAY {
@@ -123,9 +131,9 @@ fn report(history: &ClockHistory, postponed: Postponed) {
 
 /// Returns the date for the log entry that expires abandoned multipart uploads.
 ///
-/// That entry carries only a date, and removes every upload that is abandoned by then. If the
-/// expiry of an upload is postponed, the date is therefore moved back to just before that upload's
-/// lifetime ends.
+/// That entry carries only a date, and removes every upload that counts as abandoned at that date.
+/// It cannot exempt a single upload. So if the expiry of an upload is postponed, the date is moved
+/// back from `present` to one second before that upload would expire.
 pub(super) fn date_for_uploads(
     store: &FileStore,
     history: &ClockHistory,

@@ -1,9 +1,10 @@
-//! Estimates how many uncommitted bytes a small write may wait behind.
+//! Estimates the *budget*: how many uncommitted bytes a small write may have to wait behind. The
+//! leader's `BulkQueue` holds the chunks of uploads back while the log exceeds the budget.
 //!
 //! The budget is what the cluster commits within a target latency, which is a multiple of the
-//! latency of a write that does not queue. Only commit latencies are measured, so it does not matter
-//! whether a link, a disk or the processor is the limit. On a link with a long round trip, the budget
-//! exceeds what uploads have in flight, and delays no chunk.
+//! latency of a write that does not queue. Only commit latencies are measured, so it does not
+//! matter whether a link, a disk or the processor is the limit. On a link with a long round trip,
+//! the budget exceeds what uploads have in flight, and delays no chunk.
 //!
 //! The target depends on two latencies. The *shortest* is the lowest commit latency seen so far.
 //! The *recent* one is measured while no chunk is in flight. During an upload, that takes a
@@ -18,8 +19,10 @@ use jangada_raft::{Index, Time};
 
 /// The target as a multiple of the shortest commit latency.
 const TIMES_SHORTEST: u32 = 5;
-/// The target is also at least this multiple of the recent latency without chunks in flight. That
-/// keeps the link busy after the majority has come to include a distant server.
+/// The target is also at least this multiple of the recent latency without chunks in flight.
+///
+/// If a nearby server fails, for example, commits may have to wait for a distant one. A target
+/// based only on the shortest latency would then be too low to keep the link busy.
 const TIMES_RECENT: u32 = 2;
 /// The minimum time between two rounds of probes.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(400);
@@ -38,17 +41,17 @@ const MIN_BYTES: u64 = 3 * CHUNK_BYTES as u64 / 2;
 /// The limit on uncommitted bytes, and the measurements that it is derived from.
 #[derive(Default)]
 pub(super) struct Budget {
-    /// The limit; `None` until a chunk has missed the target.
+    /// The budget in bytes. It is unlimited (`None`) until a chunk has missed the target latency.
     limit: Option<u64>,
     /// The proposals that are not committed yet. The node limits their number.
     proposals: VecDeque<Proposal>,
-    /// The number of chunks in those proposals.
+    /// The number of chunks in `proposals`.
     chunks: usize,
     /// The number of chunks in the proposal that is being made.
     new_chunks: usize,
     /// Whether the proposal that is being made has a probe.
     has_new_probe: bool,
-    /// The last commit at which chunks were in flight.
+    /// The time of the last commit at which chunks were in flight.
     chunks_until: Option<Time>,
     /// No chunk is admitted until the proposals up to this index are committed.
     barrier: Index,
@@ -58,7 +61,8 @@ pub(super) struct Budget {
     latest: [Duration; PROBES],
     /// When the recent latency was last measured, or a probe was last sent.
     measured_at: Option<Time>,
-    /// The number of probes that are due. Each waits until nothing is ahead of it.
+    /// The number of probes that are still to be sent. Each waits until all chunks and the previous
+    /// probe are committed.
     due_probes: usize,
 }
 
@@ -66,26 +70,30 @@ pub(super) struct Budget {
 struct Proposal {
     /// The index of the last entry.
     last: Index,
+    /// When the entries were appended.
     at: Time,
     chunks: usize,
     has_probe: bool,
-    /// The uncommitted bytes when it was made, including its own.
+    /// The uncommitted bytes in the log when the proposal was made, including the proposal itself.
     bytes: u64,
 }
 
 impl Budget {
-    /// Whether a chunk may be proposed if `ahead` bytes are uncommitted.
-    pub(super) fn admits(&self, ahead: u64) -> bool {
-        self.due_probes == 0
-            && self.is_past_barrier()
-            && (self.has_no_chunks() || self.limit.is_none_or(|limit| ahead < limit))
+    /// Returns whether a chunk may be proposed while the log has `uncommitted_bytes`.
+    pub(super) fn admits(&self, uncommitted_bytes: u64) -> bool {
+        if self.due_probes > 0 || !self.is_past_barrier() {
+            return false;
+        }
+        // One chunk at a time is admitted regardless of the limit, so that uploads cannot starve.
+        self.has_no_chunks() || self.limit.is_none_or(|limit| uncommitted_bytes < limit)
     }
 
-    /// Whether a probe is to be proposed now.
+    /// Returns whether the leader should propose a probe now.
     pub(super) fn needs_probe(&self) -> bool {
         self.due_probes > 0 && self.has_no_chunks() && self.is_past_barrier()
     }
 
+    /// Returns whether all proposals up to `barrier` are committed.
     fn is_past_barrier(&self) -> bool {
         self.proposals.front().is_none_or(|it| it.last > self.barrier)
     }
@@ -94,8 +102,9 @@ impl Budget {
         self.chunks + self.new_chunks == 0
     }
 
-    /// Begins the next proposal. If chunks or a probe are still counted for the previous one, the
-    /// node has refused them.
+    /// Begins the next proposal. `observe` resets these counts when a proposal appears in the log.
+    /// If they are still set, the Raft node has refused the previous proposal, so they are
+    /// discarded.
     pub(super) fn begin_proposal(&mut self) {
         self.new_chunks = 0;
         self.has_new_probe = false;
@@ -118,13 +127,14 @@ impl Budget {
     pub(super) fn schedule_probes(&mut self, is_delayed: bool, now: Time) {
         let interval = MIN_PROBE_INTERVAL.max(self.recent() * PROBE_INTERVAL_FACTOR);
         let is_outdated = self.measured_at.is_none_or(|at| now.since(at) >= interval);
-        if is_outdated && (is_delayed || self.is_raised()) {
+        if is_outdated && (is_delayed || self.is_target_raised()) {
             self.due_probes = PROBES;
         }
     }
 
-    /// Replaces the shortest latency by the recent one if writes miss the target even without an
-    /// upload.
+    /// Updates the shortest latency while no upload is in progress. If writes take more than
+    /// `TIMES_SHORTEST` times as long even then, the cluster has become slower, and the recent
+    /// latency replaces the shortest one.
     pub(super) fn note_idle(&mut self) {
         let recent = self.recent();
         if let Some(shortest) = self.shortest
@@ -134,18 +144,20 @@ impl Budget {
         }
     }
 
-    /// The recent latency without chunks in flight. A single stall does not raise it.
+    /// Returns the recent latency without chunks in flight. It is the lower of the last two
+    /// samples, so that a single stall does not raise it.
     fn recent(&self) -> Duration {
         self.latest[0].min(self.latest[1])
     }
 
-    /// The commit latency that a small write should not exceed.
+    /// Returns the commit latency that a small write should not exceed.
     fn target(&self) -> Duration {
         (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
     }
 
-    /// Whether the recent latency determines the target.
-    fn is_raised(&self) -> bool {
+    /// Returns whether the recent latency has raised the target above what the shortest latency
+    /// alone would give.
+    fn is_target_raised(&self) -> bool {
         self.shortest.is_some_and(|it| self.target() > it * TIMES_SHORTEST)
     }
 
@@ -162,9 +174,9 @@ impl Budget {
             self.chunks -= proposal.chunks;
             self.measure(&proposal, now);
 
-            // The writes behind a chunk that exceeded the budget have waited long enough, so let
-            // them commit before the next chunk. That chunk would compete with them for the
-            // processor, and share their fsync.
+            // If the last chunk in flight exceeded the budget, the small writes behind it are
+            // already late. Let them commit before another chunk is admitted. A new chunk would
+            // delay them further, because it would compete for the processor and share their fsync.
             let is_over_budget = self.limit.is_some_and(|limit| proposal.bytes > limit);
             if proposal.chunks > 0 && self.chunks == 0 && is_over_budget {
                 self.barrier = last;
@@ -188,14 +200,17 @@ impl Budget {
     fn measure(&mut self, proposal: &Proposal, now: Time) {
         let took = now.since(proposal.at);
         self.shortest = Some(self.shortest.map_or(took, |it| it.min(took)));
+
+        // Only a proposal that did not queue behind chunks is a sample of the recent latency.
         let is_idle =
             self.chunks == 0 && self.chunks_until.is_none_or(|until| now.since(until) >= IDLE_TIME);
         if proposal.has_probe || is_idle {
             self.latest = [self.latest[1], took];
             self.measured_at = Some(now);
-        } else if self.is_raised() && took * 3 / 2 < self.recent() {
-            // This proposal was clearly faster than the probes, although it could queue. So the
-            // probes have measured a stall, and must be repeated before the queue grows to match it.
+        } else if self.is_target_raised() && took * 3 / 2 < self.recent() {
+            // This proposal took less than two thirds of the time of the probes, although it may
+            // have queued behind chunks. So the probes hit a temporary stall, and the target is too
+            // high. Discard their results before the budget grows to that target, and probe again.
             self.latest = [took; PROBES];
             self.measured_at = None;
         }
@@ -204,15 +219,19 @@ impl Budget {
             return;
         }
 
-        // `fitting` is the number of bytes that would just meet the target at this proposal's rate.
+        // Estimate how many bytes would just meet the target at this proposal's rate. For example,
+        // if 8 MiB took twice the target, the estimate is 4 MiB.
         let target = self.target();
-        let fitting = MIN_BYTES.max((proposal.bytes as f64 * target.div_duration_f64(took)) as u64);
-        self.limit = match self.limit {
-            // A short queue that meets the target is no evidence against a longer one.
-            limit if took <= target => limit.map(|limit| limit.max(fitting)),
-            Some(limit) => Some(limit.midpoint(fitting)),
-            None => Some(fitting),
-        };
+        let estimate =
+            MIN_BYTES.max((proposal.bytes as f64 * target.div_duration_f64(took)) as u64);
+        if took <= target {
+            // Never lower the limit after a success. The estimate may be low only because few bytes
+            // were queued.
+            self.limit = self.limit.map(|limit| limit.max(estimate));
+        } else {
+            // Move the limit halfway to the estimate, or set the first limit.
+            self.limit = Some(self.limit.map_or(estimate, |limit| limit.midpoint(estimate)));
+        }
     }
 }
 

@@ -27,7 +27,7 @@ use crate::runtime::clock::Clock;
 use budget::Budget;
 
 /// An upload, or small traffic, counts as ongoing for this long after its last request.
-const MEMORY: Duration = Duration::from_secs(2);
+const ONGOING_FOR: Duration = Duration::from_secs(2);
 /// While no upload is in progress, only a write of at least this size is checked for being a chunk.
 const MIN_CHUNK_BYTES: usize = 16 << 10;
 /// The limits on the number of waiting calls, their total size, and their waiting time. Beyond any
@@ -36,7 +36,7 @@ const MAX_WAITING: usize = 1024;
 const MAX_WAITING_BYTES: usize = 32 << 20;
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// How many later requests of its own session may overtake a chunk. The session must keep their
-/// answers until the chunk is answered, and has space for 256.
+/// answers until the chunk is answered, and has space for only 256 answers.
 pub(crate) const MAX_OVERTAKING: u64 = 64;
 
 /// The chunks that a leader has not proposed yet.
@@ -60,18 +60,25 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Whether a write with this serial number must wait behind this call.
+    /// Returns whether the write `later` must wait behind this call, because it belongs to the same
+    /// session and would overtake this call by too many requests.
     fn blocks(&self, later: SessionSerial) -> bool {
-        let allowed = if self.is_chunk { MAX_OVERTAKING } else { 0 };
-        later.session == self.id.session && later.serial.saturating_sub(self.id.serial) > allowed
+        let max_lead = if self.is_chunk { MAX_OVERTAKING } else { 0 };
+        let lead = later.serial.saturating_sub(self.id.serial);
+        later.session == self.id.session && lead > max_lead
     }
 }
 
 impl BulkQueue {
     pub(crate) fn new(clock: Clock) -> Self {
-        let waiting = VecDeque::new();
-        let budget = Budget::default();
-        Self { clock, waiting, waiting_bytes: 0, last_chunk: None, last_small: None, budget }
+        Self {
+            clock,
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            last_chunk: None,
+            last_small: None,
+            budget: Budget::default(),
+        }
     }
 
     /// Moves the calls that must wait from `calls` into the queue, and appends the queued calls
@@ -84,24 +91,27 @@ impl BulkQueue {
 
         let now = self.clock.now();
         for call in std::mem::take(calls) {
-            calls.extend(self.hold(call, now));
+            if let Some(not_held) = self.hold(call, now) {
+                calls.push(not_held);
+            }
         }
 
         // Release waiting calls in order, as far as the budget allows.
         self.budget.begin_proposal();
-        let mut ahead = uncommitted_bytes(node);
-        while self.may_release(node, ahead, now)
+        let mut bytes_ahead = uncommitted_bytes(node);
+        while self.may_release(node, bytes_ahead, now)
             && let Some(Waiting { call, is_chunk, .. }) = self.waiting.pop_front()
         {
             self.waiting_bytes -= call.request.size();
-            ahead += call.request.size() as u64;
+            bytes_ahead += call.request.size() as u64;
             if is_chunk {
                 self.budget.add_chunk();
             }
             calls.push(call);
         }
 
-        // The latency needs probing only while an upload competes with small requests.
+        // The budget measures the commit latency with probes, which are writes that change nothing.
+        // It needs them only while an upload competes with small requests.
         if self.last_chunk.is_some() && self.has_small_traffic(now) {
             self.budget.schedule_probes(!self.waiting.is_empty(), now);
         }
@@ -117,14 +127,16 @@ impl BulkQueue {
             self.budget = Budget::default();
             return !self.waiting.is_empty();
         }
-        // Measure even without an upload, because that is the only time when the cluster's idle
-        // latency shows.
+
+        // Measure even without an upload, because only then do writes show the commit latency
+        // without any queueing.
         let now = self.clock.now();
-        let ahead = uncommitted_bytes(node);
-        self.budget.observe(node.commit_index(), node.last_log().index, ahead, now);
+        let bytes_ahead = uncommitted_bytes(node);
+        self.budget.observe(node.commit_index(), node.last_log().index, bytes_ahead, now);
 
         // The upload is over when nothing waits and no chunk has arrived for a while.
-        if self.waiting.is_empty() && self.last_chunk.is_some_and(|last| now.since(last) >= MEMORY)
+        if self.waiting.is_empty()
+            && self.last_chunk.is_some_and(|last| now.since(last) >= ONGOING_FOR)
         {
             self.last_chunk = None;
         }
@@ -132,10 +144,11 @@ impl BulkQueue {
             self.budget.note_idle();
             return false;
         }
-        self.may_release(node, ahead, now) || self.budget.needs_probe()
+        self.may_release(node, bytes_ahead, now) || self.budget.needs_probe()
     }
 
-    /// Queues a call if it is a chunk or must follow one, and otherwise returns it.
+    /// Queues a call and returns `None` if the call is a chunk, or must not overtake a queued call.
+    /// Otherwise, returns the call, which can be proposed at once.
     fn hold(&mut self, call: Call, now: Time) -> Option<Call> {
         let (traffic, id) = match &call.request {
             Request::Write(payload) => Traffic::of_write(payload),
@@ -148,6 +161,7 @@ impl BulkQueue {
             Traffic::Small => self.last_small = Some(now),
             Traffic::Incidental => {}
         }
+
         let is_chunk = traffic == Traffic::Bulk;
         // A call without a session never waits.
         let Some(id) = id else { return Some(call) };
@@ -161,18 +175,21 @@ impl BulkQueue {
     }
 
     fn has_small_traffic(&self, now: Time) -> bool {
-        self.last_small.is_some_and(|last| now.since(last) < MEMORY)
+        self.last_small.is_some_and(|last| now.since(last) < ONGOING_FOR)
     }
 
-    /// Whether the oldest waiting call may be proposed if `ahead` bytes are uncommitted. A server
-    /// that does not lead releases every call, which it then refuses.
-    fn may_release(&self, node: &Node, ahead: u64, now: Time) -> bool {
+    /// Returns whether the oldest waiting call may be proposed while `bytes_ahead` are uncommitted.
+    fn may_release(&self, node: &Node, bytes_ahead: u64, now: Time) -> bool {
         let Some(oldest) = self.waiting.front() else { return false };
-        !oldest.is_chunk
-            || node.role() != RoleKind::Leader
-            || !self.has_small_traffic(now)
-            || self.budget.admits(ahead)
-            || self.exceeds_limits(now)
+
+        // Only a leader applies the budget. Any other server releases every call, and then refuses
+        // it.
+        let is_subject_to_budget =
+            oldest.is_chunk && node.role() == RoleKind::Leader && self.has_small_traffic(now);
+        if !is_subject_to_budget {
+            return true;
+        }
+        self.budget.admits(bytes_ahead) || self.exceeds_limits(now)
     }
 
     fn exceeds_limits(&self, now: Time) -> bool {

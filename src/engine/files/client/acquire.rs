@@ -13,7 +13,7 @@ use super::{Client, ClientError, ClientExt, Tenure};
 use crate::client::{MAX_RETRY_DELAY, NotDone, Timeout};
 use crate::files::client::locks::ClientLocksExt;
 
-/// A request for a file with a time to live.
+/// A request for a lock. A lock is a file with a time to live (TTL).
 #[derive(Clone, Copy, Debug)]
 pub struct LockRequest<'a> {
     /// The name of the file.
@@ -50,29 +50,33 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail. It is refused with
-    /// [`Refusal::LockLost`] if it is gone already.
+    /// [`Refusal::LockLost`] if the lock is gone already.
     pub async fn release(&self, token: LockToken) -> Result<(), ClientError> {
         self.change_after_idling(Command::Release { token }, &[]).await.map(drop)
     }
 
     /// Sends one request for a lock, and retries it under the same idempotency key until its
-    /// outcome is known. A fresh request could find the lock held by this same client, and wait for
-    /// it to expire.
+    /// outcome is known, or `wait` expires. Without the key, a retry could find that an earlier
+    /// attempt has taken the lock, and this client would wait for its own lock to expire.
+    ///
+    /// Returns the lock and its `Tenure`, the period in which it is certain to be held.
     async fn try_acquire(
         &self,
         request: LockRequest<'_>,
         wait: &Timeout,
     ) -> Result<(LockInfo, Tenure), ClientError> {
-        // An idempotency key makes all attempts count as one request.
+        // An idempotency key makes all attempts count as one request. The key has a random client
+        // ID from the range for clients that make only one request.
         let (high, low) = self.new_uuid().as_u64_pair();
-        let client = (high ^ low) | IdempotencyKey::ONE_SHOT;
-        let keyed = self.with_key(IdempotencyKey { client, serial: 1, fingerprint: low });
+        let client_id = (high ^ low) | IdempotencyKey::ONE_SHOT;
+        let keyed_client =
+            self.with_key(IdempotencyKey { client: client_id, serial: 1, fingerprint: low });
         let began = Instant::now();
         let mut may_be_held = false;
 
         // Once an attempt may have taken the lock, only a definite answer ends the retries.
         let lock = loop {
-            match keyed.send_acquire(request).await {
+            match keyed_client.send_acquire(request).await {
                 Err(ClientError::Unknown) => may_be_held = true,
                 Err(ClientError::NotDone(_)) if may_be_held => {}
                 Err(ClientError::Refused(refusal)) if may_be_held && !refusal.is_final() => {}
@@ -95,11 +99,13 @@ impl Client {
             let sent = Instant::now();
             match self.renew(lock.token).await {
                 Ok(_) => tenure.confirm(sent),
+                // The lock has expired in the meantime, so the caller can ask for it again.
                 Err(ClientError::Refused(_)) => {
                     return Err(ClientError::NotDone(NotDone::Timeout(began.elapsed())));
                 }
                 Err(_) => sleep(MAX_RETRY_DELAY).await,
             }
+            // Even if another renewal is due, the lock can be used until its deadline.
             if Instant::now() < tenure.deadline() {
                 break;
             }
@@ -136,26 +142,27 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientAcquireExt)]
 pub impl Client {
     /// Waits for a lock for at most `wait`, even while the cluster cannot be reached. The lock has
-    /// not expired when it is returned.
+    /// not expired when it is returned, and the `Tenure` says how long it is certain to be held.
     async fn acquire(
         &self,
         request: LockRequest<'_>,
         wait: Duration,
     ) -> Result<(LockInfo, Tenure), ClientError> {
         let wait = Timeout { from: Instant::now(), length: wait };
+        // This client's place in the queue for the lock, which it keeps across attempts.
         let mut place = None;
         loop {
+            // Wait until it is this client's turn. If the wait times out, try to take the lock
+            // anyway, so that the error says why the lock is not available.
             let turn = if wait.has_expired() {
                 Ok(())
             } else {
-                // When the wait times out, try once more, so that the error says why the lock is
-                // not available.
-                let turn = self.wait_for_turn(request.name, &mut place);
-                timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))
+                let waiting = self.wait_for_turn(request.name, &mut place);
+                timeout_at(wait.end(), waiting).await.unwrap_or(Ok(()))
             };
 
             let error = match turn {

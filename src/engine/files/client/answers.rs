@@ -1,9 +1,14 @@
-//! Ensures that every attempt at a change with an idempotency key gets the original response, even
-//! an attempt that fails before the store has looked up the key.
+//! Ensures that all attempts at a change with an idempotency key get the same answer.
 //!
-//! A failure that is final is [declined](Client::decline): it is logged under the key, unless the
-//! key has a response already. After a retryable failure, the log may have no free space, so the
-//! response is only [recalled](Client::recall), with a query.
+//! The store saves the answer to such a change under its key, and returns that answer to retries.
+//! But a retry can fail before the store has looked up the key, for example while it uploads its
+//! content, although an earlier attempt has succeeded. The client then does one of two things:
+//!
+//! - After a final refusal, it [declines](Client::decline) the change. It sends a *stand-in*, a
+//!   command that only saves the refusal under the key. If the key already has an answer, the store
+//!   returns that answer instead.
+//! - After a retryable failure, it [recalls](Client::recall) the saved answer with a query. It
+//!   writes nothing, because the log may have no free space.
 
 use easy_ext::ext;
 use jangada_files::internal::prelude::*;
@@ -27,7 +32,7 @@ impl Client {
             | Err(ClientError::NotDone(_) | ClientError::Unknown)
             // The leader runs a release that predates the query.
             | Err(ClientError::Refused(Refusal::Malformed { .. })) => None,
-            first => Some(first),
+            saved_answer => Some(saved_answer),
         }
     }
 
@@ -45,8 +50,8 @@ impl Client {
             ClientError::Refused(refusal) => !refusal.is_final(),
             _ => false,
         };
-        let original = if is_inconclusive { self.recall().await } else { None };
-        original.unwrap_or(Err(error))
+        let saved_answer = if is_inconclusive { self.recall().await } else { None };
+        saved_answer.unwrap_or(Err(error))
     }
 
     /// Returns the outcome of a change whose content could not be uploaded.
@@ -60,8 +65,9 @@ impl Client {
         }
     }
 
-    /// Converts the error of a preparatory step into the error of the change itself. The change was
-    /// never sent, so its outcome is not unknown.
+    /// Converts the error of a preparatory step into the error of the change itself. Even if the
+    /// outcome of that step is unknown, the change was never sent, and so was certainly not
+    /// applied.
     pub(super) fn never_sent(&self, error: ClientError) -> ClientError {
         match error {
             ClientError::Unknown => ClientError::NotDone(NotDone::Timeout(self.timeout())),
@@ -70,7 +76,7 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientAnswersExt)]
 pub impl Client {
     /// Logs a refusal under this client's idempotency key, so that no later attempt at the change
@@ -85,7 +91,7 @@ pub impl Client {
         }
         match self.request(refusal.stand_in(), &[], self.key).await {
             Err(error) => self.recall_or(self.never_sent(error)).await,
-            first => first,
+            saved_answer => saved_answer,
         }
     }
 

@@ -8,15 +8,20 @@ use jangada_files::{Answer, Bucket, BucketChange, Command, Folder, Query, Refusa
 use super::{Client, ClientError, ClientExt, answer};
 
 impl Client {
-    /// Creates the record of a [bucket](jangada_files::Condition::Bucket). Returns whether it is new.
+    /// Creates a [bucket](jangada_files::Condition::Bucket) by writing its record, the empty file
+    /// `BUCKET/`. Returns `false` if that record already exists.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn create_bucket(&self, bucket: &str) -> Result<bool, ClientError> {
-        let uuid = self.new_uuid();
-        let name = format!("{bucket}/");
-        let attributes = Box::default();
-        let put = Command::Put { uuid, name, size: 0, upload: None, replace: false, attributes };
+        let put = Command::Put {
+            uuid: self.new_uuid(),
+            name: format!("{bucket}/"),
+            size: 0,
+            upload: None,
+            replace: false,
+            attributes: Box::default(),
+        };
         match self.change(put, &[]).await {
             Err(ClientError::Refused(Refusal::NameExists { .. })) => Ok(false),
             created => created.map(|_| true),
@@ -26,7 +31,8 @@ impl Client {
     /// Deletes a bucket.
     ///
     /// # Errors
-    /// Refused if there is none, or it is not empty; else as [`ClientError`] says.
+    /// It is refused if the bucket does not exist or is not empty. [`ClientError`] lists the other
+    /// ways in which this can fail.
     pub async fn delete_bucket(&self, bucket: &str) -> Result<(), ClientError> {
         self.change(Command::DeleteBucket { name: bucket.to_owned() }, &[]).await.map(drop)
     }
@@ -34,7 +40,8 @@ impl Client {
     /// Returns a bucket.
     ///
     /// # Errors
-    /// Refused if there is none; else as [`ClientError`] says.
+    /// It is refused if the bucket does not exist. [`ClientError`] lists the other ways in which
+    /// this can fail.
     pub async fn bucket(&self, bucket: &str) -> Result<Folder, ClientError> {
         let prefix = format!("{bucket}/");
         let mut selection = Selection::new(&*prefix);
@@ -81,13 +88,14 @@ impl Client {
     /// Returns the size and the settings of a bucket.
     ///
     /// # Errors
-    /// Refused if there is none; else as [`ClientError`] says.
+    /// It is refused if the bucket does not exist. [`ClientError`] lists the other ways in which
+    /// this can fail.
     pub async fn bucket_details(&self, bucket: &str) -> Result<Bucket, ClientError> {
         let found = self.query(Query::Bucket { name: bucket.to_owned() }).await?;
         answer!(found, Answer::Bucket(bucket) => *bucket)
     }
 
-    /// Returns all buckets that have settings, by name.
+    /// Returns all buckets that have settings, sorted by name.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -95,12 +103,12 @@ impl Client {
         let mut all: Vec<Bucket> = Vec::new();
         loop {
             let after = all.last().map(|bucket| bucket.name.clone());
-            let page = match self.query(Query::Buckets { after }).await {
+            let response = match self.query(Query::Buckets { after }).await {
                 Err(error) if is_unknown_query(&error) => return Ok(all),
-                page => page?,
+                result => result?,
             };
             let page: Result<_, ClientError> =
-                answer!(page, Answer::Buckets { buckets, more } => (buckets, more));
+                answer!(response, Answer::Buckets { buckets, more } => (buckets, more));
             let (buckets, more) = page?;
             all.extend(buckets);
             if !more {
@@ -112,7 +120,8 @@ impl Client {
     /// Changes the settings of a bucket.
     ///
     /// # Errors
-    /// Refused if there is none, or a setting is not valid; else as [`ClientError`] says.
+    /// It is refused if the bucket does not exist, or a setting is not valid. [`ClientError`] lists
+    /// the other ways in which this can fail.
     pub async fn configure_bucket(
         &self,
         bucket: &str,
@@ -124,22 +133,25 @@ impl Client {
     }
 }
 
-/// Whether the leader refused a query because it predates bucket settings. No bucket has settings
-/// then.
+/// Returns whether the leader refused a query because it runs a release without bucket settings. In
+/// that case, no bucket has settings.
 fn is_unknown_query(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(Refusal::Malformed { .. }))
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientBucketsExt)]
 pub impl Client {
     /// Returns a refusal if writing `length` bytes to the file `name` would exceed the quota of its
-    /// bucket, even after the space of the old file is freed. Returns `None` if a query fails.
+    /// bucket, even after the space of the old file is freed. Returns `None` if the write fits, or
+    /// if a query fails.
     async fn excess_over_quota(&self, name: &str, length: u64) -> Option<Refusal> {
-        let bucket = self.bucket_details(name.split_once('/')?.0).await.ok()?;
+        let (bucket_name, _) = name.split_once('/')?;
+        let bucket = self.bucket_details(bucket_name).await.ok()?;
         if bucket.check_growth(length).is_ok() {
             return None;
         }
+
         let freed = match self.stat(name).await {
             Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => 0,
             found => found.ok()?.size,

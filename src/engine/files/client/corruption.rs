@@ -1,8 +1,9 @@
 //! Keeps corruption from spreading to new writes, and lists the corrupted files.
 //!
-//! A command must have the same result on every server, so the store cannot refuse one because of
-//! its own disk. The client therefore has a server verify the old bytes on which a command builds,
-//! before it sends that command.
+//! Some commands, such as a copy, build on bytes that are already stored. A command must have the
+//! same result on every server, so the store cannot refuse it when one server finds those bytes
+//! corrupted on its disk. Instead, the client asks a server to verify the bytes before it sends the
+//! command.
 //!
 //! An append does not depend on the stored pieces of a file, so its new bytes stay readable even if
 //! those are corrupted. It is merged only with the file's *tail*, the last bytes that are not yet a
@@ -24,10 +25,11 @@ use super::session::ClientSessionExt;
 use super::{Client, ClientError, ClientResponse, answer};
 
 impl Client {
-    /// Whether a command must be checked for corruption before it is sent.
+    /// Returns whether a command must be checked for corruption before it is sent.
     ///
-    /// An append discards a corrupted tail permanently. So if an archive may have that tail, the
-    /// append must wait for the repair.
+    /// An append discards a corrupted tail permanently. So if an archive may have an intact copy of
+    /// the tail, appends are checked too, which gives the server the chance to repair the tail
+    /// first.
     pub(super) fn must_verify(&self, command: &Command) -> bool {
         let transport = &self.shared.requester.transport;
         transport.has_corruption()
@@ -37,16 +39,18 @@ impl Client {
 
     /// Sends a command, unless it depends on corrupted bytes. In that case, a stand-in command is
     /// sent that only logs the refusal. If an earlier attempt with the same key has an answer, the
-    /// stand-in returns that.
+    /// stand-in returns that answer.
     pub(super) async fn verify_and_request(
         &self,
         command: Command,
         data: &[u8],
     ) -> Result<ClientResponse, ClientError> {
-        // For a plain append, a stale read is enough: if this server does not have the file's tail
-        // yet, the tail was written recently.
-        let is_local = !reuses_bytes(&command) && !self.shared.requester.transport.has_corruption();
-        let consistency = if is_local { Consistency::Stale } else { Consistency::Linearizable };
+        // For a plain append on a server without known corruption, a stale read is enough. Such a
+        // read can only miss a tail that was written recently, which is unlikely to be corrupted.
+        let may_read_stale =
+            !reuses_bytes(&command) && !self.shared.requester.transport.has_corruption();
+        let consistency =
+            if may_read_stale { Consistency::Stale } else { Consistency::Linearizable };
 
         match self.with(consistency).find_corruption(&command).await? {
             Some(refusal) => self.request(refusal.stand_in(), &[], self.key).await,
@@ -57,12 +61,15 @@ impl Client {
     /// Returns why a command must be refused, if it builds on corrupted bytes.
     async fn find_corruption(&self, command: &Command) -> Result<Option<Refusal>, ClientError> {
         let deadline = self.verification_limit.map(|limit| Instant::now() + limit);
+
+        // A command that completes a multipart upload builds on the parts that it joins.
         if let Some((upload, numbers)) = joined_parts(command) {
             return corruption_in(self.verify_parts(upload, &numbers, deadline).await);
         }
 
         for Dependency { file, range, is_copied } in dependencies(command) {
-            // Bytes that are copied are read in full. For the others, only known corruption counts.
+            // If the command copies the range, have the server read all of it. Otherwise the server
+            // reads nothing, and only reports corruption that it already knows of.
             let limit = if is_copied { u64::MAX } else { 0 };
             let verified = self.verify_until(file, range, limit, deadline).await;
             if let Some(refusal) = corruption_in(verified)? {
@@ -91,7 +98,8 @@ impl Client {
         }
     }
 
-    /// Does the work of [`verify`](ClientCorruptionExt::verify), but reads no more after a deadline.
+    /// Has a server read and verify about `limit` bytes of a range of a file, in several queries.
+    /// This is [`verify`](ClientCorruptionExt::verify), except that it stops early at `deadline`.
     async fn verify_until(
         &self,
         file: &str,
@@ -131,14 +139,14 @@ fn has_time(deadline: Option<Instant>) -> bool {
 fn corruption_in(verified: Result<(), ClientError>) -> Result<Option<Refusal>, ClientError> {
     match verified {
         Err(ClientError::Refused(
-            it @ (Refusal::Corrupted { .. } | Refusal::NoSuchPart { .. }),
-        )) => Ok(Some(it)),
+            refusal @ (Refusal::Corrupted { .. } | Refusal::NoSuchPart { .. }),
+        )) => Ok(Some(refusal)),
         Ok(()) | Err(ClientError::Refused(_)) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientCorruptionExt)]
 pub impl Client {
     /// Returns a client that verifies stored bytes only until its timeout, for a caller that would
@@ -160,8 +168,9 @@ pub impl Client {
     /// server of release 0.1.2 or earlier reads nothing.
     ///
     /// # Errors
-    /// [`Refusal::Corrupted`] if those bytes cannot be repaired, or if the server knows that others
-    /// in the range are corrupted; else as [`ClientError`] says.
+    /// It is refused with [`Refusal::Corrupted`] if those bytes cannot be repaired, or if the
+    /// server knows that other bytes in the range are corrupted. [`ClientError`] lists the other
+    /// ways in which this can fail.
     async fn verify(&self, file: &str, range: Range<u64>, limit: u64) -> Result<(), ClientError> {
         self.verify_until(file, range, limit, None).await
     }
@@ -170,7 +179,7 @@ pub impl Client {
     /// before a download begins, because a response that fails midway cannot report the reason.
     ///
     /// # Errors
-    /// [`Refusal::Corrupted`].
+    /// The only error is [`Refusal::Corrupted`].
     async fn check_not_corrupted(&self, file: Uuid, range: Range<u64>) -> Result<(), ClientError> {
         if !self.shared.requester.transport.has_corruption() {
             return Ok(());

@@ -1,8 +1,9 @@
 //! Splits the content of an upload into chunks. Each chunk is an entry of the log, and every server
 //! keeps some memory for it while the file exists. So chunks should be as large as the link allows.
 //!
-//! A byte is copied once between its [`Source`] and the log: pieces are gathered after a reserved
-//! prefix, and the header of the command is later written into that prefix.
+//! A [`Source`] yields *pieces* of any size. To *gather* a chunk is to copy several pieces into one
+//! buffer. That buffer begins with some unused bytes, into which the header of the chunk's command
+//! is written later. So each byte is copied only once on its way from the source to the log.
 //!
 //! An *ordinary* chunk has up to `CHUNK_BYTES`. A *large* one has `LARGE_CHUNK_BYTES`, and is used
 //! only for a large content from a fast source on a fast link.
@@ -24,19 +25,22 @@ pub trait Source {
     fn next(&mut self) -> impl Future<Output = io::Result<Option<Bytes>>>;
 }
 
-/// Splits the bytes into chunks.
+/// Yields the bytes in pieces of at most `CHUNK_BYTES`.
 impl Source for Bytes {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let length = self.len().min(CHUNK_BYTES);
-        Ok((length > 0).then(|| self.split_to(length)))
+        if length == 0 {
+            return Ok(None);
+        }
+        Ok(Some(self.split_to(length)))
     }
 }
 
-/// The size of the reserved prefix before gathered bytes. The header of any chunk command fits into
-/// it.
+/// The number of bytes that are left free at the start of a gathered chunk's buffer. That is enough
+/// for the header of any command that carries a chunk.
 const HEADER_ROOM: usize = 128;
-/// Only a content of at least this size gets large chunks. A smaller one is stored sooner if its
-/// first chunks are replicated while the others arrive.
+/// Only content of at least this size gets large chunks. Smaller content is stored sooner with
+/// ordinary chunks, because the first chunks are replicated while the later ones still arrive.
 const LARGE_CONTENT: u64 = 4 << 20;
 /// How long a source may take to fill a large chunk. The cluster abandons an upload that sends no
 /// chunk for a long time, so a slow source gets ordinary chunks.
@@ -47,10 +51,10 @@ pub(super) struct Cutter<'a, S> {
     source: &'a mut S,
     /// The announced size of the content. The source may provide more or less.
     pub(super) size: Option<u64>,
-    /// Whether ordinary chunks are filled completely, too. Otherwise only large chunks are, and
-    /// other pieces are passed on as they arrive.
+    /// Whether pieces are gathered into full chunks of either size. If not, only large chunks are
+    /// gathered, and in all other cases each piece becomes a chunk as soon as it arrives.
     always_gathers: bool,
-    /// The size of all chunks so far.
+    /// The total size of the chunks returned so far, which is the offset of the next chunk.
     offset: u64,
     /// The bytes that were read from the source but are not in a chunk yet.
     rest: Bytes,
@@ -64,9 +68,9 @@ pub(super) struct Cutter<'a, S> {
     lease: Option<Lease>,
 }
 
-/// Consecutive bytes of a content.
+/// Consecutive bytes of the content of an upload.
 pub(super) enum Chunk {
-    /// Bytes that have come in one piece.
+    /// Bytes without free space for a header before them, such as one piece from the source.
     Plain(Bytes),
     /// Bytes that follow [`HEADER_ROOM`] in a buffer of their own.
     Gathered(BytesMut),
@@ -98,16 +102,19 @@ impl<'a, S: Source> Cutter<'a, S> {
         Self { memory, ..self }
     }
 
-    /// Takes the memory for the next chunk. Returns `false` if none is spare.
+    /// Reserves the memory for the next chunk. Returns `false` if not enough memory is spare.
+    /// `may_be_large` says whether the link and the disks allow a large chunk.
     pub(super) fn try_reserve(&mut self, may_be_large: bool) -> bool {
         let Some(memory) = &self.memory else { return true };
         if self.lease.is_none() {
-            self.lease = memory.try_lease(self.next_length(self.is_large(may_be_large)));
+            let is_large = self.is_large(may_be_large);
+            self.lease = memory.try_lease(self.next_length(is_large));
         }
         self.lease.is_some()
     }
 
-    /// Returns the memory of the chunk that was returned last. Call it before the next is reserved.
+    /// Hands over the memory reservation of the chunk that `next` returned last. Call this before
+    /// reserving memory for another chunk.
     pub(super) fn take_lease(&mut self) -> Option<Lease> {
         self.lease.take()
     }
@@ -128,16 +135,19 @@ impl<'a, S: Source> Cutter<'a, S> {
         self.size?.checked_sub(self.offset).filter(|left| *left > 0)
     }
 
+    /// Returns whether the next chunk should be a large one.
     fn is_large(&self, may_be_large: bool) -> bool {
-        may_be_large && !self.is_slow && self.size.unwrap_or(self.offset) >= LARGE_CONTENT
+        // If no size was announced, the content is at least as large as what has been read so far.
+        let known_size = self.size.unwrap_or(self.offset);
+        may_be_large && !self.is_slow && known_size >= LARGE_CONTENT
     }
 
     /// Returns the intended length of the next chunk. A slow or short source may fill less.
     fn next_length(&self, is_large: bool) -> usize {
-        let full = if is_large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES } as u64;
+        let full_length = if is_large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES } as u64;
         // Chunks end at multiples of their size, so that equal contents get equal chunks, which can
         // be deduplicated.
-        let length = full - self.offset % full;
+        let length = full_length - self.offset % full_length;
         self.left().map_or(length, |left| left.min(length)) as usize
     }
 
@@ -155,7 +165,8 @@ impl<'a, S: Source> Cutter<'a, S> {
 
         let length = self.next_length(is_large);
         let gathers = is_large || self.always_gathers;
-        let chunk = if !self.has_more().await? || !gathers {
+        let has_more = self.has_more().await?;
+        let chunk = if !has_more || !gathers {
             Chunk::Plain(mem::take(&mut self.rest))
         } else if self.rest.len() >= length {
             Chunk::Plain(self.rest.split_to(length))
@@ -181,12 +192,13 @@ impl<'a, S: Source> Cutter<'a, S> {
             // the extra memory.
             let is_large = end > HEADER_ROOM + CHUNK_BYTES;
             if is_large && began.elapsed() >= FILL_TIMEOUT {
+                // If an ordinary chunk's worth has already arrived, return what there is.
                 if buffer.len() >= HEADER_ROOM + CHUNK_BYTES {
                     break;
                 }
                 end = HEADER_ROOM + CHUNK_BYTES;
-                let large = mem::replace(&mut buffer, BytesMut::with_capacity(end));
-                buffer.extend_from_slice(&large);
+                let large_buffer = mem::replace(&mut buffer, BytesMut::with_capacity(end));
+                buffer.extend_from_slice(&large_buffer);
                 if let Some(lease) = &mut self.lease {
                     lease.shrink_to(CHUNK_BYTES);
                 }
@@ -194,8 +206,9 @@ impl<'a, S: Source> Cutter<'a, S> {
         }
         self.is_slow = began.elapsed() >= FILL_TIMEOUT;
 
-        // A partly filled buffer must not become a log entry, which would keep the whole allocation
-        // alive. As a plain chunk, it is copied later.
+        // A gathered buffer becomes the log entry itself. If it is only partly filled, the entry
+        // would keep the unused capacity allocated. So return such a buffer as a plain chunk, whose
+        // bytes `behind` copies into an allocation of the right size.
         let is_full = buffer.len() == end;
         let chunk = Chunk::Gathered(buffer);
         Ok(if is_full { chunk } else { Chunk::Plain(chunk.into_bytes()) })

@@ -1,5 +1,8 @@
 //! Streams a file's content from a server, for HTTP and S3 alike. One page is fetched while the one
 //! before it is sent, so a download of any size takes little memory.
+//!
+//! A *page* is the range of bytes that one query returns. In a *direct* download, the pages are the
+//! stored chunks themselves, which avoids a copy. Other downloads get copies of small pages.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,15 +21,14 @@ use uuid::Uuid;
 use super::Client;
 use crate::runtime::system::has_local_set;
 
-/// The maximum number of *direct* downloads per client. A direct download's pages are the stored
-/// chunks themselves, which can take up to 768 KiB more memory than was reserved. All other
-/// downloads get copies of small pages.
+/// The maximum number of direct downloads per client. They are limited because each holds whole
+/// stored chunks, which can take up to 768 KiB more memory than was reserved for the download.
 const MAX_DIRECT: usize = 128;
 /// While there are at most this many direct downloads, each prefetches the next chunk before it has
 /// handed out the current one.
 const MAX_PREFETCHING: usize = 8;
 
-/// Where a content is read.
+/// Identifies the content of a file, and has the clients through which a download reads it.
 #[derive(Clone)]
 pub struct ContentSource {
     /// A client that asks only the server in this process. That server keeps a content while it is
@@ -34,37 +36,45 @@ pub struct ContentSource {
     pub local: Client,
     /// A client for the pages that this server lacks because it is behind.
     pub cluster: Client,
-    /// Identifies the content. A content only grows, so all pages within the size of a version
-    /// belong to that version.
+    /// The UUID of the file. The content of a UUID is only ever appended to, so the pages that a
+    /// download reads are consistent even if the file changes meanwhile.
     pub uuid: Uuid,
 }
 
-/// The bytes in a range of a content.
+/// A stream of the bytes in a range of a file.
 pub struct Download {
     source: Rc<ContentSource>,
-    /// What was fetched, and has not been handed out.
+    /// The bytes that were fetched, but have not been returned to the reader yet.
     loaded: Bytes,
-    /// What has not been fetched.
+    /// The range of the file that has not been fetched yet.
     remaining: Range<u64>,
     /// The task that fetches the next page.
     pending: Option<JoinHandle<io::Result<Bytes>>>,
     /// Set if this download is direct. The reference count, less the client's own reference, is the
     /// number of direct downloads.
     direct: Option<Rc<()>>,
-    /// Whether to release the content at the server if the download is dropped before its end.
-    releases: bool,
+    /// Whether to tell the server, if the download is dropped before its end, that it need not keep
+    /// the content for a resumption.
+    releases_on_drop: bool,
 }
 
 impl Download {
     /// The memory to reserve for a download: the page that is being sent, and the next one.
     pub const MEMORY: usize = 2 * CHUNK_BYTES;
 
-    /// Begins to read a range. `loaded` is its beginning, or empty.
+    /// Begins to read a range. `loaded` holds the first bytes of the range if the caller has
+    /// already read them, and is empty otherwise.
     pub fn new(source: ContentSource, range: Range<u64>, loaded: Bytes) -> Self {
         let source = Rc::new(source);
         let remaining = range.start + loaded.len() as u64..range.end;
-        let mut download =
-            Self { source, loaded, remaining, pending: None, direct: None, releases: false };
+        let mut download = Self {
+            source,
+            loaded,
+            remaining,
+            pending: None,
+            direct: None,
+            releases_on_drop: false,
+        };
         download.fetch_next(download.loaded.is_empty());
         download
     }
@@ -73,12 +83,12 @@ impl Download {
     /// freed as soon as the download is dropped.
     #[must_use]
     pub fn without_resumption(mut self) -> Self {
-        self.releases = true;
+        self.releases_on_drop = true;
         self
     }
 
-    /// Returns the next bytes, at most [`CHUNK_BYTES`], because a web server copies all that it is
-    /// given. The download ends after an error.
+    /// Returns the next bytes. It returns at most [`CHUNK_BYTES`] at a time, because the web server
+    /// copies them into its own buffer. The download ends after an error.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         if self.loaded.is_empty() {
             let Some(pending) = &mut self.pending else { return Poll::Ready(None) };
@@ -89,8 +99,12 @@ impl Download {
         }
         let bytes = self.loaded.split_to(self.loaded.len().min(CHUNK_BYTES));
 
-        let may_prefetch =
-            self.direct.as_ref().is_some_and(|all| Rc::strong_count(all) - 1 <= MAX_PREFETCHING);
+        // Fetch the next page when this one is used up, or earlier if there are few direct
+        // downloads.
+        let may_prefetch = self.direct.as_ref().is_some_and(|counter| {
+            let direct_downloads = Rc::strong_count(counter) - 1;
+            direct_downloads <= MAX_PREFETCHING
+        });
         if self.pending.is_none() && (may_prefetch || self.loaded.is_empty()) {
             self.fetch_next(false);
         }
@@ -100,7 +114,7 @@ impl Download {
     /// Passes all the bytes to `sink`.
     ///
     /// # Errors
-    /// If a page cannot be read.
+    /// Fails if a page cannot be read.
     pub async fn for_each(mut self, mut sink: impl FnMut(&[u8])) -> io::Result<()> {
         while let Some(bytes) = poll_fn(|context| self.poll_next(context)).await {
             sink(&bytes?);
@@ -123,10 +137,13 @@ impl Download {
         if self.remaining.is_empty() {
             return;
         }
-        let all_direct = &self.source.local.shared.direct_downloads;
-        if Rc::strong_count(all_direct) <= MAX_DIRECT {
-            self.direct = Some(Rc::clone(all_direct));
+
+        // Make this a direct download if the client is below its limit.
+        let direct_counter = &self.source.local.shared.direct_downloads;
+        if Rc::strong_count(direct_counter) <= MAX_DIRECT {
+            self.direct = Some(Rc::clone(direct_counter));
         }
+
         let Range { start: offset, end } = self.remaining;
         let limit = if self.direct.is_some() { u64::MAX } else { CHUNK_BYTES as u64 };
         let query = PageQuery { uuid: self.source.uuid, offset, end, limit, is_first };
@@ -137,7 +154,7 @@ impl Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        if self.releases && !self.remaining.is_empty() && has_local_set() {
+        if self.releases_on_drop && !self.remaining.is_empty() && has_local_set() {
             // Wait for the pending page first, because the release must name the offset that the
             // server has reached.
             let source = Rc::clone(&self.source);
@@ -160,17 +177,17 @@ impl Drop for Download {
 }
 
 impl ContentSource {
-    /// Reads the first bytes of a range that is not empty.
+    /// Reads one page, which begins at the offset of `query`. The query's range must not be empty.
     async fn page(self: Rc<Self>, query: PageQuery, is_direct: bool) -> io::Result<Bytes> {
         let Self { local, cluster, uuid } = &*self;
         let outcome = local.call(Request::Read(query.encode(), local.consistency), None).await;
         let mut page = outcome.answered.map(|it| it.answer).unwrap_or_default();
         if page.is_empty() {
             // The local server failed or is behind, so ask the cluster.
-            let short = query.offset..query.end.min(query.offset + CHUNK_BYTES as u64);
-            page = cluster.read_page(*uuid, short).await.map_err(io::Error::other)?;
+            let page_range = query.offset..query.end.min(query.offset + CHUNK_BYTES as u64);
+            page = cluster.read_page(*uuid, page_range).await.map_err(io::Error::other)?;
         } else if !is_direct {
-            // A slice would keep its whole chunk in memory.
+            // The page is a slice of a stored chunk, and would keep that whole chunk in memory.
             page = Bytes::copy_from_slice(&page);
         }
         if page.is_empty() {

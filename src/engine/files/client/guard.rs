@@ -12,10 +12,11 @@ use super::{Client, ClientError, LockRequest, Loss, Renewal, Tenure};
 use crate::client::Attempts;
 use crate::files::client::acquire::ClientAcquireExt;
 
-/// The guard of a held lock, which may also stand for a won election or an announced presence. A
-/// background task renews the lock, and releases it when the guard is dropped.
+/// The guard of a held lock. A background task renews the lock, and releases it when the guard is
+/// dropped. A lock can also serve to elect a leader, or to announce that a process is alive.
 ///
-/// A process can be paused between any check and the next instruction. So only a change that is
+/// A process can be paused right after it has checked that it holds the lock, and the lock can
+/// expire during the pause. So only a change that is
 /// [fenced](Client::if_lock) with the [token](Self::token) is certain to be made under the lock.
 #[derive(Debug)]
 #[must_use = "a lock that is dropped is released"]
@@ -23,7 +24,8 @@ pub struct Lock {
     name: String,
     token: LockToken,
     client: Client,
-    /// The latest tenure, and the reason once the lock is lost. The background task updates both.
+    /// The period in which the lock is certain to be held, and the reason once the lock is lost.
+    /// The background task updates both.
     standing: watch::Receiver<(Tenure, Option<Loss>)>,
     /// Ends the background task. If this sender is dropped without sending, the task also releases
     /// the lock.
@@ -89,26 +91,28 @@ impl Client {
 
         let (publish, standing) = watch::channel((tenure, None));
         let (stop, stopped) = oneshot::channel();
-        // The conditions under which the lock was taken do not apply to its release.
+        // The guard gets a client without this client's conditions. They applied to taking the
+        // lock, and must not keep it from being released.
         let client = Self { attempts: self.attempts, ..Self::from_shared(self.shared.clone()) };
 
         // The task renews the lock and publishes its state until it is stopped. If the guard was
         // dropped without sending a stop signal, the task also releases the lock.
-        let spawned = self.spawn(move |keeper| async move {
-            let keeping = async {
-                let confirmed = |tenure| publish.send_modify(|(current, _)| *current = tenure);
-                let loss = keeper.keep(token, tenure, confirmed).await;
+        let spawned = self.spawn(move |task_client| async move {
+            let renewing = async {
+                let on_renewal = |renewed| publish.send_modify(|(current, _)| *current = renewed);
+                let loss = task_client.keep(token, tenure, on_renewal).await;
                 publish.send_modify(|(_, lost)| *lost = Some(loss));
                 std::future::pending().await
             };
-            let stopped = tokio::select! {
+            let stop_signal = tokio::select! {
                 biased;
-                stopped = stopped => stopped,
-                never = keeping => never,
+                signal = stopped => signal,
+                never = renewing => never,
             };
-            if stopped.is_err() {
+            let was_guard_dropped = stop_signal.is_err();
+            if was_guard_dropped {
                 // If the release fails, the lock expires by itself.
-                drop(keeper.release(token).await);
+                drop(task_client.release(token).await);
             }
         });
 
@@ -122,13 +126,14 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientGuardExt)]
 pub impl Client {
-    /// Renews a lock until it is lost; see [`Tenure::keep`].
+    /// Renews a lock until it is lost, and returns why it was lost. Calls `confirmed` with the
+    /// extended tenure after each renewal. See [`Tenure::keep`].
     async fn keep(&self, token: LockToken, tenure: Tenure, confirmed: impl FnMut(Tenure)) -> Loss {
-        // Wait for one server only half of the time that a renewal has. If the leader hangs, there
-        // is then time left to ask its successor.
+        // A renewal starts at `renew_at` and must succeed by `deadline`. Wait for one server only
+        // half of that margin, so that there is time to ask a new leader if the old one hangs.
         let half_of_margin = (tenure.deadline() - tenure.renew_at()) / 2;
         let attempts =
             Attempts { per_server: self.attempts.per_server.min(half_of_margin), ..self.attempts };
@@ -159,13 +164,15 @@ impl Lock {
     /// is nine tenths of the TTL after the last confirmed renewal was sent. The remaining tenth
     /// allows for servers whose clocks run faster.
     pub fn deadline(&self) -> Instant {
-        self.standing.borrow().0.deadline()
+        let (tenure, _) = *self.standing.borrow();
+        tenure.deadline()
     }
 
-    /// Whether the lock is still held, as far as this client knows. Once this is false, it stays
-    /// false.
+    /// Returns whether the lock is still held, as far as this client knows. Once this is false, it
+    /// stays false.
     pub fn is_held(&self) -> bool {
-        self.standing.borrow().1.is_none() && Instant::now() < self.deadline()
+        let (_, loss) = *self.standing.borrow();
+        loss.is_none() && Instant::now() < self.deadline()
     }
 
     /// Waits until the lock is lost. This completes before the lock can expire at the servers. If

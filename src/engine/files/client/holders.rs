@@ -11,7 +11,8 @@ use super::{Client, ClientError};
 /// The time between two queries for the next holder.
 const POLL: Duration = Duration::from_millis(100);
 
-/// The current holder of a lock: the lock's file, and the value that the holder has written into it.
+/// The current holder of a lock: the lock's file, and the value that the holder has written into
+/// it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Holder {
@@ -33,7 +34,11 @@ impl Client {
     pub async fn holder(&self, name: &str) -> Result<Option<Holder>, ClientError> {
         let fetch = Query::Fetch { file: name.to_owned(), offset: 0, limit: MAX_READ as u64 };
         match self.query(fetch.with_locks()).await {
-            Ok(done) => Ok(Holder::of(done.answer).filter(|it| it.name.as_str() == name)),
+            Ok(response) => {
+                let holder = Holder::from_answer(response.answer);
+                // The query also accepts a file's UUID, but a lock is only identified by its name.
+                Ok(holder.filter(|holder| holder.name.as_str() == name))
+            }
             Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => Ok(None),
             Err(error) => Err(error),
         }
@@ -44,7 +49,7 @@ impl Client {
     /// lock only briefly.
     ///
     /// # Errors
-    /// If the query is refused.
+    /// Fails if the query is refused.
     pub async fn next_holder(
         &self,
         name: &str,
@@ -59,8 +64,9 @@ impl Client {
         }
     }
 
-    /// Returns the holders of all locks whose names continue this prefix, such as `workers/`,
-    /// sorted by name. Each holder takes a separate query, so the result is not an atomic snapshot.
+    /// Returns the holders of all locks whose names begin with this prefix, such as `workers/`, and
+    /// are longer than it, sorted by name. Each holder takes a separate query, so the result is not
+    /// an atomic snapshot.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -68,29 +74,38 @@ impl Client {
         let mut holders = Vec::new();
         let mut after = prefix.to_owned();
         loop {
+            // List a page of files, together with the locks among them.
             let list = Query::List { after: Some(after), limit: MAX_PAGE as u64 };
             let Answer::WithLocks { answer, locks } = self.query(list.with_locks()).await?.answer
             else {
                 return Ok(holders);
             };
             let Answer::List { files, more } = *answer else { return Ok(holders) };
+
             for file in &files {
+                // The list is sorted by name, so no later file has the prefix either.
                 if !file.name.as_str().starts_with(prefix) {
                     return Ok(holders);
                 }
-                if locks.iter().any(|lock| lock.uuid == file.uuid) {
-                    holders.extend(self.holder(file.name.as_str()).await?);
+                let is_lock = locks.iter().any(|lock| lock.uuid == file.uuid);
+                if is_lock && let Some(holder) = self.holder(file.name.as_str()).await? {
+                    holders.push(holder);
                 }
             }
-            let Some(last) = files.last().filter(|_| more) else { return Ok(holders) };
+
+            if !more {
+                return Ok(holders);
+            }
+            let Some(last) = files.last() else { return Ok(holders) };
             after = last.name.as_str().to_owned();
         }
     }
 }
 
 impl Holder {
-    /// Reads the answer to a `Fetch` with locks.
-    fn of(answer: Answer) -> Option<Self> {
+    /// Builds a holder from the answer to a `Query::Fetch` that also asked for the file's lock.
+    /// Returns `None` if the file is not a lock.
+    fn from_answer(answer: Answer) -> Option<Self> {
         let Answer::WithLocks { answer, locks } = answer else { return None };
         let (Answer::Fetched { file, bytes, .. }, [lock]) = (*answer, &locks[..]) else {
             return None;

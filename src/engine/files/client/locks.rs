@@ -10,8 +10,8 @@ use jangada_net::{Consistency, Request};
 
 use super::{Client, ClientError, ClientResponse};
 
-/// How long a server may delay its answer to a waiter (a long poll). It is less than the time for
-/// which the client waits for one server.
+/// How long a server may delay its answer to a client that waits for a lock (a long poll). It is
+/// less than the timeout after which the client would try another server.
 const TURN_WAIT: Duration = Duration::from_secs(1);
 
 impl Client {
@@ -25,17 +25,18 @@ impl Client {
     /// call.
     ///
     /// # Errors
-    /// Refused if the lock is lost; else as [`ClientError`] says.
+    /// It is refused if the lock is lost. [`ClientError`] lists the other ways in which this can
+    /// fail.
     pub async fn renew(&self, token: LockToken) -> Result<ClientResponse, ClientError> {
         self.call(Request::Write(jangada_files::renew(token)), None).await.into_response()
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientLocksExt)]
 pub impl Client {
-    /// Waits, without a time limit, until the name is free and this client is first in the queue of
-    /// waiters.
+    /// Waits, without a time limit, until nobody holds the lock `name` and this client is first in
+    /// the queue of waiters.
     ///
     /// `place` is the client's position in that queue, and is `None` on the first call. Another
     /// client may still acquire the lock first. In that case, call this again with the same
@@ -52,10 +53,11 @@ pub impl Client {
             let wait = TURN_WAIT.min(self.timeout() / 2);
             let query = Query::Turn { name: name.to_owned(), place: *place, wait };
             let outcome = self.call(Request::Read(query.encode(), consistency), None).await;
-            let Answer::Turn { free, place: kept } = outcome.into_response()?.answer else {
+            let Answer::Turn { free, place: assigned_place } = outcome.into_response()?.answer
+            else {
                 return Err(jangada_files::Refusal::UnknownAnswer { bytes: 0 }.into());
             };
-            *place = Some(kept);
+            *place = Some(assigned_place);
             if free {
                 return Ok(());
             }

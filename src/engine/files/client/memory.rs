@@ -12,7 +12,7 @@ use jangada_files::CHUNK_BYTES;
 
 /// The memory for the chunks of one upload.
 pub struct ChunkMemory {
-    /// The bytes of all its leases.
+    /// The total bytes of all leases that the upload holds.
     held: Cell<usize>,
     /// The callback that resizes the upload's reservation of spare memory.
     resize_spare: RefCell<Box<dyn FnMut(usize) -> bool>>,
@@ -27,8 +27,11 @@ pub(super) struct Lease {
 }
 
 impl ChunkMemory {
-    /// `resize_spare` is called with the number of bytes that the upload wants beyond one ordinary
-    /// chunk, and returns whether they are granted. It must never refuse to shrink the last grant.
+    /// Creates the account of an upload that holds no memory yet.
+    ///
+    /// `resize_spare` is called with the total number of bytes that the upload wants beyond one
+    /// ordinary chunk, and returns whether they are granted. It must always grant a number that is
+    /// no larger than the one it granted last.
     pub fn new(resize_spare: impl FnMut(usize) -> bool + 'static) -> Self {
         Self { held: Cell::new(0), resize_spare: RefCell::new(Box::new(resize_spare)) }
     }
@@ -36,12 +39,16 @@ impl ChunkMemory {
     /// Reserves memory for another chunk, if enough is spare.
     pub(super) fn try_lease(self: &Rc<Self>, bytes: usize) -> Option<Lease> {
         let is_granted = self.try_hold(self.held.get() + bytes);
-        is_granted.then(|| Lease { memory: Rc::clone(self), bytes })
+        if !is_granted {
+            return None;
+        }
+        Some(Lease { memory: Rc::clone(self), bytes })
     }
 
     /// Changes the total that the upload holds to `bytes`. Returns whether that was granted.
     fn try_hold(&self, bytes: usize) -> bool {
-        let is_granted = self.resize_spare.borrow_mut()(bytes.saturating_sub(CHUNK_BYTES));
+        let spare_bytes = bytes.saturating_sub(CHUNK_BYTES);
+        let is_granted = self.resize_spare.borrow_mut()(spare_bytes);
         if is_granted {
             self.held.set(bytes);
         }
@@ -50,7 +57,7 @@ impl ChunkMemory {
 }
 
 impl Lease {
-    /// Frees all but this many of its bytes.
+    /// Reduces the lease to at most `bytes`, and gives the rest back.
     pub(super) fn shrink_to(&mut self, bytes: usize) {
         let freed = self.bytes.saturating_sub(bytes);
         self.bytes -= freed;

@@ -4,6 +4,10 @@
 //! This file has the client and its two basic requests, [`change`](Client::change) and
 //! [`query`](Client::query). `session.rs` numbers the changes, `staged.rs` uploads contents, and
 //! the other modules add the methods for files, locks and settings.
+//!
+//! A *change* is a command that modifies the store. Options for a request, such as a precondition
+//! or a timeout, are not arguments: a method such as `if_revision` returns a clone of the client
+//! that applies the option to its requests.
 
 pub(crate) mod acquire;
 mod aliases;
@@ -86,10 +90,11 @@ use answer;
 #[derive(Clone)]
 pub struct Client {
     shared: Rc<Shared>,
+    /// Which servers to ask, and how long to retry.
     attempts: Attempts,
-    /// The consistency of its reads.
+    /// The consistency of queries.
     consistency: Consistency,
-    /// The revision that a file must have for a change to be made.
+    /// A file, and the revision that it must have for a change to be made.
     condition: Option<(String, u64)>,
     /// Further preconditions of a change.
     conditions: Vec<Condition>,
@@ -99,19 +104,21 @@ pub struct Client {
     grants: Vec<(Rc<str>, Rc<str>, Access)>,
     /// The lock that must be held for a change to be made.
     fence: Option<LockToken>,
-    /// The idempotency key of its change.
+    /// The idempotency key of the one change that this client is for.
     key: Option<IdempotencyKey>,
-    /// The envelope that names the author of its changes.
+    /// An encoded header that names the author of a change. It is put before each command.
     author: Option<Rc<[u8]>>,
     /// The scope (a set of name prefixes, encoded as text) to which the store restricts its
     /// requests.
     scope: Option<Rc<str>>,
-    /// For the chunks of an upload: receives the reason if the last chunk got no answer. An earlier
-    /// attempt at that chunk may still have succeeded.
+    /// Only set in a client that sends the chunks of an upload. After each chunk, the client stores
+    /// here why the chunk got no answer, or `None` if it got one. Despite a reason here, an earlier
+    /// attempt at that chunk may have succeeded.
     chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
     /// Limits the memory for the chunks of its upload.
     chunk_memory: Option<Rc<ChunkMemory>>,
-    /// Limits the time for verifying the old bytes on which a change builds.
+    /// Limits the time for checking that the stored bytes which a change reuses, as in a copy, are
+    /// not corrupted.
     verification_limit: Option<Duration>,
 }
 
@@ -119,19 +126,22 @@ pub struct Client {
 struct Shared {
     requester: Requester,
     session: Arc<Session>,
-    /// A copy of this client on the background thread, which runs its tasks if its own thread
-    /// cannot.
+    /// The channel to the *twin*, a copy of this client on the background thread. The twin runs
+    /// tasks such as lock renewals if the client's own thread cannot spawn them.
     twin: OnceCell<Twin>,
-    /// Each direct [`Download`](download::Download) has a clone of this.
+    /// Counts the direct downloads, which read stored chunks without copying them. Each such
+    /// [`Download`](download::Download) holds a clone of this `Rc`.
     direct_downloads: Rc<()>,
 }
 
 /// The state of a session, which a client also shares with its twin on the background thread.
 #[derive(Default)]
 struct Session {
-    /// Its id, once it is open (Raft thesis, section 6.3).
+    /// The session's ID, once it is open (Raft thesis, section 6.3).
     id: tokio::sync::Mutex<Option<u64>>,
+    /// The serial numbers of the session's requests.
     serials: Mutex<Serials>,
+    /// The uploads that no change will use, and that still have to be discarded.
     abandoned: Mutex<Abandoned>,
 }
 
@@ -149,7 +159,8 @@ pub struct ClientResponse {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The file store refused: a committed answer, the same on every server. Nothing was changed.
+    /// The file store refused the request, and changed nothing. A refusal is a committed answer,
+    /// which is the same on every server.
     #[error(transparent)]
     Refused(#[from] jangada_files::Refusal),
     /// The cluster did not accept the command: it did not happen, and will not.
@@ -210,12 +221,10 @@ impl Client {
     }
 
     fn from_shared(shared: Rc<Shared>) -> Self {
-        let attempts = Attempts::UNLIMITED;
-        let consistency = Consistency::default();
         Self {
             shared,
-            attempts,
-            consistency,
+            attempts: Attempts::UNLIMITED,
+            consistency: Consistency::default(),
             condition: None,
             conditions: Vec::new(),
             bucket: None,
@@ -230,18 +239,18 @@ impl Client {
         }
     }
 
-    /// Returns the same client, which asks only this server, and only once.
+    /// Returns a clone that sends each request only to this server, and only once.
     pub fn at(&self, server: ServerId) -> Client {
         Client { attempts: Attempts { pinned: Some(server), ..self.attempts }, ..self.clone() }
     }
 
-    /// Returns the same client, with this consistency for its reads.
+    /// Returns a clone that reads with this consistency.
     pub fn with(&self, consistency: Consistency) -> Client {
         Client { consistency, ..self.clone() }
     }
 
-    /// Returns the same client, which makes a change only if this file (a name or a uuid) has this
-    /// revision then, or does not exist if it is 0. Otherwise the change is refused.
+    /// Returns a clone whose changes are refused unless `file` (a name or a UUID) has this
+    /// `revision` when they are applied. A `revision` of 0 requires that the file does not exist.
     pub fn if_revision(&self, file: &str, revision: u64) -> Client {
         Client { condition: Some((file.to_owned(), revision)), ..self.clone() }
     }
@@ -255,12 +264,12 @@ impl Client {
         Client { key: Some(key), ..self.clone() }
     }
 
-    /// Sets how long to keep trying, for all clones, too.
+    /// Sets how long this client and all its clones keep trying each request.
     pub fn set_timeout(&self, timeout: Duration) {
         self.shared.requester.timeout.set(timeout);
     }
 
-    /// Returns the same client, which keeps trying each request for this long, whatever
+    /// Returns a clone that keeps trying each request for `timeout`, regardless of what
     /// [`set_timeout`](Self::set_timeout) says. Other clones are not affected.
     pub fn with_timeout(&self, timeout: Duration) -> Client {
         Client { attempts: Attempts { timeout: Some(timeout), ..self.attempts }, ..self.clone() }
@@ -302,32 +311,35 @@ impl Client {
             Some((file, revision)) => command.if_revision(file.clone(), *revision),
             None => command,
         };
-        let bucket = self.bucket.iter().map(|name| Condition::Bucket { name: name.to_string() });
-        let grants = self.grants.iter().map(|&(ref key, ref bucket, access)| Condition::Granted {
-            key: key.to_string(),
-            bucket: bucket.to_string(),
-            access,
+        let bucket_condition =
+            self.bucket.iter().map(|name| Condition::Bucket { name: name.to_string() });
+        let grant_conditions = self.grants.iter().map(|&(ref key, ref bucket, access)| {
+            Condition::Granted { key: key.to_string(), bucket: bucket.to_string(), access }
         });
-        let conditions: Vec<_> =
-            grants.chain(bucket).chain(self.conditions.iter().cloned()).collect();
+        let conditions: Vec<_> = grant_conditions
+            .chain(bucket_condition)
+            .chain(self.conditions.iter().cloned())
+            .collect();
         let command = if conditions.is_empty() { command } else { command.when(conditions) };
         let command = match self.fence {
             Some(token) => command.if_lock(token),
             None => command,
         };
 
-        let done = if self.must_verify(&command) {
+        // If the command builds on stored bytes, check those for corruption first.
+        let result = if self.must_verify(&command) {
             Box::pin(self.verify_and_request(command, data)).await
         } else {
             self.request(command, data, self.key).await
         };
 
-        // If the failure is inconclusive, an earlier attempt with the same key may have an answer.
-        match done {
+        // Some failures, such as a full disk, occur before the store looks up the idempotency key.
+        // An earlier attempt with that key may have succeeded, so ask for its saved answer.
+        match result {
             // This future is boxed, because it is rarely needed and would enlarge the future of
             // every change.
             Err(error) if self.key.is_some() => Box::pin(self.recall_or(error)).await,
-            done => done,
+            result => result,
         }
     }
 
@@ -345,19 +357,22 @@ impl Client {
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn query(&self, query: Query) -> Result<ClientResponse, ClientError> {
+        // Wrap the query in this client's conditions, with the first grant outermost.
         let query = match &self.bucket {
             Some(bucket) => Query::InBucket { bucket: bucket.to_string(), query: Box::new(query) },
             None => query,
         };
-        let query = self.grants.iter().rfold(query, |query, (key, bucket, access)| {
-            let key = key.to_string();
-            let bucket = bucket.to_string();
-            Query::Granted { key, bucket, access: *access, query: Box::new(query) }
-        });
+        let query =
+            self.grants.iter().rfold(query, |inner, (key, bucket, access)| Query::Granted {
+                key: key.to_string(),
+                bucket: bucket.to_string(),
+                access: *access,
+                query: Box::new(inner),
+            });
         self.query_anywhere(&query).await
     }
 
-    /// Asks about the files, with this consistency for this one query.
+    /// Sends a query with this consistency, instead of the client's own.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -374,7 +389,8 @@ impl Client {
         self.call(Request::Read(query.encode(), self.consistency), None).await.into_response()
     }
 
-    /// Sends an encoded request, restricted to this client's scope. `permit` is given for a chunk.
+    /// Sends an encoded request, restricted to this client's scope. `permit` is the request's place
+    /// in the upload window, and is `Some` only for a chunk of an upload.
     fn call<'a>(
         &'a self,
         request: Request,
@@ -389,7 +405,7 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientExt)]
 pub impl Client {
     /// Returns a client with the same transport and a session of its own.
@@ -411,7 +427,7 @@ pub impl Client {
         Client { attempts: Attempts { retry_timeout, ..self.attempts }, ..self }
     }
 
-    /// Returns the same client, whose changes have this author. The cluster must be at feature
+    /// Returns a client whose changes are recorded with this author. The cluster must be at feature
     /// level 4.
     fn by(self, author: Author<'_>) -> Client {
         Client { author: Some(author.envelope()), ..self }
@@ -448,6 +464,7 @@ pub fn confine(scope: Scope<'_>, request: Request) -> Request {
 }
 
 impl Outcome {
+    /// Decodes the file store's answer, or converts the failure into a `ClientError`.
     fn into_response(self) -> Result<ClientResponse, ClientError> {
         match self.into_raw() {
             Ok(answered) => decode(&answered),

@@ -41,8 +41,9 @@ impl Client {
     ) -> Result<PartInfo, ClientError> {
         let upload = upload.clone();
         let at = content.at;
-        let put = |size, staged| Command::PutPart { upload, label, at, size, staged };
-        answer!(self.commit(content, put).await?, Answer::Part(part) => part)
+        let build_command = |size, staged| Command::PutPart { upload, label, at, size, staged };
+        let response = self.commit(content, build_command).await?;
+        answer!(response, Answer::Part(part) => part)
     }
 
     /// Creates a part from the file `from`, or from a range of it, without transferring its bytes.
@@ -56,6 +57,7 @@ impl Client {
         from: &str,
         range: Option<Range<u64>>,
     ) -> Result<PartInfo, ClientError> {
+        // The leading slash makes the store take `from` as a name, even if it looks like a UUID.
         let copy =
             Command::CopyPart { upload: upload.clone(), label, file: format!("/{from}"), range };
         answer!(self.change(copy, &[]).await?, Answer::Part(part) => part)
@@ -75,7 +77,7 @@ impl Client {
         answer!(self.change(complete, &[]).await?, Answer::Written(written) => written)
     }
 
-    /// Drops an upload with its parts.
+    /// Aborts an upload, and deletes its parts.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.

@@ -1,5 +1,8 @@
 //! These methods of the file store's client work on files with attributes. Most send one command or
-//! query and unpack its response. All names here are exact, and never interpreted as a uuid.
+//! query and unpack its response.
+//!
+//! The `file` field of a command or a query can hold a name or a UUID. These methods prefix a name
+//! with `/`, so that the store takes it as a name even if it looks like a UUID.
 
 use std::ops::Range;
 
@@ -50,9 +53,10 @@ impl Client {
         let uuid = self.new_uuid();
         let name = name.to_owned();
         let attributes = Box::new(attributes);
-        let put =
+        let build_command =
             |size, upload| Command::Put { uuid, name, size, upload, replace: true, attributes };
-        answer!(self.commit(content, put).await?, Answer::Written(written) => written)
+        let response = self.commit(content, build_command).await?;
+        answer!(response, Answer::Written(written) => written)
     }
 
     /// Uploads bytes in memory, and [puts](Self::put) them.
@@ -70,8 +74,8 @@ impl Client {
         self.put(name, content, attributes).await
     }
 
-    /// Appends [uploaded](Self::upload_onto) content to a file. With [`Test::Size`], that is an
-    /// append at an offset.
+    /// Appends [uploaded](Self::upload_onto) content to a file. To append only at a certain offset,
+    /// use a client from `when` with [`Test::Size`].
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -94,11 +98,13 @@ impl Client {
         to: &str,
         attributes: Option<Attributes>,
     ) -> Result<Written, ClientError> {
-        let file = format!("/{from}");
-        let uuid = self.new_uuid();
-        let name = to.to_owned();
-        let attributes = attributes.map(Box::new);
-        let copy = Command::Copy { file, uuid, name, replace: true, attributes };
+        let copy = Command::Copy {
+            file: format!("/{from}"),
+            uuid: self.new_uuid(),
+            name: to.to_owned(),
+            replace: true,
+            attributes: attributes.map(Box::new),
+        };
         answer!(self.change(copy, &[]).await?, Answer::Written(written) => written)
     }
 
@@ -139,7 +145,8 @@ impl Client {
     /// Deletes a file.
     ///
     /// # Errors
-    /// Refused if there is none; else as [`ClientError`] says.
+    /// It is refused if the file does not exist. [`ClientError`] lists the other ways in which this
+    /// can fail.
     pub async fn delete(&self, name: &str) -> Result<(), ClientError> {
         self.change(Command::Delete { file: format!("/{name}") }, &[]).await.map(drop)
     }
@@ -166,12 +173,13 @@ impl Client {
     /// Returns the uuid, size, hash and revision of a file.
     ///
     /// # Errors
-    /// Refused if there is none; else as [`ClientError`] says.
+    /// It is refused if the file does not exist. [`ClientError`] lists the other ways in which this
+    /// can fail.
     pub async fn stat(&self, name: &str) -> Result<FileInfo, ClientError> {
         answer!(self.query(Query::Stat { file: format!("/{name}") }).await?, Answer::Stat(info) => info)
     }
 
-    /// Returns all that is known about a file.
+    /// Returns all metadata of a file, without its content.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.

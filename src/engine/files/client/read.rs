@@ -1,5 +1,8 @@
 //! These methods of the file store's client read a file's content or the list of files. A response
 //! is limited in size, so they ask page by page.
+//!
+//! Overwriting a file gives it a new UUID, so the content of one UUID only ever grows. Reading by
+//! UUID, up to a fixed size, therefore returns one consistent version even while the file changes.
 
 use std::io;
 use std::ops::Range;
@@ -28,13 +31,14 @@ impl Client {
         let Answer::Stat(info) = &stat.answer else { return Ok(stat) };
         let mut hasher = blake3::Hasher::new();
         if info.size > 0 {
-            let page = |offset, limit| Query::Read { uuid: info.uuid, offset, limit };
+            let page_query = |offset, limit| Query::Read { uuid: info.uuid, offset, limit };
             let hash_and_pass_on = |bytes: &[u8]| {
                 hasher.update(bytes);
                 sink(bytes)
             };
-            self.read_pages(info.uuid, 0..info.size, page, hash_and_pass_on).await?;
+            self.read_pages(info.uuid, 0..info.size, page_query, hash_and_pass_on).await?;
         }
+
         if info.hash.is_known() && *hasher.finalize().as_bytes() != info.hash.0 {
             return Err(ClientError::Damaged { name: info.name.as_str().to_owned() });
         }
@@ -55,10 +59,11 @@ impl Client {
         Ok(content.into())
     }
 
-    /// Reads a file as of the entry at `index`, and passes it on chunk by chunk.
+    /// Reads a file as it was at the log index `index`, and passes it to `sink` chunk by chunk.
     ///
     /// # Errors
-    /// Refused if the history does not reach back that far; otherwise as for [`read`](Self::read).
+    /// It is refused if the store's history does not reach back to `index`. It can also fail in the
+    /// same ways as [`read`](Self::read).
     pub async fn read_at(
         &self,
         file: &str,
@@ -69,17 +74,18 @@ impl Client {
         let index = index.0;
         let stat = self.query(Query::StatAt { file: file.clone(), index }).await?;
         let Answer::Version(version) = &stat.answer else { return Ok(stat) };
-        let page = |offset, limit| Query::ReadAt { file: file.clone(), index, offset, limit };
-        self.read_pages(version.uuid, 0..version.size, page, sink).await?;
+        let page_query = |offset, limit| Query::ReadAt { file: file.clone(), index, offset, limit };
+        self.read_pages(version.uuid, 0..version.size, page_query, sink).await?;
         Ok(stat)
     }
 
-    /// Reads a range of a file, as far as the file has it, and passes it on chunk by chunk. All
-    /// bytes are of one revision: the current one, unless another is given.
+    /// Reads a range of a file, and passes it to `sink` chunk by chunk. The range is cut off at the
+    /// end of the file. All bytes belong to `revision`, or to the current revision if that is
+    /// `None`.
     ///
     /// # Errors
-    /// Refused if the file no longer has the revision and the history does not reach back that far;
-    /// otherwise as for [`read`](Self::read).
+    /// It is refused if the revision is neither the current one nor in the store's history. It can
+    /// also fail in the same ways as [`read`](Self::read).
     pub async fn read_range(
         &self,
         file: &str,
@@ -92,13 +98,13 @@ impl Client {
         info.revision = revision.unwrap_or(info.revision);
         let uuid = info.uuid;
         let revision = info.revision;
-        let page = |offset, limit| Query::ReadRevision { uuid, revision, offset, limit };
-        self.read_pages(uuid, range, page, sink).await?;
+        let page_query = |offset, limit| Query::ReadRevision { uuid, revision, offset, limit };
+        self.read_pages(uuid, range, page_query, sink).await?;
         Ok(stat)
     }
 
-    /// Reads `range` page by page, up to the end of one version of a file. `page` builds the query
-    /// for that version from an offset and a limit.
+    /// Reads `range` page by page, up to the end of one version of a file. `page_query` builds the
+    /// query for that version from an offset and a limit.
     ///
     /// Only the first page normally uses that query, because the history may forget the version
     /// during the read. Later pages are plain reads by UUID, which is correct because the content
@@ -107,17 +113,17 @@ impl Client {
         &self,
         uuid: Uuid,
         mut range: Range<u64>,
-        page: impl Fn(u64, u64) -> Query,
+        page_query: impl Fn(u64, u64) -> Query,
         mut sink: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<(), ClientError> {
-        let limit =
+        let page_length =
             |range: &Range<u64>| range.end.saturating_sub(range.start).min(CHUNK_BYTES as u64);
         let mut bytes = Bytes::new();
         loop {
-            // Request the version itself for the first page, and whenever a plain read found
-            // nothing.
+            // Use `page_query` for the first page, and whenever the plain read at the end of the
+            // previous iteration returned nothing.
             if bytes.is_empty() {
-                let answer = self.query(page(range.start, limit(&range))).await?.answer;
+                let answer = self.query(page_query(range.start, page_length(&range))).await?.answer;
                 let Answer::Content { size, bytes: first, .. } = answer else { return Ok(()) };
                 range.end = range.end.min(size);
                 bytes = first;
@@ -129,10 +135,10 @@ impl Client {
                 return Ok(());
             }
 
-            let next = Query::Read { uuid, offset: range.start, limit: limit(&range) };
-            bytes = match self.query(next).await.map(|done| done.answer) {
+            let next = Query::Read { uuid, offset: range.start, limit: page_length(&range) };
+            bytes = match self.query(next).await.map(|response| response.answer) {
                 Ok(Answer::Content { bytes, .. }) => bytes,
-                // The server may lag behind, so the next iteration asks for the version itself.
+                // The server may lag behind, so the next iteration retries with `page_query`.
                 Ok(_) | Err(ClientError::Refused(_)) => Bytes::new(),
                 Err(error) => return Err(error),
             };
@@ -149,23 +155,23 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientReadExt)]
 pub impl Client {
     /// Returns every file, sorted by name, and the log index of the first page. All pages reflect
     /// at least that index.
     async fn list_with_index(&self) -> Result<(Index, Vec<jangada_files::FileInfo>), ClientError> {
         let mut all: Vec<jangada_files::FileInfo> = Vec::new();
-        let mut seen = None;
+        let mut first_page_index = None;
         loop {
             let after = all.last().map(|info| info.name.as_str().to_owned());
             let page =
                 self.query(Query::List { after, limit: jangada_files::MAX_PAGE as u64 }).await?;
-            let seen = *seen.get_or_insert(page.index);
-            let Answer::List { files, more } = page.answer else { return Ok((seen, all)) };
+            let index = *first_page_index.get_or_insert(page.index);
+            let Answer::List { files, more } = page.answer else { return Ok((index, all)) };
             all.extend(files);
             if !more {
-                return Ok((seen, all));
+                return Ok((index, all));
             }
         }
     }

@@ -1,5 +1,8 @@
 //! Sends each change with a session and a serial number. The file store uses them to recognise a
 //! change that is sent again, and applies it only once (Raft thesis, section 6.3).
+//!
+//! For that, the store saves the answer to each request in the session, until a later request
+//! acknowledges it. A session has space for a limited number of answers, and it can expire.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -30,7 +33,8 @@ pub(super) struct Serials {
     last_chunk: u64,
 }
 
-/// The serial number of a request, until it is answered or given up.
+/// A guard that keeps the serial number of a request in `Serials::open`. It is dropped when the
+/// request is answered or given up.
 struct Serial<'a> {
     serials: &'a Mutex<Serials>,
     number: u64,
@@ -60,7 +64,7 @@ const MAX_OPEN_REQUESTS: u64 = 192;
 const NO_SESSION: u64 = 0;
 
 impl Client {
-    /// Sends a command in this client's session.
+    /// Sends a command in this client's session, with the idempotency key `key` if there is one.
     pub(super) async fn send(
         &self,
         command: Command,
@@ -84,31 +88,34 @@ impl Client {
         let author = if is_chunk { None } else { self.author.as_deref() };
         let payload = serial.encode(session, command, key, author, data);
 
-        // Send the request. A few samples are enough to measure the link's round-trip time, so only
-        // serial numbers that are powers of two are timed.
+        // Send the request. The upload window needs the link's round-trip time, and a few samples
+        // are enough for that, so only the requests whose serial number is a power of two are
+        // timed.
         let is_sample = !is_chunk && serial.number.is_power_of_two();
-        let sent = is_sample.then(Instant::now);
+        let sent = if is_sample { Some(Instant::now()) } else { None };
         let outcome = self.call(payload, permit).await;
         if let Some(sent) = sent
             && outcome.answered.is_ok()
         {
             self.shared.requester.window().note_round_trip(sent.elapsed());
         }
-        if let Some(lost) = &self.chunk_lost {
-            lost.set(outcome.answered.as_ref().err().copied());
+        // Tell the upload that this chunk belongs to why the chunk got no answer, if it got none.
+        if let Some(chunk_lost) = &self.chunk_lost {
+            chunk_lost.set(outcome.answered.as_ref().err().copied());
         }
 
         // Resolve outcomes that leave open whether the command was or will be applied.
         let maybe_applied = outcome.maybe_applied;
-        let is_full = outcome.answered.as_ref().is_err_and(is_disk_full);
+        let hit_full_disk = outcome.answered.as_ref().is_err_and(is_disk_full);
         // The rare cases are boxed, because they would enlarge the future of every change.
         let result = match outcome.into_response() {
             // A full disk refused the retries, but an unanswered attempt may have been applied.
             // Look up its answer with a query.
-            Err(ClientError::Unknown) if is_full && !is_chunk => {
+            Err(ClientError::Unknown) if hit_full_disk && !is_chunk => {
                 let recall = Query::RecallSerial { session, serial: serial.number };
                 let mut answer = Box::pin(self.recall_by(recall)).await;
-                // This attempt waits for space, but an earlier one with the key may have an answer.
+                // If this serial number has no answer yet, an earlier call with the same
+                // idempotency key may still have one.
                 if answer.is_none()
                     && let Some(key) = key
                 {
@@ -116,9 +123,11 @@ impl Client {
                 }
                 answer.unwrap_or(Err(ClientError::Unknown))
             }
-            // The store remembers neither refusal, so another attempt could be applied once the
-            // feature level is raised. Prevent that with a stand-in: a command that changes
-            // nothing, and whose refusal is remembered for all attempts.
+            // The cluster's feature level may be too low for the command. The store does not save
+            // these two refusals as the request's answer. So another attempt at the same request
+            // could still be applied after the level is raised, although the caller got a refusal.
+            // Prevent that with a stand-in: a command with the same serial number and key, which
+            // changes nothing, and whose refusal is saved as the answer to all attempts.
             Err(ClientError::Refused(
                 refusal @ (Refusal::NeedsLevel { .. } | Refusal::Malformed { .. }),
             )) if maybe_applied || key.is_some() => {
@@ -135,16 +144,21 @@ impl Client {
         };
 
         let Err(ClientError::Refused(refusal)) = &result else { return result };
-        let expired = matches!(refusal, Refusal::SessionExpired { .. });
-        if expired {
-            // The next command opens a new session.
-            self.shared.session.id.lock().await.take_if(|open| *open == session);
+        let is_session_expired = matches!(refusal, Refusal::SessionExpired { .. });
+        if is_session_expired {
+            // Forget the ID, so that the next command opens a new session. Keep it if another
+            // request has already opened one.
+            self.shared.session.id.lock().await.take_if(|current| *current == session);
         }
 
         // An unanswered attempt may have been applied before the session expired, or may still be
         // applied once the session has space for its answer.
-        let full = matches!(refusal, Refusal::TooManyUnacknowledged { .. });
-        if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
+        let is_session_full = matches!(refusal, Refusal::TooManyUnacknowledged { .. });
+        if maybe_applied && (is_session_expired || is_session_full) {
+            Err(ClientError::Unknown)
+        } else {
+            result
+        }
     }
 
     /// Returns the ID of the session, and opens a session first if there is none. The caller holds
@@ -156,13 +170,14 @@ impl Client {
         if let Some(id) = *session {
             return Ok(id);
         }
+
         let sent = Instant::now();
         // Opening a session twice is harmless, because an unused one expires. So any failure here
         // is `NotDone`: the command that needs the session has not been sent, even if the session
         // may be open.
         let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
-        let done = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
-        let Answer::SessionOpened { session: id } = done.answer else {
+        let response = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
+        let Answer::SessionOpened { session: id } = response.answer else {
             return Err(Refusal::UnknownAnswer { bytes: 0 }.into());
         };
         *session = Some(id);
@@ -170,21 +185,25 @@ impl Client {
         Ok(id)
     }
 
-    /// Checks that the cluster accepts writes, with a command that changes nothing. A full disk
-    /// accepts this command, as it accepts deletions, until the rest of its reserved space is
-    /// needed for deletions.
+    /// Checks that the cluster accepts writes, with a command that changes nothing.
+    ///
+    /// A server with a full disk still accepts deletions, for which it has reserved space. This
+    /// check may use a small share of that reserve, so it only fails once the rest is needed for
+    /// deletions.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn check_writable(&self) -> Result<(), ClientError> {
+        // Close a session that cannot exist. The expected refusal proves that the command was
+        // committed.
         match self.close_session(NO_SESSION).await {
             Err(ClientError::Refused(Refusal::SessionExpired { .. })) => Ok(()),
-            touched => touched.map(|_| ()),
+            result => result.map(|_| ()),
         }
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientSessionExt)]
 pub impl Client {
     /// Sends a command unchanged, without this client's conditions and idempotency key. The answer
@@ -209,9 +228,12 @@ pub impl Client {
         if let Ok(session) = self.shared.session.id.try_lock() {
             return self.open_session(session).await;
         }
-        // Another request is opening the session. If that fails, this request opens it. One timeout
-        // covers the wait and the opening. A short retry timeout does not reduce that timeout below
-        // `ATTEMPT_TIMEOUT`, the time that one server may take.
+
+        // Another request holds the lock while it opens the session. Wait for it, and open the
+        // session here if it fails.
+        //
+        // One timeout covers both the wait and the opening. The client's retry timeout can shorten
+        // it, but not below `ATTEMPT_TIMEOUT`, the time that a single server may take to answer.
         let timeout = self.timeout().min(self.attempts.retry_timeout.max(ATTEMPT_TIMEOUT));
         let opening = async { self.open_session(self.shared.session.id.lock().await).await };
         let opened = tokio::time::timeout(timeout, opening).await;
@@ -226,9 +248,9 @@ pub impl Client {
         self.call(Request::Write(jangada_files::close_session(session)), None).await.into_response()
     }
 
-    /// Whether the session may soon have no space for another answer, because many requests are in
-    /// flight, or one has been for a long time. Every clone of the client counts as a request,
-    /// because it may be about to send one.
+    /// Returns whether the session may soon have no space for another answer. That happens if many
+    /// requests are in flight, or if one old request keeps all later answers unacknowledged. Every
+    /// clone of the client counts as a request, because it may be about to send one.
     fn is_session_nearly_full(&self) -> bool {
         let Serials { last, open, last_chunk } = &*lock(&self.shared.session.serials);
         if Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS {
@@ -236,8 +258,10 @@ pub impl Client {
         }
         let Some(oldest) = open.front() else { return false };
 
-        // Beyond `MAX_OVERTAKING`, the leader would make a request wait for the session's chunks.
-        let limit = if last_chunk >= oldest { MAX_OVERTAKING } else { MAX_OPEN_REQUESTS };
+        // The leader may hold back the chunks of an upload, and lets only `MAX_OVERTAKING` later
+        // requests of the same session overtake a chunk. Any further request would have to wait.
+        let may_have_open_chunk = last_chunk >= oldest;
+        let limit = if may_have_open_chunk { MAX_OVERTAKING } else { MAX_OPEN_REQUESTS };
         last - oldest >= limit
     }
 }
@@ -255,7 +279,8 @@ impl<'a> Serial<'a> {
         Self { serials, number: *last, acknowledged }
     }
 
-    /// Returns the request that has this number.
+    /// Encodes a command and its data as a write request with this serial number. `author` is an
+    /// encoded header, which goes before the command.
     fn encode(
         &self,
         session: u64,

@@ -14,12 +14,13 @@ impl Client {
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn capacity(&self) -> Result<Usage, ClientError> {
-        let usage = async || answer!(self.query(Query::Usage).await?, Answer::Usage(it) => it);
-        match usage().await {
+        let query_usage =
+            async || answer!(self.query(Query::Usage).await?, Answer::Usage(usage) => usage);
+        match query_usage().await {
             // A new cluster gets its feature level, and with it its limits, when the first session
             // opens. So if the store is empty, open a session and ask again.
-            Ok(Usage { files: 0, .. }) if self.session().await.is_ok() => usage().await,
-            known => known,
+            Ok(Usage { files: 0, .. }) if self.session().await.is_ok() => query_usage().await,
+            result => result,
         }
     }
 
@@ -40,7 +41,8 @@ impl Client {
     /// Adds an access key.
     ///
     /// # Errors
-    /// Refused if its ID is taken; else as [`ClientError`] says.
+    /// It is refused if a key with this ID exists. [`ClientError`] lists the other ways in which
+    /// this can fail.
     pub async fn add_access_key(&self, key: AccessKey) -> Result<(), ClientError> {
         self.change(Command::PutAccessKey { key, replace: false }, &[]).await.map(drop)
     }
@@ -48,7 +50,8 @@ impl Client {
     /// Replaces the access key with this ID.
     ///
     /// # Errors
-    /// Refused if there is none; else as [`ClientError`] says.
+    /// It is refused if no key has this ID. [`ClientError`] lists the other ways in which this can
+    /// fail.
     pub async fn change_access_key(&self, key: AccessKey) -> Result<(), ClientError> {
         self.change(Command::PutAccessKey { key, replace: true }, &[]).await.map(drop)
     }
@@ -56,7 +59,8 @@ impl Client {
     /// Removes an access key.
     ///
     /// # Errors
-    /// Refused if there is none; else as [`ClientError`] says.
+    /// It is refused if no key has this ID. [`ClientError`] lists the other ways in which this can
+    /// fail.
     pub async fn revoke_access_key(&self, id: &str) -> Result<(), ClientError> {
         self.change(Command::RevokeAccessKey { id: id.to_owned() }, &[]).await.map(drop)
     }
@@ -79,7 +83,7 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientSettingsExt)]
 pub impl Client {
     /// Raises the cluster's feature level.

@@ -2,7 +2,8 @@
 //!
 //! First the content is sent, and becomes a [`Staged`], which is invisible to readers. Then one
 //! change commits it as a file, an append or a part. In between, the caller can verify it. Content
-//! of at most one chunk is only read in the first step, and travels with the change.
+//! of at most one chunk is *inline*: the first step only reads it into memory, and the second sends
+//! it together with the change.
 
 use std::rc::Rc;
 
@@ -22,7 +23,7 @@ use super::{Client, ClientError, ClientResponse, Source};
 pub struct Staged {
     client: Client,
     pub(super) size: u64,
-    /// The offset at which it is expected, if it is a part.
+    /// For a part of a multipart upload, the offset that the part is expected to have in the file.
     pub(super) at: u64,
     /// The whole content if it fits into one command, and otherwise nothing.
     data: Bytes,
@@ -36,28 +37,36 @@ pub struct Staged {
 crate::impl_debug!(Staged);
 
 impl Staged {
-    /// Keeps a small content, which travels with its change. Fails unless it has the `expected`
-    /// size.
+    /// Wraps small content, which will be sent together with its change. Fails if `expected` is
+    /// given and differs from the size of `data`.
     pub(super) fn inline(
         client: &Client,
         data: Bytes,
         expected: Option<u64>,
     ) -> Result<Self, ClientError> {
         let size = data.len() as u64;
-        if let Some(expected) = expected.filter(|expected| *expected != size) {
+        if let Some(expected) = expected
+            && expected != size
+        {
             return Err(ClientError::SizeChanged { expected, found: size });
         }
         Ok(Self { client: client.clone(), size, at: 0, data, upload: None, first_answer: None })
     }
 
-    /// Takes charge of an upload whose chunks are about to be sent.
+    /// Represents an upload whose chunks are about to be sent. If the returned value is dropped,
+    /// the upload is discarded.
     pub(super) fn in_cluster(client: &Client, upload: Uuid, size: u64) -> Self {
-        let client = client.clone();
-        let data = Bytes::new();
-        Self { client, size, at: 0, data, upload: Some(upload), first_answer: None }
+        Self {
+            client: client.clone(),
+            size,
+            at: 0,
+            data: Bytes::new(),
+            upload: Some(upload),
+            first_answer: None,
+        }
     }
 
-    /// Returns its size in bytes.
+    /// Returns the size of the content in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -85,7 +94,8 @@ impl Client {
     /// with the change.
     ///
     /// # Errors
-    /// Fails if `size` is given and the source has a different size; else as [`ClientError`] says.
+    /// Fails if `size` is given and the source has a different size. [`ClientError`] lists the
+    /// other ways in which this can fail.
     pub async fn upload(
         &self,
         size: Option<u64>,
@@ -105,8 +115,8 @@ impl Client {
         size: Option<u64>,
         source: &mut impl Source,
     ) -> Result<Staged, ClientError> {
-        let chunk = move |upload, offset| Command::StagePart { upload, offset, at };
-        let mut staged = self.upload_chunks(size, source, async || Ok(chunk)).await?;
+        let chunk_command = move |upload, offset| Command::StagePart { upload, offset, at };
+        let mut staged = self.upload_chunks(size, source, async || Ok(chunk_command)).await?;
         staged.at = at;
         Ok(staged)
     }
@@ -122,21 +132,24 @@ impl Client {
         size: Option<u64>,
         source: &mut impl Source,
     ) -> Result<Staged, ClientError> {
-        let chunks = async || {
+        let prepare = async || {
             let onto = self.append_target(&format!("/{name}"), self.key.is_some()).await?;
             Ok(move |upload, offset| Command::Stage { upload, offset, onto })
         };
-        self.upload_chunks(size, source, chunks).await
+        self.upload_chunks(size, source, prepare).await
     }
 
-    /// Cuts a source into full chunks, and sends them if there are several. Only in that case is
-    /// `commands` called. It returns a function that builds the command for a chunk from the
-    /// upload's UUID and the chunk's offset.
+    /// Reads a source, and sends it to the cluster in full chunks unless it is small enough to be
+    /// inline.
+    ///
+    /// `prepare` is only called if chunks are sent, so inline content saves any query that it
+    /// makes. It returns a function that builds the command for a chunk from the upload's UUID and
+    /// the chunk's offset.
     async fn upload_chunks<F: Fn(Uuid, u64) -> Command>(
         &self,
         size: Option<u64>,
         source: &mut impl Source,
-        commands: impl AsyncFnOnce() -> Result<F, ClientError>,
+        prepare: impl AsyncFnOnce() -> Result<F, ClientError>,
     ) -> Result<Staged, ClientError> {
         let mut chunks = Cutter::gathering(source, size).within(self.chunk_memory.clone());
         let first =
@@ -144,15 +157,17 @@ impl Client {
         if first.len() <= CHUNK_BYTES && !chunks.has_more().await.map_err(ClientError::Source)? {
             return Staged::inline(self, first.into_bytes(), size);
         }
-        // This is boxed, because it would enlarge the future of every small upload.
-        Box::pin(self.send_chunks(&commands().await?, first, chunks, &mut |_| {})).await
+
+        // Box the large future of `send_chunks`. It would otherwise enlarge this function's future,
+        // even for inline content.
+        Box::pin(self.send_chunks(&prepare().await?, first, chunks, &mut |_| {})).await
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// The methods of [`Client`] that only jangada's own crates use. They are not public API.
 #[ext(ClientStagedExt)]
 pub impl Client {
-    /// Returns the same client, for one upload whose chunks stay within this memory.
+    /// Returns a clone for one upload, whose chunks count towards the limit `memory`.
     fn with_chunk_memory(&self, memory: ChunkMemory) -> Client {
         Client { chunk_memory: Some(Rc::new(memory)), ..self.clone() }
     }
@@ -165,40 +180,42 @@ pub impl Client {
         size: Option<u64>,
         source: &mut impl Source,
     ) -> Result<Staged, ClientError> {
-        let chunk = move |upload, offset| Command::Stage { upload, offset, onto };
-        self.upload_chunks(size, source, async || Ok(chunk)).await
+        let chunk_command = move |upload, offset| Command::Stage { upload, offset, onto };
+        self.upload_chunks(size, source, async || Ok(chunk_command)).await
     }
 
-    /// Makes the change that uses staged content. `command` receives the size of the content, and
-    /// the UUID of its upload unless the content is sent inline. If the change is not made, the
+    /// Makes the change that uses staged content. `build_command` receives the size of the content,
+    /// and the UUID of its upload unless the content is sent inline. If the change is not made, the
     /// upload is discarded.
     async fn commit(
         &self,
         mut content: Staged,
-        command: impl FnOnce(u64, Option<Uuid>) -> Command,
+        build_command: impl FnOnce(u64, Option<Uuid>) -> Command,
     ) -> Result<ClientResponse, ClientError> {
         if let Some(answer) = content.first_answer.take() {
             return Ok(*answer);
         }
-        let command = command(content.size, content.upload);
-        let done = self.change(command, &content.data).await;
+
+        let command = build_command(content.size, content.upload);
+        let result = self.change(command, &content.data).await;
         if let Some(upload) = content.upload {
-            match &done {
+            match &result {
                 Err(ClientError::Refused(_)) => Box::pin(self.discard(upload)).await,
                 Err(ClientError::NotDone(_)) => self.discard_in_background(upload),
                 // The change may still be made, and needs the upload until then.
                 Err(ClientError::Unknown) => self.discard_later(upload),
                 _ => {}
             }
+            // The upload is taken care of, so dropping `content` must not discard it.
             content.upload = None;
         }
-        done
+        result
     }
 
     /// Returns the UUID of the file that an upload is to be appended to.
     ///
-    /// If the change has an idempotency key (`keyed`), a missing file is not an error: it may have
-    /// existed when an earlier attempt made the change.
+    /// If the change has an idempotency key (`keyed`), a missing file gives `None` instead of an
+    /// error: it may have existed when an earlier attempt made the change.
     async fn append_target(&self, file: &str, keyed: bool) -> Result<Option<Uuid>, ClientError> {
         match self.query(Query::Stat { file: file.to_owned() }).await {
             Ok(ClientResponse { answer: Answer::Stat(info), .. }) => Ok(Some(info.uuid)),

@@ -25,7 +25,9 @@ use crate::runtime::system::has_local_set;
 pub(super) type Twin = UnboundedSender<Box<dyn FnOnce(&Rc<Shared>) + Send>>;
 
 impl Client {
-    /// Whether the client's tasks should run on this thread, and can.
+    /// Returns whether the client's tasks run on this thread rather than on the background thread.
+    /// They do if this thread can spawn local tasks, and either has an actor system or is the only
+    /// thread on which the client works.
     pub(super) fn spawns_locally(&self) -> bool {
         // A client cannot move to another thread if its transport cannot, or if it runs in virtual
         // time.
@@ -34,10 +36,11 @@ impl Client {
         (has_actor_system() || is_bound_to_thread()) && has_local_set()
     }
 
-    /// Starts a task, and gives it a client with this session, but without conditions.
+    /// Starts a task, and passes it a client with the same session and timeouts as this one, but
+    /// without its preconditions.
     ///
     /// # Errors
-    /// If no thread can run it.
+    /// Fails if no thread can run the task.
     pub(super) fn spawn<F: Future<Output = ()> + 'static>(
         &self,
         task: impl FnOnce(Client) -> F + Send + 'static,
@@ -48,8 +51,9 @@ impl Client {
             shared.requester.timeout.set(timeout);
             actix_rt::spawn(task(Self { attempts, ..Self::from_shared(Rc::clone(shared)) }));
         };
-        // A browser has no threads. The `cfg!` keeps the code for them out of the WebAssembly
-        // build.
+
+        // A browser has no threads. The `cfg!` lets the compiler remove the background thread's
+        // code from the WebAssembly build.
         if cfg!(target_family = "wasm") || self.spawns_locally() {
             start(&self.shared);
             return Ok(());
@@ -65,18 +69,23 @@ impl Shared {
         if let Some(twin) = self.twin.get() {
             return Ok(twin);
         }
+
+        // The twin needs a transport that works on another thread. That thread uses the real clock,
+        // so this thread must not run in virtual time (`has_own_clock`).
         let Requester { transport, clock, rng, .. } = &self.requester;
-        let Some(transport) = transport.portable().filter(|_| !has_own_clock()) else {
+        let Some(build_transport) = transport.portable().filter(|_| !has_own_clock()) else {
             return Err(io::Error::other(
                 "in a sandbox or in virtual time, the client must run inside a tokio `LocalSet`",
             ));
         };
+
+        // Create the twin on the background thread, where it runs each job that it receives.
         let clock = *clock;
         let rng = ChaCha8Rng::from_rng(&mut *rng.borrow_mut());
         let session = Arc::clone(&self.session);
         let (twin, mut jobs): (Twin, _) = unbounded_channel();
         Background::get()?.call(move || {
-            let shared = Self::new(Requester::new(transport(), clock, rng), session);
+            let shared = Self::new(Requester::new(build_transport(), clock, rng), session);
             actix_rt::spawn(async move {
                 while let Some(job) = jobs.recv().await {
                     job(&shared);

@@ -1,5 +1,10 @@
-//! Decides when the holder of a lock renews it, and when it must consider the lock lost. The guards
-//! of all clients follow this rule.
+//! Decides when the holder of a lock renews it, and when it must consider the lock lost. The lock
+//! guards of both the native client and the HTTP client use this module.
+//!
+//! A lock expires unless it is renewed within its time to live (TTL). A *tenure* is the period in
+//! which the holder can be certain that it has not expired. With a TTL of 3 s, for example, the
+//! holder renews the lock 1 s after it sent the last confirmed request. If no renewal is confirmed
+//! by 2.7 s, it considers the lock lost.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -41,11 +46,11 @@ pub enum Renewal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Loss {
-    /// The cluster no longer has it: it has expired, or somebody has deleted, replaced or renamed
-    /// its file.
+    /// The cluster no longer has the lock: it has expired, or somebody has deleted, replaced or
+    /// renamed its file.
     #[error("it has expired, or was deleted")]
     Gone,
-    /// No renewal was confirmed in time, so it has expired, or may at any moment.
+    /// No renewal was confirmed in time, so the lock has expired, or may expire at any moment.
     #[error("no renewal was confirmed in time")]
     Unconfirmed,
 }
@@ -61,7 +66,8 @@ impl Tenure {
         self.sent = self.sent.max(sent);
     }
 
-    /// Returns when to renew: early enough for an election and another attempt.
+    /// Returns when to renew the lock. That is after at most a third of the TTL, which leaves time
+    /// for a leader election and another attempt.
     pub fn renew_at(&self) -> Instant {
         self.sent + (self.ttl / 3).min(MAX_INTERVAL)
     }
@@ -77,25 +83,27 @@ impl Tenure {
         self.sent + self.ttl
     }
 
-    /// Whether no renewal is due yet. A lock that is not fresh when it is granted must be renewed
-    /// before it is used, because its TTL may have run out.
+    /// Returns whether no renewal is due yet. A lock that is not fresh when it is granted must be
+    /// renewed before it is used, because its TTL may have run out.
     pub fn is_fresh(&self) -> bool {
         Instant::now() < self.renew_at()
     }
 
     /// Renews the lock until it is lost, and passes each new tenure to `confirmed`. A loss is
-    /// final: an answer after the deadline does not count, because the holder has been told to
-    /// stop.
+    /// final: an answer after the deadline does not count, because the holder must have stopped
+    /// using the lock by then.
     ///
-    /// A slow renewal does not delay the next one, because behind an upload on a slow link, each
-    /// may take more than half of the TTL. At most six renewals are in flight.
+    /// Renewals overlap: while one is unanswered, another starts after each sixth of the TTL, so at
+    /// most six are in flight. Behind an upload on a slow link, each renewal may take more than
+    /// half of the TTL, and sending them one after the other would lose the lock.
     pub async fn keep<F: Future<Output = Renewal>>(
         mut self,
         mut renew: impl FnMut() -> F,
         mut confirmed: impl FnMut(Self),
     ) -> Loss {
-        let mut next = self.renew_at();
-        let mut under_way = Vec::new();
+        let mut next_renewal_at = self.renew_at();
+        // The unanswered renewals, each with the time at which it was sent.
+        let mut in_flight = Vec::new();
         loop {
             let mut deadline = self.deadline();
             if is_on(Bug::HolderWaitsForRefusal) {
@@ -106,10 +114,10 @@ impl Tenure {
             let (sent, renewal) = tokio::select! {
                 biased;
                 () = sleep_until(deadline) => return Loss::Unconfirmed,
-                outcome = first_ended(&mut under_way) => outcome,
-                () = sleep_until(next) => {
-                    under_way.push((Instant::now(), Box::pin(renew())));
-                    next = Instant::now() + self.ttl / 6;
+                outcome = first_completed(&mut in_flight) => outcome,
+                () = sleep_until(next_renewal_at) => {
+                    in_flight.push((Instant::now(), Box::pin(renew())));
+                    next_renewal_at = Instant::now() + self.ttl / 6;
                     continue;
                 }
             };
@@ -118,15 +126,15 @@ impl Tenure {
                 Renewal::Refused => return Loss::Gone,
                 // A process that was suspended may see the answer before its timers have fired.
                 _ if Instant::now() >= deadline => return Loss::Unconfirmed,
-                Renewal::Failed if under_way.is_empty() => next = sent + RETRY_INTERVAL,
+                Renewal::Failed if in_flight.is_empty() => next_renewal_at = sent + RETRY_INTERVAL,
                 Renewal::Failed => {}
                 Renewal::Confirmed => {
                     self.confirm(sent);
                     confirmed(self);
                     // Renewals that were sent earlier cannot extend the tenure any further.
-                    under_way.retain(|(other, _)| *other > sent);
-                    if under_way.is_empty() {
-                        next = self.renew_at();
+                    in_flight.retain(|(other_sent, _)| *other_sent > sent);
+                    if in_flight.is_empty() {
+                        next_renewal_at = self.renew_at();
                     }
                 }
             }
@@ -136,14 +144,14 @@ impl Tenure {
 
 /// Waits until one of these renewals completes, and removes it. Returns when it was sent, and its
 /// outcome.
-async fn first_ended<F: Future>(
-    under_way: &mut Vec<(Instant, Pin<Box<F>>)>,
+async fn first_completed<F: Future>(
+    in_flight: &mut Vec<(Instant, Pin<Box<F>>)>,
 ) -> (Instant, F::Output) {
     poll_fn(|context| {
-        for place in 0..under_way.len() {
-            let (_, renewal) = &mut under_way[place];
+        for index in 0..in_flight.len() {
+            let (_, renewal) = &mut in_flight[index];
             if let Poll::Ready(outcome) = renewal.as_mut().poll(context) {
-                let (sent, _) = under_way.remove(place);
+                let (sent, _) = in_flight.remove(index);
                 return Poll::Ready((sent, outcome));
             }
         }

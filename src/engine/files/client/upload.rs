@@ -28,8 +28,9 @@ pub(super) struct Abandoned {
     has_task: bool,
 }
 
-/// How long an abandoned upload waits before it is discarded, and between attempts. By then, no
-/// request from before it was abandoned can still be applied.
+/// How long an abandoned upload waits before it is discarded, and between attempts to discard it. A
+/// request that uses the upload may still be in flight when the upload is abandoned, but can no
+/// longer be applied after this time.
 const DISCARD_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of abandoned uploads that are remembered. The cluster holds no more uploads
 /// than that.
@@ -38,20 +39,23 @@ const MAX_ABANDONED: usize = 1024;
 const MAX_CHUNKS: usize = 16;
 
 impl Client {
-    /// Whether to use large chunks for a content with `left` more bytes. The link must be fast, and
-    /// no disk may be short of space, because a large chunk can leave the end of a segment unused.
+    /// Returns whether to use large chunks for content with `left` more bytes. The link must be
+    /// fast, and no disk may be short of space, because a large chunk can leave the end of a
+    /// segment unused.
     pub(super) fn suits_large_chunks(&self, left: Option<u64>) -> bool {
         let requester = &self.shared.requester;
         requester.window().is_fast() && !requester.transport.is_short_of_space(left.unwrap_or(0))
     }
 
-    /// Sends a content to the cluster as an upload, several chunks at a time: first what is
-    /// `at_hand`, and then the `rest`. `command` returns the command that stages a chunk, given the
-    /// uuid of the upload and the offset of the chunk.
+    /// Sends content to the cluster as an upload, several chunks at a time.
+    ///
+    /// The content consists of `unsent`, which has already been read, followed by `rest`. `command`
+    /// returns the command that stages a chunk, given the UUID of the upload and the offset of the
+    /// chunk. `progress` is called with the number of bytes that the cluster has confirmed.
     pub(super) async fn send_chunks(
         &self,
         command: &dyn Fn(Uuid, u64) -> Command,
-        mut at_hand: Chunk,
+        mut unsent: Chunk,
         mut rest: Cutter<'_, impl Source>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Staged, ClientError> {
@@ -60,40 +64,45 @@ impl Client {
         // If this future is dropped, so is `content`, which then discards the upload.
         let mut content = Staged::in_cluster(self, upload, size.unwrap_or(0));
         // Whether any chunk may have reached the cluster.
-        let mut reached = false;
-        let mut under_way = VecDeque::with_capacity(MAX_CHUNKS);
+        let mut may_be_in_cluster = false;
+        // The tasks that send the unconfirmed chunks, oldest first.
+        let mut chunk_tasks = VecDeque::with_capacity(MAX_CHUNKS);
         // Receives the reason if a chunk gets no answer.
-        let lost = Rc::<Cell<_>>::default();
+        let chunk_failure = Rc::<Cell<_>>::default();
 
         // If the thread cannot spawn local tasks, this future runs the tasks of the chunks itself.
-        let own_tasks = (!self.spawns_locally()).then(LocalSet::new);
+        let own_tasks = if self.spawns_locally() { None } else { Some(LocalSet::new()) };
         let staging = async {
-            // `offset` counts the bytes that were sent, and `staged` those that were confirmed.
+            // The number of bytes that were sent, which is the offset of the next chunk.
             let mut offset = 0;
-            let mut staged = 0;
-            let mut ended = false;
-            // The tasks that send the parts of a chunk share its memory.
+            let mut confirmed_bytes = 0;
+            let mut has_source_ended = false;
+            // The memory reservation for `unsent`. If `unsent` is split into several chunks, their
+            // tasks share the reservation.
             let mut lease = rest.take_lease().map(Rc::new);
             loop {
-                // Without memory for another chunk, the upload waits for one of its own to be
-                // confirmed. It never waits for other uploads, which may be slow.
+                // Reserve memory to read more of the source. If there is none, the upload waits
+                // below until one of its own chunks is confirmed, which frees memory. It never
+                // waits for other uploads, which may be slow.
                 let mut lacks_memory = false;
                 let mut may_be_large = false;
-                if at_hand.len() == 0 {
+                if unsent.len() == 0 {
                     lease = None;
                     may_be_large = self.suits_large_chunks(rest.left());
-                    lacks_memory =
-                        !ended && !under_way.is_empty() && !rest.try_reserve(may_be_large);
+                    // With no chunk in flight, there is always memory for one ordinary chunk.
+                    if !has_source_ended && !chunk_tasks.is_empty() {
+                        lacks_memory = !rest.try_reserve(may_be_large);
+                    }
                 }
 
                 // Read more of the source, and check it against the announced size.
-                if at_hand.len() == 0 && !ended && !lacks_memory {
-                    at_hand = rest.next(may_be_large).await.map_err(ClientError::Source)?;
+                if unsent.len() == 0 && !has_source_ended && !lacks_memory {
+                    unsent = rest.next(may_be_large).await.map_err(ClientError::Source)?;
                     lease = rest.take_lease().map(Rc::new);
-                    ended = at_hand.len() == 0;
-                    let found = offset + at_hand.len() as u64;
+                    has_source_ended = unsent.len() == 0;
+                    let found = offset + unsent.len() as u64;
                     if let Some(size) = size
-                        && (found > size || (ended && found < size))
+                        && (found > size || (has_source_ended && found < size))
                     {
                         return Err(ClientError::SizeChanged { expected: size, found });
                     }
@@ -101,27 +110,27 @@ impl Client {
 
                 // Either wait for the oldest chunk in flight, or send another. A chunk is cut only
                 // when it can be sent, so that its size matches the current window.
-                let (length, window) = self.shared.requester.window().sizes(at_hand.len());
-                let in_flight = (offset - staged) as usize;
-                let is_full = under_way.len() == MAX_CHUNKS || in_flight + length > window;
-                if (ended || is_full || lacks_memory)
-                    && let Some(oldest) = under_way.pop_front()
-                {
-                    let outcome = joined(oldest).await;
-                    reached |= !matches!(outcome, Err(ClientError::NotDone(_)));
-                    staged += outcome?;
-                    progress(staged);
-                } else if ended {
+                let (length, window) = self.shared.requester.window().sizes(unsent.len());
+                let in_flight = (offset - confirmed_bytes) as usize;
+                let is_window_full = chunk_tasks.len() == MAX_CHUNKS || in_flight + length > window;
+                let must_wait = has_source_ended || is_window_full || lacks_memory;
+                if must_wait && let Some(oldest) = chunk_tasks.pop_front() {
+                    let outcome = wait_for_chunk(oldest).await;
+                    may_be_in_cluster |= !matches!(outcome, Err(ClientError::NotDone(_)));
+                    confirmed_bytes += outcome?;
+                    progress(confirmed_bytes);
+                } else if has_source_ended {
                     return Ok(offset);
                 } else {
-                    let client = Client { chunk_lost: Some(Rc::clone(&lost)), ..self.clone() };
+                    let client =
+                        Client { chunk_lost: Some(Rc::clone(&chunk_failure)), ..self.clone() };
                     let send = client.stage(
                         command(upload, offset),
-                        at_hand.split_to(length),
+                        unsent.split_to(length),
                         lease.clone(),
                     );
                     offset += length as u64;
-                    under_way.push_back(match &own_tasks {
+                    chunk_tasks.push_back(match &own_tasks {
                         Some(tasks) => tasks.spawn_local(send),
                         None => actix_rt::spawn(send),
                     });
@@ -129,19 +138,20 @@ impl Client {
             }
         };
 
-        // After a failure, wait for the remaining chunks, so that `reached` accounts for them too.
+        // After a failure, wait for the remaining chunks, so that `may_be_in_cluster` accounts for
+        // them too.
         let outcome = run_with_tasks(own_tasks.as_ref(), staging).await;
         if outcome.is_err() {
-            for chunk in under_way {
-                let sent = run_with_tasks(own_tasks.as_ref(), joined(chunk)).await;
-                reached |= !matches!(sent, Err(ClientError::NotDone(_)));
+            for task in chunk_tasks {
+                let chunk_outcome = run_with_tasks(own_tasks.as_ref(), wait_for_chunk(task)).await;
+                may_be_in_cluster |= !matches!(chunk_outcome, Err(ClientError::NotDone(_)));
             }
         }
 
         // Even if the outcome of a chunk is unknown, the change that needs the upload was never
         // requested, so it is certainly not done.
         let outcome = outcome.map_err(|error| match error {
-            ClientError::Unknown => ClientError::NotDone(match lost.get() {
+            ClientError::Unknown => ClientError::NotDone(match chunk_failure.get() {
                 Some(full @ NotDone::Refused { refusal: Refusal::DiskFull, .. }) => full,
                 _ => NotDone::UploadLost,
             }),
@@ -150,18 +160,19 @@ impl Client {
 
         // Discard a failed upload, which would otherwise take space on every server.
         match &outcome {
-            Err(ClientError::NotDone(_)) if reached => self.discard_in_background(upload),
-            Err(_) if reached => self.discard(upload).await,
+            Err(ClientError::NotDone(_)) if may_be_in_cluster => self.discard_in_background(upload),
+            Err(_) if may_be_in_cluster => self.discard(upload).await,
             _ => {}
         }
 
-        // Despite a failed upload, an earlier attempt with the same key may have an answer.
+        // Even if this upload has failed, an earlier attempt with the same idempotency key may have
+        // made the change. In that case, keep its answer, which committing `content` will return.
         match outcome {
             Ok(size) => content.size = size,
             Err(error) => {
                 content.upload = None;
-                let first = Box::pin(self.after_failed_upload(error)).await?;
-                content.first_answer = Some(Box::new(first));
+                let saved_answer = Box::pin(self.after_failed_upload(error)).await?;
+                content.first_answer = Some(Box::new(saved_answer));
             }
         }
         Ok(content)
@@ -206,7 +217,7 @@ impl Client {
     pub(super) fn ensure_discard_task(&self) {
         let mut abandoned = lock(&self.shared.session.abandoned);
         if !abandoned.uploads.is_empty() && !abandoned.has_task {
-            // If it cannot be started, the next request tries again.
+            // If the task cannot be started, the next request tries again.
             let task = |client: Client| discard_abandoned(Rc::downgrade(&client.shared));
             abandoned.has_task = self.spawn(task).is_ok();
         }
@@ -217,22 +228,25 @@ impl Client {
 async fn discard_abandoned(shared: Weak<Shared>) {
     while let Some(client) = shared.upgrade().map(Client::from_shared) {
         let clock = client.shared.requester.clock;
-        let first = {
+        let oldest = {
             let abandoned = &mut *lock(&client.shared.session.abandoned);
             abandoned.has_task = !abandoned.uploads.is_empty();
             abandoned.uploads.front().copied()
         };
-        let Some(first @ (since, upload)) = first else { return };
-        let waited = clock.now().since(since);
+        let Some((abandoned_at, upload)) = oldest else { return };
+
+        let waited = clock.now().since(abandoned_at);
         if waited < DISCARD_INTERVAL {
             // Do not keep the client alive while sleeping.
             drop(client);
             clock.sleep(DISCARD_INTERVAL - waited).await;
             continue;
         }
+
+        // Discard the upload. If that may have failed, queue it again.
         let discarded = client.request(Command::Discard { upload }, &[], None).await;
         let uploads = &mut lock(&client.shared.session.abandoned).uploads;
-        uploads.retain(|it| *it != first);
+        uploads.retain(|entry| *entry != (abandoned_at, upload));
         if is_unresolved(&discarded) {
             uploads.push_back((clock.now(), upload));
         }
@@ -261,11 +275,11 @@ async fn run_with_tasks<T>(tasks: Option<&LocalSet>, main: impl Future<Output = 
 }
 
 /// Waits for the task that sends a chunk. Returns the chunk's length.
-async fn joined(chunk: JoinHandle<Result<u64, ClientError>>) -> Result<u64, ClientError> {
-    chunk.await.unwrap_or(Err(ClientError::Unknown))
+async fn wait_for_chunk(task: JoinHandle<Result<u64, ClientError>>) -> Result<u64, ClientError> {
+    task.await.unwrap_or(Err(ClientError::Unknown))
 }
 
-/// Whether a change may not have been applied, and must be requested again.
+/// Returns whether a change may not have been applied, and must be requested again.
 fn is_unresolved(outcome: &Result<ClientResponse, ClientError>) -> bool {
     matches!(
         outcome,

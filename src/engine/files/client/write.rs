@@ -11,12 +11,13 @@ use super::{Client, ClientError, ClientExt, ClientResponse, Staged};
 use crate::files::client::staged::ClientStagedExt;
 
 impl Client {
-    /// Loads `size` bytes as a new file, which appears all at once or not at all. If there are more
-    /// than [`CHUNK_BYTES`], `progress` is called with the number of bytes that the cluster has.
+    /// Stores `size` bytes from `source` as a new file, which appears all at once or not at all. If
+    /// `size` exceeds [`CHUNK_BYTES`], `progress` is called with the number of bytes that the
+    /// cluster has confirmed so far.
     ///
     /// # Errors
-    /// Refused if the name is taken (unless `replace`) or a limit is exceeded; else as
-    /// [`ClientError`] says.
+    /// It is refused if a limit is exceeded, or if the name is taken and `replace` is `false`.
+    /// [`ClientError`] lists the other ways in which this can fail.
     pub async fn load(
         &self,
         name: &str,
@@ -104,13 +105,19 @@ impl Client {
             let data = read_small(&mut source, size).await.map_err(ClientError::Source)?;
             return Staged::inline(self, data, Some(size));
         }
-        let onto = match onto {
+
+        let onto_uuid = match onto {
             Some(file) => self.append_target(file, self.key.is_some()).await?,
             None => None,
         };
-        let chunk = |upload, offset| Command::Stage { upload, offset, onto };
-        self.send_chunks(&chunk, Chunk::default(), Cutter::eager(&mut source, size), &mut progress)
-            .await
+        let chunk_command = |upload, offset| Command::Stage { upload, offset, onto: onto_uuid };
+        self.send_chunks(
+            &chunk_command,
+            Chunk::default(),
+            Cutter::eager(&mut source, size),
+            &mut progress,
+        )
+        .await
     }
 }
 

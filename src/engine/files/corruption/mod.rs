@@ -1,6 +1,6 @@
 //! Finds out which files are corrupted on a disk that has lost chunks, and recovers the rest. This
-//! works on the disk of a server that is not running; a running one gets lost chunks from its peers
-//! (`server/repair/`).
+//! works on the disk of a server that is not running, as in a salvage. A running server gets lost
+//! chunks from its peers (`server/repair/`).
 //!
 //! The store is rebuilt in memory: the snapshot is restored without the lost chunks, and the log is
 //! replayed on top of it. A write is reported as *uncertain* if the lost data may have changed its
@@ -41,7 +41,7 @@ impl ChunkReader for WithLost {
 /// the chunks and entries that the disk has lost.
 ///
 /// # Errors
-/// If the outcome of the entries after the snapshot cannot be known without a lost chunk.
+/// Fails if a lost chunk is needed to know the outcome of the entries after the snapshot.
 pub fn find_corruption(
     storage: &dyn Storage,
     lost: &DiskLosses,
@@ -66,7 +66,8 @@ pub fn recover_files(
         store.apply_without_reply(meta.last_included.index.0, &close_session(*session));
     }
 
-    // Write the chunks of the new snapshot. `chunks` collects its top-level chunks.
+    // Write the chunks of the new snapshot. They form a tree, in which a list is a chunk that
+    // refers to other chunks. `chunks` collects the top level of that tree.
     let mut snapshot = restorable_snapshot(&store, storage.list_length())
         .expect("invariant: the file store has snapshots");
     let mut chunks = Vec::new();
@@ -83,6 +84,8 @@ pub fn recover_files(
         } else if !storage.has_chunk(&id)
             && let Some(write) = storage.keep_lost_chunk(id)
         {
+            // The chunk is lost, but corrupted content still refers to it. `keep_lost_chunk` makes
+            // it count as stored, so that the snapshot may include it.
             flush(storage, write, 0)?;
         }
         chunks.push(id);
@@ -91,7 +94,8 @@ pub fn recover_files(
     Ok(corruption)
 }
 
-/// Makes a chunk of this size durable, on a storage that writes in the calling thread.
+/// Makes the `write` of a chunk durable. The storage must write in the calling thread, so that the
+/// result is known at once. `bytes` is the size of the chunk, for the error if the disk is full.
 fn flush(storage: &mut dyn Storage, write: ChunkWrite, bytes: u64) -> Result<(), StorageError> {
     storage.sync(Time::default());
     let is_durable = storage.durable(Time::default())?.chunks >= write;
@@ -106,25 +110,29 @@ fn replay(
 ) -> Result<(FileStore, SnapshotMeta, Corruption), StorageError> {
     let snapshot = storage.snapshot().unwrap_or_default();
     let lost_entries = lost.entries;
-    let lost: BTreeSet<_> = lost.chunks.iter().copied().collect();
-    let (mut store, mut corruption, skipped) = restore(storage, &snapshot, &lost)?;
+    let lost_chunks: BTreeSet<_> = lost.chunks.iter().copied().collect();
+    let (mut store, mut corruption, last_skipped) = restore(storage, &snapshot, &lost_chunks)?;
     corruption.lost_entries = lost_entries.count;
 
-    // Apply the entries after the snapshot, and note those whose effect may depend on lost data.
+    // If uploads or parts are missing, choose a lost chunk to name in an error about them.
     let lacks_uploads =
         corruption.staged + corruption.missing_uploads + corruption.missing_parts > 0;
+    let lost_upload_chunk = if lacks_uploads { last_skipped } else { None };
+
+    // Apply the entries after the snapshot, and note those whose effect may depend on lost data.
     let mut meta = snapshot.meta;
-    let covered = meta.last_included.index;
-    let entries = storage.read(covered, Index(u64::MAX), u64::MAX);
-    for (index, entry) in (covered.next().0..).zip(entries.iter()) {
+    let snapshot_index = meta.last_included.index;
+    let entries = storage.read(snapshot_index, Index(u64::MAX), u64::MAX);
+    for (index, entry) in (snapshot_index.next().0..).zip(entries.iter()) {
         meta.last_included = Position::new(entry.term, Index(index));
         match &entry.payload {
             Payload::Command(command) => {
                 let description = store.describe(command);
-                // Fail if the command is refused only for lack of a lost chunk. It may have
-                // succeeded originally, and would be silently left out.
                 let refusal = Answer::decode(&store.apply(index, command)).err();
-                let lost_upload_chunk = if lacks_uploads { skipped } else { None };
+
+                // Fail if the command is refused for a missing upload or part, which may be due to
+                // a lost chunk. The command may have succeeded originally, and its write would then
+                // be silently left out.
                 if let Some(refusal) = &refusal
                     && let Some(chunk) = lost_chunk_behind(refusal, lost_upload_chunk)
                 {
@@ -132,8 +140,8 @@ fn replay(
                 }
 
                 let is_refused = refusal.is_some();
-                let follows_gap = lost_entries.first.is_some_and(|first| first.0 < index);
-                if follows_gap || depends_on_lost_chunk(&corruption, command, is_refused) {
+                let follows_lost_entry = lost_entries.first.is_some_and(|first| first.0 < index);
+                if follows_lost_entry || depends_on_lost_chunk(&corruption, command, is_refused) {
                     note_uncertain(&mut corruption, &store, index);
                     if is_refused {
                         corruption.uncertain_refusals.push(description);
@@ -148,20 +156,26 @@ fn replay(
         }
     }
 
-    // An entry that builds on lost bytes creates a placeholder, whose ID no stored chunk has.
-    let is_lost = |id: ChunkId| lost.contains(&id) || !storage.has_chunk(&id);
+    // Find the content that includes a lost chunk. An entry that builds on lost bytes creates a
+    // placeholder with an ID that no stored chunk has, so such IDs count as lost, too.
+    let is_lost = |id: ChunkId| lost_chunks.contains(&id) || !storage.has_chunk(&id);
     corruption.add_contents(&store, |hash| is_lost(ChunkId(hash.0)));
     Ok((store, meta, corruption))
 }
 
-/// Returns whether a lost chunk may have changed the effect of a command. With a lost idempotency
-/// key, the retry of a write is applied again. With a lost file, a copy or a whole batch is refused.
+/// Returns whether a lost chunk may have given a command another effect than it had originally.
 fn depends_on_lost_chunk(corruption: &Corruption, command: &Bytes, is_refused: bool) -> bool {
-    let has_key = || request_of(command).is_some_and(|it| it.key.is_some());
     // After one uncertain write, the state itself is uncertain, and so is every later write.
-    corruption.uncertain_writes > 0
-        || (corruption.may_lack_keys && has_key())
-        || (corruption.missing_files > 0 && is_refused)
+    if corruption.uncertain_writes > 0 {
+        return true;
+    }
+
+    // If its idempotency key is lost, the retry of a write is applied a second time.
+    let may_be_applied_twice = corruption.may_lack_keys
+        && request_of(command).is_some_and(|request| request.key.is_some());
+    // If a file is lost, a command that needs it, such as a copy or a whole batch, is refused.
+    let may_be_wrongly_refused = corruption.missing_files > 0 && is_refused;
+    may_be_applied_twice || may_be_wrongly_refused
 }
 
 /// Records that the entry which the store has just applied may have had a different effect
@@ -189,8 +203,8 @@ fn lost_chunk_behind(refusal: &Refusal, lost_upload_chunk: Option<ChunkId>) -> O
     }
 }
 
-/// Restores a snapshot, leaving out whatever only the `lost` chunks describe. Also returns the last
-/// chunk that was skipped for that reason.
+/// Restores a snapshot, leaving out the files and uploads whose records were in the `lost` chunks.
+/// Returns the store, a report of what is missing, and the last lost chunk that was skipped.
 fn restore(
     storage: &dyn Storage,
     snapshot: &Snapshot,
@@ -211,7 +225,9 @@ fn restore(
     let mut walk = ChunkWalk::new(snapshot.chunks.clone());
     while let Some(id) = walk.next_leaf(storage) {
         let hash = ContentHash(id.0);
-        // The walk returns a list only if it cannot read that list.
+        // A chunk of file content need not be fed, because the store reads it on demand. `skip`
+        // returns whether this is such a chunk. A list cannot be skipped: the walk normally returns
+        // the chunks in a list, and returns the list itself only if it cannot be read.
         if !is_list(&id) && restore.skip(hash).map_err(invalid)? {
             continue;
         }
