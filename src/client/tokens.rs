@@ -52,9 +52,13 @@ impl Client {
         self.on_all_servers(self.call_recent_route(request), Some(name)).await?.without_content()
     }
 
-    /// Makes a change to the tokens, and has all members confirm it. Asking a server to list the
-    /// tokens makes it load them from the leader. After the change, no server should have a token
-    /// with the `revoked` name.
+    /// Awaits `change`, a request that changes the tokens, and then makes the change take effect
+    /// on every member. Returns the result of `change`.
+    ///
+    /// A server reloads the tokens from the leader whenever it is asked to list them, so this
+    /// method asks each member for the list. It logs a warning for each member that cannot be
+    /// asked. If the change revokes a token, `revoked` is the token's name, and a member that
+    /// still lists that name also causes a warning.
     pub(super) async fn on_all_servers<T>(
         &self,
         change: impl Future<Output = Result<T, Error>>,
@@ -63,12 +67,12 @@ impl Client {
         // The members are looked up first, because the change may revoke the token of this client.
         let members = match self.roster().await {
             Ok(roster) => {
-                let unasked = roster
+                let members_without_endpoint = roster
                     .status
                     .members
                     .iter()
-                    .filter(|it| roster.endpoints.iter().all(|(id, _)| *id != it.id));
-                for server in unasked {
+                    .filter(|member| roster.endpoints.iter().all(|(id, _)| *id != member.id));
+                for server in members_without_endpoint {
                     log::warn!(
                         "cannot confirm that S{} has applied the token change: server is not among \
                          the endpoints",
@@ -77,18 +81,19 @@ impl Client {
                 }
                 self.of_members(&roster)
             }
+            // The token may not look up the members, so use the configured endpoints instead.
             Err(error) if error.code() == "forbidden" => self.clone(),
             Err(error) => return Err(error),
         };
 
-        let done = change.await?;
+        let outcome = change.await?;
 
         // Have each member load the change. `unauthorized` is expected if this client has revoked
         // its own token.
-        let list = |endpoint| async move {
+        let list_tokens = |endpoint| async move {
             self.call_once(&endpoint, Request::get(TOKENS)).await?.json::<TokenList>()
         };
-        for (endpoint, listed) in members.ask_all(list).await {
+        for (endpoint, listed) in members.ask_all(list_tokens).await {
             match listed {
                 Ok(listed) if listed.tokens.iter().any(|token| Some(&*token.name) == revoked) => {
                     log::warn!(
@@ -105,20 +110,21 @@ impl Client {
                 _ => {}
             }
         }
-        Ok(done)
+        Ok(outcome)
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] that are internal to jangada's crates, and not part of the public API.
 #[easy_ext::ext(ClientScopeExt)]
 pub impl Client {
-    /// Returns the prefixes of this client's token, or none if it may use all names.
+    /// Returns the name prefixes to which this client's token is restricted. The list is empty if
+    /// the token may use all names.
     async fn scope(&self) -> Result<Vec<String>, Error> {
         Ok(self.overview().await?.map(|it| it.prefixes).unwrap_or_default())
     }
 
-    /// Returns what a server tells of itself and of this client's token, unless the server is too old
-    /// or the token may not read.
+    /// Returns a server's description of itself and of this client's token. Returns `None` if the
+    /// server is too old to have the route, or if the token may not read.
     async fn overview(&self) -> Result<Option<Overview>, Error> {
         let answer = if_available(self.call(Request::get("/v1/overview")).await)?;
         answer.map(|it| it.json()).transpose()

@@ -30,8 +30,9 @@ impl Client {
         self.send_begin(name, size, attributes, None).await
     }
 
-    /// Begins an upload whose ID contains `mark`, by which a later attempt can recognize it. An
-    /// older server gets an unmarked upload instead.
+    /// Begins an upload whose ID has the number `mark` embedded in it. After an interruption, the
+    /// client recognizes its own upload by that number. If the server is too old for marks, begins
+    /// an ordinary upload instead.
     pub(super) async fn begin_marked(
         &self,
         name: &str,
@@ -43,7 +44,7 @@ impl Client {
             Err(error) if error.code() == "needs_upgrade" => {
                 self.begin_upload(name, Some(size), attributes).await
             }
-            begun => begun,
+            result => result,
         }
     }
 
@@ -80,6 +81,8 @@ impl Client {
         meter.report(progress, self.send_part(upload, number, at, None, content, &meter)).await
     }
 
+    /// Sends a part as `put_part` does, with an optional S3 `checksum`, and counts the sent bytes
+    /// in `meter`.
     pub(super) async fn send_part(
         &self,
         upload: &Upload,
@@ -89,14 +92,18 @@ impl Client {
         content: &Content,
         meter: &Meter,
     ) -> Result<Part, Error> {
-        let place = [
+        let parameters = [
             ("part", Some(number.to_string())),
             ("at", Some(at.to_string())),
             ("s3_checksum", checksum),
         ];
-        let request = self.change_request(Method::PUT, with_query(&target(upload)?, &place));
+        let request =
+            self.change_request(Method::PUT, with_query(&upload_path(upload)?, &parameters));
         let request = request.content(&content.pinned().await?, meter);
         let answer = self.call_recent_route(request).await.map_err(Content::explain)?;
+
+        // Check that the server has stored exactly the bytes that were sent. `answer.sent` is the
+        // hash of the request body.
         let part: Part = answer.json()?;
         if part.number != number || part.hash != answer.sent.to_string() {
             return Err(content.differs_from(&upload.name));
@@ -104,9 +111,9 @@ impl Client {
         Ok(part)
     }
 
-    /// The parts that an upload has, by number.
+    /// Returns the parts that an upload has received, sorted by number.
     pub async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, Error> {
-        Ok(self.call_recent_route(Request::get(target(upload)?)).await?.json::<Parts>()?.parts)
+        Ok(self.call_recent_route(Request::get(upload_path(upload)?)).await?.json::<Parts>()?.parts)
     }
 
     /// Assembles the file from `parts`, which must be sorted by number, and discards all other
@@ -121,7 +128,10 @@ impl Client {
         parts: Vec<Part>,
         precondition: Precondition,
     ) -> Result<FileInfo, Error> {
-        let request = self.create_request(Method::POST, &target(upload)?, precondition)?;
+        let request = self.create_request(Method::POST, &upload_path(upload)?, precondition)?;
+
+        // The server verifies the stored parts before it responds. Record their total size, so
+        // that the request allows time for that.
         let size = parts.iter().fold(0, |sum, part| part.size.saturating_add(sum));
         request.reused_bytes.store(size, Ordering::Relaxed);
 
@@ -133,27 +143,28 @@ impl Client {
 
     /// Ends an upload, and frees the space of its parts.
     pub async fn abort_upload(&self, upload: &Upload) -> Result<(), Error> {
-        self.call_recent_route(self.change_request(Method::DELETE, target(upload)?))
+        self.call_recent_route(self.change_request(Method::DELETE, upload_path(upload)?))
             .await?
             .without_content()
     }
 
-    /// The unfinished uploads whose names begin with `prefix`, including those begun through S3.
+    /// Returns the unfinished uploads whose names begin with `prefix`, including those begun
+    /// through S3.
     pub async fn uploads(&self, prefix: &str) -> Result<Vec<Upload>, Error> {
         let mut all = Vec::<Upload>::new();
         loop {
-            let last = all.last().map(|last| (last.name.clone(), last.id));
+            let cursor = all.last().map(|last| (last.name.clone(), last.id));
             let parameters = [
                 ("prefix", Some(prefix.to_owned())),
-                ("after", last.as_ref().map(|(name, _)| name.clone())),
-                ("after_id", last.as_ref().map(|(_, id)| id.to_string())),
+                ("after", cursor.as_ref().map(|(name, _)| name.clone())),
+                ("after_id", cursor.as_ref().map(|(_, id)| id.to_string())),
             ];
             let answer =
                 self.call_recent_route(Request::get(with_query(UPLOADS, &parameters))).await?;
             let UploadPage { uploads, more } = answer.json()?;
 
             // A page that does not advance the cursor would make this loop endless.
-            if more && uploads.last().map(|it| (it.name.clone(), it.id)) <= last {
+            if more && uploads.last().map(|it| (it.name.clone(), it.id)) <= cursor {
                 return Err(answer
                     .invalid("its list of uploads does not advance from one page to the next"));
             }
@@ -165,6 +176,7 @@ impl Client {
     }
 }
 
-fn target(upload: &Upload) -> Result<String, Error> {
+/// Returns the URL path of an upload, which contains its ID and the file's name.
+fn upload_path(upload: &Upload) -> Result<String, Error> {
     Ok(format!("{UPLOAD}{}/{}", upload.id, encode_path(valid_name(&upload.name)?)))
 }

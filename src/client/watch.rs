@@ -30,23 +30,33 @@ pub struct Watch<'a> {
     prefix: String,
     /// The response that is being read, or `None` while disconnected.
     answer: Option<Answer>,
-    /// A server has accepted this watch before.
-    begun: bool,
+    /// Whether a server has accepted this watch before, so that a new request is a reconnection.
+    has_connected: bool,
     events: EventParser,
-    /// All changes up to this index were returned.
+    /// The log index up to which all changes have been returned.
     pub(super) last_index: u64,
-    /// The log index of a partly returned entry, and how many of its changes were returned. `(0,
-    /// 0)` between entries.
-    part: (u64, usize),
-    /// The value of `part` when the connection broke. These changes are skipped after reconnecting.
-    skip: (u64, usize),
+    /// The changes that have been returned from an entry that has more changes to come. The count
+    /// is 0 between entries.
+    returned: EntryProgress,
+    /// The changes that the server will send again after a reconnection, and that must be skipped.
+    /// It starts as a copy of `returned`, and counts down.
+    to_skip: EntryProgress,
+    /// The author of the change that was returned last.
     author: Option<Author>,
+}
+
+/// A number of changes that all belong to one log entry.
+#[derive(Clone, Copy, Default)]
+struct EntryProgress {
+    /// The log index of the entry.
+    index: u64,
+    count: usize,
 }
 
 #[derive(Debug)]
 pub(super) enum WatchEvent {
     Change(Box<Change>),
-    /// There are no further changes up to `last_index`.
+    /// The watch's `last_index` may have advanced, but there is no change to report.
     Progress,
 }
 
@@ -63,22 +73,26 @@ struct ServerSentEvent {
     data: String,
 }
 
-/// The event of a server that no longer has the next changes.
+/// The data of a `gone` event, which a server sends if it no longer retains the next changes.
 #[derive(Deserialize)]
 struct Gone {
     first: u64,
 }
 
 /// How long a server may send nothing: three times the interval of its keep-alive messages.
-const SILENCE: Duration = Duration::from_secs(30);
-/// The pause before reconnecting after a response has ended. There may be no other server to try.
-const PAUSE: Duration = Duration::from_millis(50);
-const MAX_EVENT: usize = 1 << 20;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause before reconnecting after a response has ended. It prevents a busy loop if there is
+/// no other server to try.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+/// The watch disconnects if it has buffered this many bytes without finding the end of an event.
+const MAX_EVENT_BYTES: usize = 1 << 20;
 
 impl Client {
     /// Watches changes of files whose names begin with `prefix`: those after the log index `from`,
     /// or from now on.
     pub async fn watch<'a>(&self, from: Option<u64>, prefix: &str) -> Result<Watch<'a>, Error> {
+        // Log indexes are meaningful only within one cluster, so use a client that rejects
+        // responses with a different bootstrap ID.
         let client = self.in_one_cluster();
         let last_index = match from {
             Some(from) => from,
@@ -93,11 +107,11 @@ impl Client {
             lifetime: PhantomData,
             prefix: prefix.to_owned(),
             answer: None,
-            begun: false,
+            has_connected: false,
             events: EventParser::default(),
             last_index,
-            part: (0, 0),
-            skip: (0, 0),
+            returned: EntryProgress::default(),
+            to_skip: EntryProgress::default(),
             author: None,
         })
     }
@@ -119,33 +133,38 @@ impl Watch<'_> {
         }
     }
 
-    /// The bootstrap ID, once a server has answered. A cluster that an older
-    /// release has bootstrapped has none. Save it with a log index, for [`Client::of_founding`].
+    /// Returns the cluster's bootstrap ID. To resume the watch later, save the ID together with
+    /// the log index, and pass it to [`Client::of_founding`].
+    ///
+    /// Returns `None` until a server has answered, or if an older release has bootstrapped the
+    /// cluster.
     pub fn founding(&self) -> Option<Uuid> {
         self.client.founding()
     }
 
-    /// The author of the change that [`next`](Self::next) returned last, if known.
+    /// Returns the author of the change that [`next`](Self::next) returned last, if known.
     pub fn author(&self) -> Option<&Author> {
         self.author.as_ref()
     }
 
-    /// Whether the latest change's log entry has more changes. A new watch from that index would
-    /// miss them, so this is not a safe position to save.
+    /// Returns whether the log entry of the latest change has more changes to come. If so, do not
+    /// save the change's index as a position: a new watch from that index would miss the rest.
     pub fn is_within_entry(&self) -> bool {
-        self.part.1 > 0
+        self.returned.count > 0
     }
 
-    /// Waits for the next event. If a server no longer has the next changes, tries the others.
+    /// Waits for the next event. If a server no longer has the next changes, or belongs to another
+    /// cluster, tries each of the other servers before it returns the error.
     pub(super) async fn next_event(&mut self) -> Result<WatchEvent, Error> {
-        let mut others = self.client.endpoints().len() - 1;
+        let mut untried_servers = self.client.endpoints().len() - 1;
         loop {
             match self.receive().await {
                 Err(error)
-                    if others > 0 && (error.is_history_gone() || error.code() == OTHER_CLUSTER) =>
+                    if untried_servers > 0
+                        && (error.is_history_gone() || error.code() == OTHER_CLUSTER) =>
                 {
                     log::debug!("{error}; trying another server");
-                    others -= 1;
+                    untried_servers -= 1;
                     self.answer = None;
                     self.client.skip_server();
                 }
@@ -154,7 +173,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Waits for the next event from the current server.
+    /// Waits for the next event. Connects if necessary, and reconnects to the next server whenever
+    /// the response ends or fails.
     async fn receive(&mut self) -> Result<WatchEvent, Error> {
         loop {
             while let Some(event) = self.events.next() {
@@ -167,21 +187,22 @@ impl Watch<'_> {
             // entry that were already returned will be skipped.
             let answer = match &mut self.answer {
                 Some(answer) => answer,
-                none => {
+                disconnected => {
                     let from = Some(self.last_index.to_string());
                     let prefix = Some(self.prefix.clone()).filter(|prefix| !prefix.is_empty());
                     let target = with_query("/v1/watch", &[("from", from), ("prefix", prefix)]);
-                    let request = Request::read(Media::Events, target).continuing(self.begun);
+                    let request =
+                        Request::read(Media::Events, target).continuing(self.has_connected);
                     let answer = self.client.call(request).await?;
-                    self.begun = true;
-                    self.skip = self.part;
+                    self.has_connected = true;
+                    self.to_skip = self.returned;
                     self.events = EventParser::default();
-                    none.insert(answer)
+                    disconnected.insert(answer)
                 }
             };
 
-            match answer.chunk(SILENCE).await {
-                Ok(Some(bytes)) if self.events.buffer.len() < MAX_EVENT => {
+            match answer.chunk(IDLE_TIMEOUT).await {
+                Ok(Some(bytes)) if self.events.buffer.len() < MAX_EVENT_BYTES => {
                     self.events.buffer.extend_from_slice(&bytes);
                 }
                 Ok(_) => {
@@ -189,7 +210,7 @@ impl Watch<'_> {
                     // event.
                     self.answer = None;
                     self.client.skip_server();
-                    sleep(PAUSE).await;
+                    sleep(RECONNECT_DELAY).await;
                 }
                 Err(reason) => {
                     log::debug!(
@@ -197,11 +218,12 @@ impl Watch<'_> {
                         answer.endpoint,
                         self.last_index
                     );
-                    // The server may hang, so move to the next one now. Otherwise a caller that
-                    // waits only briefly each time would never get past it.
+                    // The server may hang, so move to the next server now. A new request to a hung
+                    // server would fail over only after a timeout, and a caller that cancels
+                    // `next` sooner than that would retry the same server forever.
                     self.answer = None;
                     self.client.skip_server();
-                    sleep(PAUSE).await;
+                    sleep(RECONNECT_DELAY).await;
                 }
             }
         }
@@ -232,30 +254,30 @@ impl Watch<'_> {
         let AttributedChange { change, author } = serde_json::from_str(&event.data)
             .map_err(|error| parse_error(error.to_string(), &self.answer))?;
 
-        // Skip the changes that were returned before the connection broke. All changes of an entry
-        // have the same index, and only the last of them has an id.
-        let (skip_index, skip_count) = self.skip;
-        if skip_index == change.index && skip_count > 0 {
-            self.skip.1 -= 1;
+        // Skip the changes that were returned before the connection broke.
+        if self.to_skip.index == change.index && self.to_skip.count > 0 {
+            self.to_skip.count -= 1;
             return Ok(None);
         }
 
-        let (part_index, part_count) = self.part;
-        self.part = match event.id {
+        // Advance the position. All changes of an entry have the same index, and only the last of
+        // them has an event ID, so an ID means that the entry is complete.
+        match event.id {
             Some(id) => {
                 self.last_index = self.last_index.max(id);
-                (0, 0)
+                self.returned = EntryProgress::default();
             }
-            None if part_index == change.index => (change.index, part_count + 1),
-            None => (change.index, 1),
-        };
+            None if self.returned.index == change.index => self.returned.count += 1,
+            None => self.returned = EntryProgress { index: change.index, count: 1 },
+        }
         self.author = author;
         Ok(Some(WatchEvent::Change(Box::new(change))))
     }
 }
 
 impl EventParser {
-    /// Returns the next complete event.
+    /// Removes the next event from the buffer. Returns `None` if the blank line that ends the event
+    /// has not arrived yet.
     fn next(&mut self) -> Option<ServerSentEvent> {
         let end = self.buffer.windows(2).position(|pair| pair == b"\n\n")?;
         let text = self.buffer.split_to(end + 2);

@@ -21,8 +21,8 @@ use crate::virtual_session::transcript::Transcript;
 /// The limit on the virtual time of one submission, in seconds, including all reruns.
 const MAX_SECONDS: u64 = 20 * 60;
 
-/// Grades a submission. The verdict is that of its first `check` that passes, or else that of its
-/// final state.
+/// Grades a submission. Returns the result of the first `check` in it that passes. If none passes,
+/// returns the result of checking the final state.
 ///
 /// # Errors
 /// A message that says why the submission cannot be graded.
@@ -35,7 +35,8 @@ pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
     Ok(attempt.and_then(|it| it.verdict().cloned()).expect("invariant: it has been checked"))
 }
 
-/// Returns the work of a student as `save` would have written it.
+/// Converts a submission into the scenario that the command `save` would have written at the
+/// student's prompt. A submission that is already a plain scenario is returned unchanged.
 ///
 /// # Errors
 /// A message that says why the submission is not valid.
@@ -57,42 +58,54 @@ pub fn as_saved(lesson: &Lesson, text: &str) -> Result<String, String> {
 pub fn doubts_about(lesson: &Lesson) -> Vec<String> {
     let unknown =
         lesson.allowed.iter().filter(|word| jangada_script::internal::help_for(word).is_err());
-    let mut doubts: Vec<_> =
+    let mut warnings: Vec<_> =
         unknown.map(|it| format!("it allows `{it}`, which is not a command")).collect();
     if grade(lesson, "").is_ok_and(|verdict| verdict.passed) {
-        doubts.push("it passes without a move".to_owned());
+        warnings.push("it passes without a move".to_owned());
     }
-    if !lesson.solution.is_empty() {
-        let unmet = |(line, found): (String, Option<String>)| Some(format!("{line}: {}", found?));
-        let solution = lesson.solution.join("\n");
-        // A student's refused line is skipped, but the author's solution must have none.
-        let graded = lesson.read(&solution).and_then(|work| match work.mistake {
-            Some(mistake) => Err(mistake),
-            None => grade(lesson, &solution),
-        });
-        let why = match graded {
-            Ok(verdict) => verdict.goals.into_iter().find_map(unmet),
-            Err(error) => Some(error),
-        };
-        if let Some(why) = why {
-            doubts.push(format!("its solution does not pass: {why}"));
+    if !lesson.solution.is_empty()
+        && let Err(why) = check_solution(lesson)
+    {
+        warnings.push(format!("its solution does not pass: {why}"));
+    }
+    warnings
+        .into_iter()
+        .map(|warning| format!("check the lesson `{}`: {warning}", lesson.name))
+        .collect()
+}
+
+/// Grades the lesson's own solution. Fails with the reason if the solution does not pass.
+fn check_solution(lesson: &Lesson) -> Result<(), String> {
+    let solution = lesson.solution.join("\n");
+
+    // `grade` tolerates lines that the prompt would reject, but a solution must not have any.
+    if let Some(mistake) = lesson.read(&solution)?.mistake {
+        return Err(mistake);
+    }
+
+    // A goal that is not met comes with a description of what was found instead.
+    for (line, found) in grade(lesson, &solution)?.goals {
+        if let Some(found) = found {
+            return Err(format!("{line}: {found}"));
         }
     }
-    doubts.into_iter().map(|doubt| format!("check the lesson `{}`: {doubt}", lesson.name)).collect()
+    Ok(())
 }
 
 /// Runs the lines of a student's work. Returns the session after the first `check` that passes, or
 /// else after the last line.
 fn replay(lesson: &Lesson, work: Work) -> Result<Session, String> {
-    // Start an attempt at the lesson. `spend` charges simulated seconds to the submission, and
-    // returns whether it has exceeded the limit.
-    let seconds = Rc::new(Cell::new(0));
-    let spend = move |more: u64| {
-        seconds.set(seconds.get() + more);
-        seconds.get() > MAX_SECONDS
+    // `charge` adds simulated seconds to the submission's total, and returns whether the total
+    // exceeds the limit. The session calls it for every simulated second, through the transcript.
+    let total_seconds = Rc::new(Cell::new(0));
+    let charge = move |seconds: u64| {
+        total_seconds.set(total_seconds.get() + seconds);
+        total_seconds.get() > MAX_SECONDS
     };
-    let tick = spend.clone();
-    let transcript = Rc::new(Transcript::new(move || tick(1)));
+    let charge_from_session = charge.clone();
+    let transcript = Rc::new(Transcript::new(move || charge_from_session(1)));
+
+    // Start an attempt at the lesson.
     let timeline = Timeline::new(&Scenario::default(), Path::new(""));
     let mut session = Session::transcribed(timeline, transcript).map_err(|it| it.to_string())?;
     let attempt = Attempt::begin(lesson.clone(), &mut session.debugger);
@@ -107,18 +120,22 @@ fn replay(lesson: &Lesson, work: Work) -> Result<Session, String> {
             _ => line,
         };
 
-        let before = session.debugger.now();
+        let time_before_line = session.debugger.now();
         // As at the prompt, a line that fails does not end the attempt.
         let _ = session.carry_out(line).map_err(|it| it.to_string())?;
         if has_passed(&session) {
             return Ok(session);
         }
 
-        // A line that reruns the scenario is charged for all the time up to this point.
-        let replays =
+        // Some lines rerun the scenario from its start: `check`, `fix` (or `mend`), and a rewind,
+        // which leaves the debugger with recorded steps ahead of it. Charge such a line for the
+        // whole rerun.
+        let is_rerun =
             line == "check" || line == "fix" || line == "mend" || session.debugger.has_future();
-        let rerun_seconds = if replays { before.since(Time::default()).as_secs() } else { 0 };
-        if spend(rerun_seconds) {
+        let rerun_seconds =
+            if is_rerun { time_before_line.since(Time::default()).as_secs() } else { 0 };
+        let is_over_limit = charge(rerun_seconds);
+        if is_over_limit {
             return Err(format!(
                 "the submission takes more than {} min of simulated time, including the reruns \
                  for `check`, `fix` and `rewind`: shorten it",
@@ -127,7 +144,8 @@ fn replay(lesson: &Lesson, work: Work) -> Result<Session, String> {
         }
     }
 
-    // Check the final state. A line that was not accepted matters only if that check fails.
+    // Check the final state. `work.mistake` is the error of the first line that the prompt would
+    // have rejected. Report that error only if the submission does not pass without the line.
     let checked = session.carry_out("check").map_err(|it| it.to_string())?;
     if let Some(mistake) = work.mistake
         && !has_passed(&session)

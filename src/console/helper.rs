@@ -14,10 +14,12 @@ use rustyline::{Context, Helper};
 
 use super::paint::{Color, Paint};
 
-/// The names in the cluster to complete from, kept up to date by the session.
+/// The names that tab completion offers, such as those of servers and files. The session keeps them
+/// up to date, and the line editor reads them on its own thread.
 #[derive(Clone, Default)]
 pub(crate) struct SharedContext(Arc<Mutex<CompletionContext>>);
 
+/// Implements rustyline's traits for completion, hints and highlighting.
 pub(crate) struct LineHelper {
     context: SharedContext,
     paint: Paint,
@@ -28,7 +30,7 @@ pub(crate) struct LineHelper {
 pub(crate) struct UsageHint {
     /// What is shown after the cursor.
     shown: String,
-    /// How many bytes of it the right arrow key inserts.
+    /// How many bytes of `shown` the right arrow key inserts.
     insertable: usize,
 }
 
@@ -68,17 +70,20 @@ impl LineHelper {
     }
 }
 
-/// Whether a space should follow a completed word. A list of servers or a directory gets none,
-/// because the user may want to continue it.
+/// Returns whether a space should follow a completed word. A directory, or a list of servers such
+/// as `1,2`, gets no space, because the user may want to continue it.
 fn is_finished(word: &str) -> bool {
-    let list = word.bytes().all(|byte| byte.is_ascii_digit() || byte == b',');
-    !list && !word.ends_with('/')
+    let is_server_list = word.bytes().all(|byte| byte.is_ascii_digit() || byte == b',');
+    !is_server_list && !word.ends_with('/')
 }
 
 /// Returns the host paths that start with `partial`, quoted where necessary.
 fn paths(partial: &str) -> Vec<Pair> {
-    let begun = partial.trim_start_matches(['"', '\'']);
-    let (directory, name) = begun.rfind('/').map_or(("", begun), |at| begun.split_at(at + 1));
+    let unquoted = partial.trim_start_matches(['"', '\'']);
+    let (directory, name_prefix) = match unquoted.rfind('/') {
+        Some(slash) => unquoted.split_at(slash + 1),
+        None => ("", unquoted),
+    };
     let Ok(entries) = fs::read_dir(if directory.is_empty() { "." } else { directory }) else {
         return Vec::new();
     };
@@ -87,12 +92,13 @@ fn paths(partial: &str) -> Vec<Pair> {
         .flatten()
         .filter_map(|entry| {
             let found = entry.file_name().into_string().ok()?;
-            let hidden = found.starts_with('.') && !name.starts_with('.');
-            if hidden || !found.starts_with(name) {
+            let is_hidden = found.starts_with('.') && !name_prefix.starts_with('.');
+            if is_hidden || !found.starts_with(name_prefix) {
                 return None;
             }
-            // Follows links, as opening the file will.
-            let is_directory = fs::metadata(entry.path()).is_ok_and(|about| about.is_dir());
+
+            // Use `fs::metadata`, because it follows symbolic links, as opening the file will.
+            let is_directory = fs::metadata(entry.path()).is_ok_and(|metadata| metadata.is_dir());
             let slash = if is_directory { "/" } else { "" };
             let mut replacement = MaybeQuoted(&format!("{directory}{found}{slash}")).to_string();
             if is_directory && replacement.ends_with('"') {
@@ -105,24 +111,31 @@ fn paths(partial: &str) -> Vec<Pair> {
         .take(MAX_PATHS)
         .collect();
 
-    pairs.sort_by(|one, other| one.display.cmp(&other.display));
+    pairs.sort_by(|a, b| a.display.cmp(&b.display));
     pairs
 }
 
-/// Returns the rest of the keyword that is being typed, if only one matches, and its usage.
+/// Returns the hint to show at the end of `line`. After a blank, the hint is the arguments that the
+/// command still takes. Within the first word, it is the rest of the command's name, followed by
+/// the arguments. `candidates` are the possible completions of the word that is being typed.
 fn usage(line: &str, candidates: &[String]) -> Option<UsageHint> {
     let blank = |c| c == ' ' || c == '\t';
     let line = line.trim_start_matches(blank);
     let typed: Vec<&str> = line.split(blank).filter(|word| !word.is_empty()).collect();
     let (first, arguments) = typed.split_first()?;
+
     if line.ends_with(blank) {
         let shown = remaining_usage(jangada_script::internal::usage(first)?, arguments.len())?;
         return Some(UsageHint { shown, insertable: 0 });
     }
+
     // Within a word, give a hint only for the command itself, and only if it is unambiguous.
-    let ([], [only]) = (arguments, candidates) else { return None };
-    let ending = only.strip_prefix(first)?;
-    let next = jangada_script::internal::usage(only).and_then(|usage| remaining_usage(usage, 0));
+    if !arguments.is_empty() {
+        return None;
+    }
+    let [command] = candidates else { return None };
+    let ending = command.strip_prefix(first)?;
+    let next = jangada_script::internal::usage(command).and_then(|usage| remaining_usage(usage, 0));
     let shown = match next {
         Some(next) => format!("{ending} {next}"),
         None => ending.to_owned(),
@@ -137,8 +150,9 @@ fn remaining_usage(usage: &str, arguments: usize) -> Option<String> {
     if arguments > 0 && usage.contains("]|") {
         return None;
     }
-    let rest: Vec<&str> = usage.split(' ').skip(1 + arguments).collect();
-    let mut rest = rest.join(" ");
+
+    let words: Vec<&str> = usage.split(' ').skip(1 + arguments).collect();
+    let mut rest = words.join(" ");
     // Remove a closing bracket whose opening bracket was in the skipped part.
     if let Some(closed) = rest.find(']')
         && rest.find('[').is_none_or(|opened| closed < opened)
@@ -156,6 +170,8 @@ fn highlighted(line: &str, paint: Paint) -> String {
     if word.starts_with('#') {
         return paint.paint(Color::Grey, line);
     }
+
+    // A known command is cyan. An unknown word turns red only once the user has typed past it.
     let word = match jangada_script::internal::usage(word) {
         Some(_) => paint.paint(Color::Cyan, word),
         None if !rest.is_empty() => paint.paint(Color::Red, word),
@@ -181,11 +197,12 @@ impl Hinter for LineHelper {
     type Hint = UsageHint;
 
     fn hint(&self, line: &str, cursor: usize, _: &Context<'_>) -> Option<UsageHint> {
-        // Without colours, a hint would look as if it had been typed.
+        // Show a hint only at the end of the line, and only with colours. Without colours, the
+        // hint would look as if it had been typed.
         if cursor < line.len() || !self.paint.is_on() {
             return None;
         }
-        // Host directories are read only for Tab, not at every key.
+        // This runs at every key press, so avoid `self.candidates`, which reads host directories.
         usage(line, &self.context.complete(line, cursor).candidates)
     }
 }

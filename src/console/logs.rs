@@ -26,15 +26,18 @@ pub(crate) enum RowKind {
     Note,
 }
 
-/// The mark of a conflicting entry, which stands in place of the index.
+/// The mark of a conflicting entry. It is shown instead of the index.
 const CONFLICT: &str = "!";
 /// The mark of an uncommitted entry, which follows the term.
 const UNCOMMITTED: &str = "?";
-/// This mark and the following ones stand in place of the term.
+/// Shown instead of the term if the server has the entry only in its snapshot.
 const SNAPSHOT: &str = "s";
+/// Shown instead of the term if the server's log ends before the entry.
 const MISSING: &str = "-";
+/// Shown instead of the term if the server has lost its whole log.
 const LOST: &str = "x";
 
+/// Each mark, with its explanation in the legend.
 const MARKS: [(&str, &str); 5] = [
     (CONFLICT, "conflict"),
     (UNCOMMITTED, "not known to be committed"),
@@ -53,12 +56,14 @@ struct Row<'a> {
     command: &'a str,
 }
 
-/// Returns the table of the entries after `after`, with a legend of its marks below.
+/// Formats the entries above the index `after` as a table, with a legend of its marks below.
+/// Returns each line with its kind, by which the caller colours it.
 pub(crate) fn table(after: Index, logs: &[Log]) -> Vec<(RowKind, String)> {
     let rows = rows(after, logs);
     if rows.is_empty() {
         return vec![(RowKind::Note, "no server has an entry".to_owned())];
     }
+
     let ids: Vec<_> = logs.iter().map(|(server, _)| server.id.to_string()).collect();
     let mut columns = vec![Column::right("index")];
     columns.extend(ids.iter().map(|id| Column::left(id)));
@@ -66,6 +71,8 @@ pub(crate) fn table(after: Index, logs: &[Log]) -> Vec<(RowKind, String)> {
     let lines = table::lines(&columns, rows.iter().map(Row::all_cells));
     let kinds = once(RowKind::Titles).chain(rows.iter().map(|row| row.kind));
     let mut table: Vec<(RowKind, String)> = kinds.zip(lines).collect();
+
+    // Below the titles, say how many entries are left out. Put the legend at the end.
     if after > Index(0) {
         table.insert(1, (RowKind::Note, format!("  ... {after} before these")));
     }
@@ -86,7 +93,7 @@ fn marks(rows: &[Row<'_>]) -> String {
 }
 
 impl Row<'_> {
-    /// The text for the column `index`.
+    /// Returns the text for the column `index`.
     fn index_cell(&self) -> String {
         match self.kind {
             RowKind::Conflict => CONFLICT.to_owned(),
@@ -104,18 +111,20 @@ impl Row<'_> {
 /// Returns the rows of the table for the indexes above `after`.
 fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
     // An entry is committed if any server that has it knows it to be.
-    let committed = committed(logs);
+    let commit_indexes = commit_indexes(logs);
     let is_committed = |entry: &LogLine| {
-        let mut logs = logs.iter().zip(&committed);
-        logs.any(|((_, lines), last)| entry.index <= *last && lines.contains(entry))
+        logs.iter()
+            .zip(&commit_indexes)
+            .any(|((_, lines), commit_index)| entry.index <= *commit_index && lines.contains(entry))
     };
 
     let last = logs.iter().map(|(server, _)| server.last_log.index).max().unwrap_or_default();
     let mut rows: Vec<Row<'_>> = Vec::new();
     for index in (after.0 + 1..=last.0).map(Index) {
         // Collect the distinct entries at this index: committed ones first, then by falling term.
-        let there = logs.iter().filter_map(|(_, lines)| lines.iter().find(|it| it.index == index));
-        let mut entries: Vec<_> = there.map(|entry| (is_committed(entry), entry)).collect();
+        let at_index =
+            logs.iter().filter_map(|(_, lines)| lines.iter().find(|it| it.index == index));
+        let mut entries: Vec<_> = at_index.map(|entry| (is_committed(entry), entry)).collect();
         entries.sort_by_key(|(committed, entry)| Reverse((*committed, entry.term)));
         entries.dedup();
 
@@ -135,17 +144,18 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
         }
 
         // The first entry gets the main row, and each other entry a row as a conflict.
-        for (place, (committed, entry)) in entries.into_iter().enumerate() {
-            let kind = match (place, committed) {
+        for (rank, (committed, entry)) in entries.into_iter().enumerate() {
+            let kind = match (rank, committed) {
                 (0, true) => RowKind::Committed,
                 (0, false) => RowKind::Uncommitted,
                 _ => RowKind::Conflict,
             };
             let mark = if committed { "" } else { UNCOMMITTED };
             let cell = |log: &Log| {
-                if log.1.contains(entry) {
+                let (_, lines) = log;
+                if lines.contains(entry) {
                     format!("{}{mark}", entry.term)
-                } else if place > 0 {
+                } else if kind == RowKind::Conflict {
                     String::new()
                 } else {
                     placeholder(log, index).to_owned()
@@ -158,25 +168,29 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
     rows
 }
 
-/// Returns, for each log, the index up to which it is known to be committed. If any server knows
-/// that an entry is committed, so is every log up to that entry, by the Log Matching Property
+/// Returns, for each log, the index up to which it is known to be committed.
+///
+/// This can exceed the server's own commit index. If any server knows that an entry is committed,
+/// then every log that contains the entry is committed up to it, by the Log Matching Property
 /// (section 5.3 of the Raft paper).
-fn committed(logs: &[Log]) -> Vec<Index> {
-    let is_known = |entry: &LogLine| {
+fn commit_indexes(logs: &[Log]) -> Vec<Index> {
+    let is_known_committed = |entry: &LogLine| {
         let knows =
             |(server, lines): &Log| entry.index <= server.commit_index && lines.contains(entry);
         logs.iter().any(knows)
     };
-    let last = |(_, lines): &Log| {
-        let known = lines.iter().rfind(|entry| is_known(entry));
-        known.map_or(Index(0), |entry| entry.index)
+    let commit_index = |(_, lines): &Log| {
+        let last_committed = lines.iter().rfind(|entry| is_known_committed(entry));
+        last_committed.map_or(Index(0), |entry| entry.index)
     };
-    logs.iter().map(last).collect()
+    logs.iter().map(commit_index).collect()
 }
 
-/// Returns the mark of a log that has no entry at this index; empty if it has a different one.
+/// Returns the cell for a server that does not have the row's entry. The cell is a mark that says
+/// why, or empty if the server has a different entry at this index.
 fn placeholder((server, lines): &Log, index: Index) -> &'static str {
-    // If the server is down, nothing else tells where its log begins.
+    // Infer where the log begins from its lines, because the status of a server that is down does
+    // not include that index.
     let first = lines.first().map_or(server.last_log.index.next(), |line| line.index);
     if server.lost_log().is_some() {
         LOST

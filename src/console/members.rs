@@ -19,13 +19,16 @@ const COLUMNS: [Column<'static>; 6] = [
 /// Formats a table of every member and every other known server, with a summary above it.
 pub(crate) fn members(cluster: &ClusterStatus, paint: Paint) -> String {
     let mut text = format!("{}\n", summary(cluster));
-    let Some(known) = cluster.configuration() else { return text };
-    let mut all: Vec<ServerId> = cluster.servers.iter().map(|server| server.id).collect();
-    all.extend(known.members());
-    all.extend(known.target());
-    all.sort_unstable();
-    all.dedup();
-    let mut lines = table::lines(&COLUMNS, all.into_iter().map(|id| row(id, known, cluster)));
+    let Some(configuration) = cluster.configuration() else { return text };
+
+    let mut ids: Vec<ServerId> = cluster.servers.iter().map(|server| server.id).collect();
+    ids.extend(configuration.members());
+    ids.extend(configuration.target());
+    ids.sort_unstable();
+    ids.dedup();
+
+    let mut lines =
+        table::lines(&COLUMNS, ids.into_iter().map(|id| row(id, configuration, cluster)));
     if let Some(titles) = lines.first_mut() {
         *titles = paint.paint(Color::Bold, &titles);
     }
@@ -33,7 +36,13 @@ pub(crate) fn members(cluster: &ClusterStatus, paint: Paint) -> String {
     text
 }
 
-fn row(id: ServerId, known: &Configuration, cluster: &ClusterStatus) -> [String; COLUMNS.len()] {
+/// Returns the cells of one server's row.
+fn row(
+    id: ServerId,
+    configuration: &Configuration,
+    cluster: &ClusterStatus,
+) -> [String; COLUMNS.len()] {
+    // Only the leader knows how far a server's log matches its own.
     let leader = cluster.leader().and_then(|leader| leader.raft.as_ref());
     let peer = leader.and_then(|leader| leader.peers.iter().find(|peer| peer.id == id));
     let (matched, caught_up) = match (leader, peer) {
@@ -43,10 +52,11 @@ fn row(id: ServerId, known: &Configuration, cluster: &ClusterStatus) -> [String;
         }
         _ => (dash(), dash()),
     };
+
     let membership = cluster.membership(id);
     let priority = match membership {
         Membership::NonMember => dash(),
-        _ => known.priority(id).to_string(),
+        _ => configuration.priority(id).to_string(),
     };
     let mut state = cluster.server(id).map_or_else(|| "not there".to_owned(), state);
     if peer.is_some_and(|peer| !peer.alive) {
@@ -57,24 +67,25 @@ fn row(id: ServerId, known: &Configuration, cluster: &ClusterStatus) -> [String;
 
 /// Describes the latest configuration, where it is in the log, and whether it is committed.
 fn summary(cluster: &ClusterStatus) -> String {
-    let Some(known) = cluster.configuration() else {
+    let Some(latest) = cluster.configuration() else {
         return "no server is running, so the members are not known".to_owned();
     };
     let Some(raft) = cluster.leader().and_then(|leader| leader.raft.as_ref()) else {
         return format!(
-            "{known}; there is no leader, and this is the latest configuration that any server has"
+            "{latest}; there is no leader, and this is the latest configuration that any server has"
         );
     };
-    let open = if raft.configured_at > raft.commit_index {
+
+    let pending = if raft.configured_at > raft.commit_index {
         ", not committed yet"
-    } else if known.is_changing() {
+    } else if latest.is_changing() {
         ", a change is in progress"
     } else {
         ""
     };
     match raft.configured_at {
-        Index(0) => format!("{known}, as founded{open}"),
-        index => format!("{known}; entry {index} of {}'s log{open}", raft.id),
+        Index(0) => format!("{latest}, as founded{pending}"),
+        index => format!("{latest}; entry {index} of {}'s log{pending}", raft.id),
     }
 }
 
@@ -89,7 +100,9 @@ pub(crate) fn notes(server: &ServerStatus, cluster: &ClusterStatus) -> Vec<Strin
         if raft.recovering {
             notes.push("recovering".to_owned());
         }
-        notes.extend(raft.hands_over_to.map(|to| format!("hands over to {to}")));
+        if let Some(to) = raft.hands_over_to {
+            notes.push(format!("hands over to {to}"));
+        }
     }
     notes
 }
@@ -107,6 +120,7 @@ fn membership_label(membership: Membership) -> &'static str {
 /// Returns how much of the leader's log a peer has, or of the snapshot that is being sent to it.
 fn caught_up(peer: &PeerStatus, last: Index) -> String {
     match peer.fetched {
+        // The number of chunks in the snapshot is not known.
         Some(Fetched { of: 0, .. }) => "snapshot".to_owned(),
         Some(Fetched { chunks, of }) => format!("snapshot {}%", percent(chunks, of)),
         None => format!("{}%", percent(peer.match_index.0, last.0)),
@@ -119,6 +133,7 @@ fn percent(part: u64, whole: u64) -> u64 {
     if part >= whole { 100 } else { percent as u64 }
 }
 
+/// Returns the text for the column `state`: the role of a running server, or why it is not running.
 fn state(server: &ServerStatus) -> String {
     match (server.condition, server.role) {
         (Condition::Crashed, _) => "crashed".to_owned(),

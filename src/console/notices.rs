@@ -20,6 +20,7 @@ use super::render;
 const QUEUE_CAPACITY: usize = 1024;
 /// Notices that arrive within this time of the previous one are printed together.
 const BATCH_WINDOW: Duration = Duration::from_millis(30);
+/// The most notices that are printed together.
 const MAX_BATCH: usize = 256;
 /// The most applied commands that one batch prints; further ones are only counted.
 const MAX_COMMANDS: usize = 6;
@@ -34,6 +35,7 @@ pub(crate) enum Notice {
 /// The sending side of the queue to the terminal, which never blocks.
 pub(crate) struct NoticeSender {
     sender: SyncSender<Notice>,
+    /// How many notices were dropped, and have not been reported as dropped yet.
     dropped: Cell<usize>,
 }
 
@@ -60,13 +62,15 @@ impl NoticeSender {
 
     /// Queues a notice. If the queue is full, the notice is dropped and counted.
     pub(crate) fn send(&self, notice: Notice) {
+        // First report any notices that were dropped earlier.
         let dropped = self.dropped.get();
         if dropped > 0 {
-            let notice = Notice::Other(format!("... {} not shown", pluralize(dropped, "notice")));
-            if self.sender.try_send(notice).is_ok() {
+            let report = Notice::Other(format!("... {} not shown", pluralize(dropped, "notice")));
+            if self.sender.try_send(report).is_ok() {
                 self.dropped.set(0);
             }
         }
+
         if self.sender.try_send(notice).is_err() {
             self.dropped.set(self.dropped.get() + 1);
         }
@@ -78,9 +82,10 @@ impl NoticeFilter {
     /// gave it), for the chunks of an upload, for a server's first start, or for a server that
     /// becomes a follower without having led.
     pub(crate) fn notice(&mut self, event: &Event, paint: Paint) -> Option<Notice> {
-        // Track which servers lead and which have ended. An event that changes neither is mostly
-        // not worth showing, which is what the results of `insert` and `remove` tell.
-        let shown = match &event.kind {
+        // Update the sets `leading` and `ended`. Most role changes, starts and stops are shown only
+        // if they change one of the sets, which `insert` and `remove` report by returning `true`.
+        // For example, a start is shown only if the server was in `ended`.
+        let is_shown = match &event.kind {
             EventKind::OrderIssued(_) | EventKind::OrderRefused(_) => false,
             // All servers report a new configuration; the leader's report is enough.
             EventKind::Configured { server, .. } => self.leading.contains(server),
@@ -92,8 +97,8 @@ impl NoticeFilter {
             EventKind::Became { server, role, .. } => match role {
                 RoleKind::Leader => self.leading.insert(*server),
                 RoleKind::Candidate => {
-                    // A leader that is made to stand for election may win again, which is worth a
-                    // notice.
+                    // A leader can be ordered to start an election. Remove it from `leading`, so
+                    // that there is a notice if it wins again.
                     self.leading.remove(server);
                     true
                 }
@@ -102,7 +107,7 @@ impl NoticeFilter {
             _ => true,
         };
 
-        if !shown {
+        if !is_shown {
             return None;
         }
 
@@ -121,7 +126,8 @@ impl NoticeFilter {
     }
 }
 
-/// Describes a step of a membership change, whose event line is too terse for the prompt.
+/// Paraphrases a step of a membership change or of a recovery, whose standard line is too terse for
+/// the prompt. Returns `None` for any other event.
 fn in_plain_words(kind: &EventKind) -> Option<String> {
     let list = |ids: &[ServerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     match kind {
@@ -146,8 +152,8 @@ fn in_plain_words(kind: &EventKind) -> Option<String> {
     }
 }
 
-/// Whether a command is only client bookkeeping: it stages a chunk, opens or closes a session, or
-/// renews a lock.
+/// Returns whether a command is only client bookkeeping: it stages a chunk, opens or closes a
+/// session, or renews a lock.
 fn is_routine(command: &str) -> bool {
     ["stage ", "open session", "close session", "renew lock "]
         .iter()
@@ -168,6 +174,7 @@ pub fn watch_notices(events: &Recorder, mut tell: impl FnMut(&str) + 'static) {
     });
 }
 
+/// Prints the notices from `receiver` in batches, until the sender is dropped.
 fn print_all(receiver: &Receiver<Notice>, mut print: impl FnMut(String)) {
     while let Ok(first) = receiver.recv() {
         let mut batch = vec![first];
@@ -180,7 +187,8 @@ fn print_all(receiver: &Receiver<Notice>, mut print: impl FnMut(String)) {
     }
 }
 
-/// Joins the lines of the notices. Commands over the limit are replaced with their number.
+/// Joins the lines of the notices. Shows only the first `MAX_COMMANDS` applied commands, and ends
+/// with a count of the rest.
 fn summarized(batch: &[Notice]) -> String {
     let mut text = String::new();
     let mut commands = 0;

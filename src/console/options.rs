@@ -58,9 +58,10 @@ pub struct SessionOptions {
     pub color: ColorChoice,
 }
 
+/// Parses the value of `--disks`.
 pub(super) fn disk_kind(word: &str) -> Result<DiskKind, String> {
-    let known = DISK_KINDS.iter().find(|(known, _)| *known == word);
-    known.map(|(_, kind)| *kind).ok_or_else(|| "expected memory or simulated".to_owned())
+    let found = DISK_KINDS.iter().find(|(name, _)| *name == word);
+    found.map(|(_, kind)| *kind).ok_or_else(|| "expected memory or simulated".to_owned())
 }
 
 impl Options {
@@ -70,11 +71,12 @@ impl Options {
     /// # Errors
     /// If the token cannot be read.
     pub(super) fn remote_options(&self) -> io::Result<RemoteClusterOptions> {
-        // If clap read these variables, they would count as flags, which require --connect.
-        let file = |variable| std::env::var_os(variable).map(PathBuf::from);
-        let token_file = self.token_file.clone().or_else(|| file("JANGADA_TOKEN_FILE"));
+        // Read the variables here, and not through clap's `env`. clap would treat a variable as if
+        // its flag had been given, and would then fail whenever `--connect` is missing.
+        let path_from_env = |variable| std::env::var_os(variable).map(PathBuf::from);
+        let token_file = self.token_file.clone().or_else(|| path_from_env("JANGADA_TOKEN_FILE"));
         let token = read_token(token_file.as_deref())?;
-        let authority = self.cacert.clone().or_else(|| file("JANGADA_CACERT"));
+        let authority = self.cacert.clone().or_else(|| path_from_env("JANGADA_CACERT"));
         let credentials = Credentials { authority, token };
         Ok(RemoteClusterOptions {
             endpoints: self.connect.clone(),

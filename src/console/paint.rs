@@ -42,14 +42,14 @@ pub(crate) enum Color {
 }
 
 impl ColorChoice {
-    /// Returns the [`Paint`] for a stream. `terminal` says whether that stream is a terminal.
-    pub(crate) fn paint(self, terminal: bool) -> Paint {
-        let set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
-        let dumb = env::var_os("TERM").is_some_and(|term| term == "dumb");
+    /// Returns the [`Paint`] for a stream. `is_terminal` says whether that stream is a terminal.
+    pub(crate) fn paint(self, is_terminal: bool) -> Paint {
+        let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
+        let is_dumb = env::var_os("TERM").is_some_and(|term| term == "dumb");
         let on = match self {
             Self::Always => true,
             Self::Never => false,
-            Self::Auto => terminal && !set("NO_COLOR") && !dumb,
+            Self::Auto => is_terminal && !is_set("NO_COLOR") && !is_dumb,
         };
         Paint { on }
     }
@@ -65,6 +65,7 @@ impl Paint {
         self.on
     }
 
+    /// Wraps `text` in the ANSI escape codes for `color`, or returns it plain if colours are off.
     pub(crate) fn paint(self, color: Color, text: impl Display) -> String {
         let code = match color {
             Color::Bold => 1,

@@ -20,6 +20,7 @@ pub(super) const NAME: &str = "standard input";
 pub(super) async fn is_scenario(lines: &mut Lines) -> io::Result<bool> {
     while let Some(line) = lines.next().await? {
         match parse(&line.text, &Variables::new()) {
+            // Skip blank lines and comments.
             Ok(None) => lines.done(),
             first => {
                 lines.put_back(line);
@@ -35,12 +36,14 @@ pub(super) async fn is_scenario(lines: &mut Lines) -> io::Result<bool> {
 
 /// Reads a scenario up to the end of the input, or up to the first line that is meant for the
 /// prompt. Options that differ from their defaults override the scenario's settings.
+///
+/// The outer error means that the input cannot be read, and the inner error that it does not parse.
 pub(super) async fn read_scenario(
     lines: &mut Lines,
     options: &Options,
 ) -> io::Result<Result<Scenario, ScenarioError>> {
     let mut text = String::new();
-    let mut numbered = 0;
+    let mut last_number = 0;
     while text.len() <= MAX_BYTES
         && let Some(line) = lines.next().await?
     {
@@ -55,8 +58,9 @@ pub(super) async fn read_scenario(
                 | Statement::TimeTravel(_)
                 | Statement::Save(_),
             )) => {
-                // `AsTyped` keeps the scenario from waiting for its background jobs, so that the
-                // session continues from this moment.
+                // This line is for the prompt, so the scenario ends here. A scenario normally
+                // waits for its background jobs at its end. The statement `AsTyped` prevents that,
+                // so that the prompt continues from exactly this moment.
                 text.push_str(&Statement::AsTyped.to_string());
                 lines.put_back(line);
                 break;
@@ -64,10 +68,11 @@ pub(super) async fn read_scenario(
             _ => {}
         }
 
-        // Pad with empty lines for those that were skipped, so that line numbers match the input.
-        text.extend((numbered + 1..line.number.min(MAX_BYTES)).map(|_| '\n'));
+        // `is_scenario` has consumed the leading blank lines and comments. Add an empty line for
+        // each skipped line, so that the line numbers in errors match the input.
+        text.extend((last_number + 1..line.number.min(MAX_BYTES)).map(|_| '\n'));
         text.extend([&line.text, "\n"]);
-        numbered = line.number;
+        last_number = line.number;
         lines.done();
     }
 

@@ -16,15 +16,15 @@ pub struct PlainScreen<W> {
     out: RefCell<W>,
     /// Whether to write every line of a scenario and its outcome, too.
     verbose: bool,
-    /// Whether the last content written did not end with a newline.
-    open_line: Cell<bool>,
+    /// Whether the last output was file content that did not end with a newline.
+    is_mid_line: Cell<bool>,
 }
 
 impl<W: Write> PlainScreen<W> {
-    /// Writes to `out`: only what was asked for or, if `verbose`, also every line of a scenario and
-    /// its outcome.
+    /// Creates a screen that writes to `out`. It writes only the output that commands such as
+    /// `status` ask for. With `verbose`, it also writes every line of a scenario and its outcome.
     pub fn new(out: W, verbose: bool) -> Self {
-        Self { out: RefCell::new(out), verbose, open_line: Cell::new(false) }
+        Self { out: RefCell::new(out), verbose, is_mid_line: Cell::new(false) }
     }
 
     fn write(&self, bytes: &[u8]) {
@@ -35,7 +35,8 @@ impl<W: Write> PlainScreen<W> {
 
     /// Writes text as complete lines, and adds a final newline if it is missing.
     fn show(&self, text: &str) {
-        let before = if self.open_line.replace(false) { "\n" } else { "" };
+        let was_mid_line = self.is_mid_line.replace(false);
+        let before = if was_mid_line { "\n" } else { "" };
         let after = if text.ends_with('\n') { "" } else { "\n" };
         self.write(format!("{before}{}{after}", escape_control(text)).as_bytes());
     }
@@ -59,7 +60,7 @@ impl<W: Write> Screen for PlainScreen<W> {
     fn content(&self, bytes: &[u8]) {
         if let Some(last) = bytes.last() {
             self.write(bytes);
-            self.open_line.set(*last != b'\n');
+            self.is_mid_line.set(*last != b'\n');
         }
     }
 

@@ -26,9 +26,9 @@ const PIPE: Limits = Limits { bytes: u64::MAX, line: MAX_LINE };
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Line {
     pub(crate) text: String,
-    /// Its number in the input, from 1.
+    /// The line's number in the input, starting at 1.
     pub(crate) number: usize,
-    /// How wide the terminal is, in columns.
+    /// The width of the terminal in columns when the line was read, or `None` for a pipe.
     pub(crate) columns: Option<usize>,
 }
 
@@ -39,7 +39,9 @@ pub(crate) struct Prompt(Arc<Mutex<String>>);
 /// The input lines, one at a time.
 pub(crate) struct Lines {
     lines: tokio_mpsc::Receiver<io::Result<Line>>,
+    /// Tells the reading thread that the last line has been executed.
     done: mpsc::SyncSender<()>,
+    /// A line that was handed back, and that `next` yields before any new line.
     put_back: Option<Line>,
 }
 
@@ -62,15 +64,20 @@ impl Prompt {
 pub(crate) type LineEditor = Editor<LineHelper, FileHistory>;
 
 impl Lines {
-    /// Reads lines with `read`, on a thread of its own, until it returns none.
+    /// Starts a thread that calls `read` for each line, until `read` returns `None` or fails.
     fn start(mut read: impl FnMut() -> io::Result<Option<Line>> + Send + 'static) -> Self {
         let (sender, lines) = tokio_mpsc::channel(1);
-        let (done, wait) = mpsc::sync_channel(1);
+        let (done, done_receiver) = mpsc::sync_channel(1);
         #[expect(clippy::disallowed_methods, reason = "waits for a person, not for the cluster")]
         std::thread::spawn(move || {
             while let Some(line) = read().transpose() {
-                let failed = line.is_err();
-                if sender.blocking_send(line).is_err() || failed || wait.recv().is_err() {
+                let read_failed = line.is_err();
+                let session_ended = sender.blocking_send(line).is_err();
+                if session_ended || read_failed {
+                    break;
+                }
+                // Wait until the line has been executed.
+                if done_receiver.recv().is_err() {
                     break;
                 }
             }
@@ -97,7 +104,7 @@ impl Lines {
 
     /// Marks the line as executed, so that the next one may be read.
     pub(crate) fn done(&self) {
-        // A thread that has ended reads no more lines.
+        // Ignore a failure: if the thread has ended, there are no more lines to read.
         let _ = self.done.try_send(());
     }
 }
@@ -125,10 +132,13 @@ pub(crate) fn editor(helper: LineHelper, colors: bool) -> rustyline::Result<Line
 
 /// Reads the lines that a person types, or pastes several at a time.
 pub(crate) fn interactive_lines(mut editor: LineEditor, prompt: Prompt) -> Lines {
-    let history = history_path().inspect(|path| {
+    let history = history_path();
+    if let Some(path) = &history
+        && let Some(directory) = path.parent()
+    {
         // If the directory cannot be created, the history is not saved.
-        let _ = path.parent().map(fs::create_dir_all);
-    });
+        let _ = fs::create_dir_all(directory);
+    }
 
     let mut number = 0;
     let mut pasted = VecDeque::new();
@@ -169,6 +179,8 @@ pub(crate) fn piped_lines() -> Lines {
 fn read_lines(input: impl Read) -> impl Iterator<Item = io::Result<Line>> {
     jangada_text::Lines::new(input, PIPE).map(|line| {
         let jangada_text::Line { number, text, guessed, .. } = line?;
+        // `guessed` means that the line is not UTF-8, and was read as Latin-1. Accept it only if
+        // the guessed characters do not affect its meaning, as in a comment.
         if guessed && let Err(error) = check_guess(&text) {
             let message = format!("line {number}: {error}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));

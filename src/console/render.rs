@@ -46,26 +46,9 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
         |line: &LogLine| [line.index.to_string(), line.term.to_string(), line.command.clone()];
     let lines = table::lines(&columns, entries.iter().map(cells));
 
-    // The heading gives the range of the log, the commit index and the size on disk.
+    // `base` is the index just before the log's first entry. Only a running server reports it.
     let base = server.raft.as_ref().map(|raft| raft.log_base);
-    let last = server.last_log.index;
-    let mut text = match base {
-        Some(base) => format!("{}: log {}..{last}", server.id, base.next()),
-        None => format!("{}: log up to {last}", server.id),
-    };
-    match server.role {
-        Some(_) => text.push_str(&format!(", committed up to {}", server.commit_index)),
-        None => text.push_str("; it is down, and the commit index is not on its disk"),
-    }
-    let DiskUsage { log_bytes, snapshot, chunk_bytes } = server.sizes;
-    if log_bytes > 0 {
-        text.push_str(&format!("; {} on its disk", ByteSize(log_bytes)));
-    }
-    if snapshot.index > Index(0) {
-        let chunks = ByteSize(chunk_bytes);
-        text.push_str(&format!(", and a snapshot up to {} in {chunks} of chunks", snapshot.index));
-    }
-    text.push('\n');
+    let mut text = log_heading(server, base);
 
     // Below the column titles, say whether earlier entries are left out.
     let mut lines = lines.iter();
@@ -90,6 +73,31 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
         let line = if is_past_commit { paint.paint(Color::Yellow, line) } else { line.clone() };
         text.push_str(&format!("{line}\n"));
     }
+    text
+}
+
+/// Formats the line above a server's log: the range of the log, the commit index and the size on
+/// disk. `base` is the index just before the log's first entry, if it is known.
+fn log_heading(server: &ServerStatus, base: Option<Index>) -> String {
+    let last = server.last_log.index;
+    let mut text = match base {
+        Some(base) => format!("{}: log {}..{last}", server.id, base.next()),
+        None => format!("{}: log up to {last}", server.id),
+    };
+    match server.role {
+        Some(_) => text.push_str(&format!(", committed up to {}", server.commit_index)),
+        None => text.push_str("; it is down, and the commit index is not on its disk"),
+    }
+
+    let DiskUsage { log_bytes, snapshot, chunk_bytes } = server.sizes;
+    if log_bytes > 0 {
+        text.push_str(&format!("; {} on its disk", ByteSize(log_bytes)));
+    }
+    if snapshot.index > Index(0) {
+        let chunks = ByteSize(chunk_bytes);
+        text.push_str(&format!(", and a snapshot up to {} in {chunks} of chunks", snapshot.index));
+    }
+    text.push('\n');
     text
 }
 
@@ -158,8 +166,9 @@ pub(crate) fn event(event: &Event, paint: Paint) -> String {
         _ => Color::Grey,
     };
     let mut text = event.to_string();
-    // A Raft implementation written by a student may claim leadership without a majority, so leave
-    // out the explanation after the colon.
+    // The line about a new leader ends with a reason, as in `: a majority voted for it`. Leave the
+    // reason out if a student wrote the Raft implementation, which may claim leadership without a
+    // majority.
     if matches!(event.kind, EventKind::Became { role: RoleKind::Leader, .. })
         && has_student_servers()
     {
@@ -178,14 +187,17 @@ fn wrapped_line(line: &str, width: usize) -> String {
     // Two spaces separate table columns. Use a small indent if the last one starts too far right.
     let column = line.rfind("  ").map_or(0, |at| at + 2);
     let indent = if column <= width / 2 { column } else { 4 };
+
     let mut text = String::new();
     let mut rest = line;
     let mut room = width;
     while rest.chars().count() > room {
-        // Without a blank to break at, the terminal wraps the line itself.
-        let blanks = rest.len() - rest.trim_start().len();
-        let within = rest.char_indices().take(room + 1);
-        let Some((at, _)) = within.filter(|(at, c)| *c == ' ' && *at > blanks).last() else {
+        // Break at the last space that fits and is not part of the indentation. If there is none,
+        // leave the wrapping to the terminal.
+        let leading_blanks = rest.len() - rest.trim_start().len();
+        let fitting = rest.char_indices().take(room + 1);
+        let Some((at, _)) = fitting.filter(|(at, c)| *c == ' ' && *at > leading_blanks).last()
+        else {
             break;
         };
         text.push_str(rest[..at].trim_end());

@@ -1,5 +1,9 @@
 //! Writes the output of a console session to a terminal or a pipe. It keeps results, notices and
 //! the progress bar from overwriting each other, or the line that is being typed.
+//!
+//! A *notice* is a line about an event in the cluster, such as an election. *Content* is the raw
+//! bytes of a stored file, as `cat` prints them. Content arrives in pieces, and need not end with a
+//! newline.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -22,7 +26,7 @@ pub(crate) struct Terminal {
     output: Paint,
     /// The colouring of standard error.
     errors: Paint,
-    /// Whether a person types the lines, and reads the output.
+    /// Whether the session is interactive: both standard input and standard output are terminals.
     pub(super) terminal: bool,
     /// Whether the lines of a scenario are shown as they run.
     pub(super) echoes: bool,
@@ -35,7 +39,7 @@ pub(crate) struct Terminal {
     /// Whether live notices are on.
     watching: Cell<bool>,
     content: Cell<ContentState>,
-    /// The first error of writing to standard output.
+    /// The first error from writing to standard output. `end_line` returns it.
     write_error: RefCell<Option<io::Error>>,
 }
 
@@ -57,16 +61,17 @@ pub(crate) struct SharedProgressBar(Arc<Mutex<Option<ProgressBar>>>);
 /// What the last output of a file's content has left on the screen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ContentState {
-    /// None was shown, or it ended with a newline.
+    /// No content was shown, or the content ended with a newline.
     Ended,
-    /// It was shown, and did not end with a newline.
+    /// The content did not end with a newline, so the cursor is in the middle of a line.
     Open,
     /// The content is binary and the output is a terminal, so the rest of it is suppressed.
     Hidden,
 }
 
 impl Terminal {
-    /// Creates a screen on standard output, which is a terminal or not.
+    /// Creates a screen. `output` and `errors` colour standard output and standard error.
+    /// `terminal` says whether the session is interactive.
     pub(crate) fn new(
         output: Paint,
         errors: Paint,
@@ -74,6 +79,7 @@ impl Terminal {
         notice_sink: NoticeSink,
         bar: SharedProgressBar,
     ) -> Self {
+        // Notices are on by default, unless they would go to standard error.
         let watching = !matches!(notice_sink, NoticeSink::Stderr);
         Self {
             output,
@@ -90,13 +96,13 @@ impl Terminal {
         }
     }
 
-    /// Called before a line is executed, with the width of the terminal if it is known.
+    /// Marks the start of a line's execution. `columns` is the width of the terminal, if known.
     pub(crate) fn begin_line(&self, columns: Option<usize>) {
         self.busy.set(true);
         self.columns.set(columns.unwrap_or(COLUMNS));
     }
 
-    /// Called after a line was executed.
+    /// Marks the end of a line's execution, and removes the progress bar.
     ///
     /// # Errors
     /// If writing to standard output has failed.
@@ -104,7 +110,10 @@ impl Terminal {
         self.end_content_on_terminal();
         self.progress(None);
         self.busy.set(false);
-        self.write_error.take().map_or(Ok(()), Err)
+        match self.write_error.take() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Switches live notices on or off. Returns whether they were on.
@@ -145,6 +154,7 @@ impl Terminal {
         self.output
     }
 
+    /// Removes the progress bar, and prints `why` after the user has interrupted a line.
     pub(crate) fn interrupted(&self, why: &str) {
         self.end_content_on_terminal();
         self.bar.clear();
@@ -158,8 +168,10 @@ impl Terminal {
 
     /// Shows a notice, if live notices are on.
     pub(crate) fn notice(&self, notice: Notice) {
+        if !self.watching.get() {
+            return;
+        }
         match (&self.notice_sink, notice) {
-            _ if !self.watching.get() => {}
             (NoticeSink::AbovePrompt(notices), notice) => notices.send(notice),
             (NoticeSink::Stderr, Notice::Command(text) | Notice::Other(text)) => self.warn(&text),
             (NoticeSink::Inline, Notice::Command(text) | Notice::Other(text)) => self.show(&text),
@@ -197,8 +209,8 @@ impl Terminal {
         }
     }
 
-    /// Calls [`end_content`](Self::end_content) only on a terminal. Elsewhere, content is left as
-    /// it is unless something follows it.
+    /// Calls [`end_content`](Self::end_content) only on a terminal. A pipe gets the exact bytes of
+    /// a file, and a newline is added only if more output follows them.
     fn end_content_on_terminal(&self) {
         if self.terminal {
             self.end_content();
@@ -279,7 +291,8 @@ impl SharedProgressBar {
         }
     }
 
-    /// Prints above the bar. Returns whether there is one.
+    /// Prints `text` above the progress bar. Returns `false`, and prints nothing, if no bar is
+    /// being shown.
     pub(crate) fn print_above(&self, text: &str) -> bool {
         let bar = lock(&self.0).clone();
         let Some(bar) = bar else { return false };
@@ -293,18 +306,26 @@ fn warn(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());
 }
 
-/// Whether these bytes are safe to show on a terminal: UTF-8 without control characters other than
-/// line breaks and tabs. The bytes are one piece of a stream, so a character may be cut at either
-/// end.
+/// Returns whether these bytes are safe to show on a terminal: UTF-8 without control characters
+/// other than line breaks and tabs. The bytes are one piece of a stream, so a character may be cut
+/// at either end.
 fn is_text(bytes: &[u8]) -> bool {
     const MAX_CHAR_BYTES: usize = 4;
-    let mut at = 0;
-    bytes.utf8_chunks().all(|chunk| {
-        let harmless = |c: char| !c.is_control() || matches!(c, '\n' | '\t' | '\r');
-        at += chunk.valid().len() + chunk.invalid().len();
-        let is_at_edge = at < MAX_CHAR_BYTES || at + MAX_CHAR_BYTES > bytes.len();
-        chunk.valid().chars().all(harmless) && (chunk.invalid().is_empty() || is_at_edge)
-    })
+    let is_harmless = |c: char| !c.is_control() || matches!(c, '\n' | '\t' | '\r');
+
+    let mut chunk_end = 0;
+    for chunk in bytes.utf8_chunks() {
+        if !chunk.valid().chars().all(is_harmless) {
+            return false;
+        }
+        // Invalid bytes are acceptable only at either end, where they may be a cut character.
+        chunk_end += chunk.valid().len() + chunk.invalid().len();
+        let is_at_edge = chunk_end < MAX_CHAR_BYTES || chunk_end + MAX_CHAR_BYTES > bytes.len();
+        if !chunk.invalid().is_empty() && !is_at_edge {
+            return false;
+        }
+    }
+    true
 }
 
 #[cfg(test)]

@@ -35,9 +35,11 @@ const MAX_NAMES: u64 = 1000;
 /// How long completion waits for the file names.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A console session in real time, on a sandbox or on a remote cluster.
 struct Session<C: Explain> {
     runner: Runner<C>,
     screen: Rc<Terminal>,
+    /// The names that tab completion offers.
     context: SharedContext,
     /// The client that fetches file names for tab completion.
     client: Client,
@@ -45,6 +47,7 @@ struct Session<C: Explain> {
 
 /// A cluster that can answer `why`, and explain why a command failed.
 trait Explain: Cluster {
+    /// Returns the answer to a `why` question.
     async fn explain(runner: &Runner<Self>, inquiry: AnyInquiry) -> Result<String, Failure>
     where
         Self: Sized;
@@ -67,11 +70,13 @@ pub fn main(options: &Options) -> ExitCode {
     if options.virtual_time {
         return virtual_prompt::open(options, None);
     }
-    let ended = jangada_engine::run(ClockKind::Real, run(options)).and_then(|ended| ended);
-    exit_code(ended.and_then(|ended| match ended {
-        ControlFlow::Break(status) => Ok(status),
-        ControlFlow::Continue(lines) => virtual_prompt::run_piped(lines, options, None),
-    }))
+    let status = match jangada_engine::run(ClockKind::Real, run(options)).flatten() {
+        Ok(ControlFlow::Break(status)) => Ok(status),
+        // The piped input is a scenario, which runs in virtual time instead.
+        Ok(ControlFlow::Continue(lines)) => virtual_prompt::run_piped(lines, options, None),
+        Err(error) => Err(error),
+    };
+    exit_code(status)
 }
 
 /// Runs the session, and returns `Break` with its exit status. If the piped input turns out to be a
@@ -85,7 +90,7 @@ async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
         let remote = match RemoteCluster::connect(options.remote_options()?).await {
             Ok(remote) => remote,
             Err(error) => {
-                // The error may quote a server, which must not control the terminal.
+                // The error may contain text from a server, so escape its control characters.
                 writeln!(io::stderr(), "jangada: {}", escape_control(&error.to_string()))?;
                 return Ok(ControlFlow::Break(EXIT_FAILED));
             }
@@ -118,7 +123,8 @@ async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
         servers: options.servers,
         seed,
         disks: options.disks,
-        // A real-time session may last for days, and the invariant monitor's memory only grows.
+        // Do not check invariants. A real-time session may last for days, and the memory use of
+        // the invariant monitor grows without bound.
         monitor: false,
         ..SandboxOptions::default()
     });
@@ -137,13 +143,16 @@ impl<C: Explain> Session<C> {
     fn start(cluster: C, screen: Rc<Terminal>, context: SharedContext) -> Self {
         let client = cluster.client();
         client.set_timeout(COMPLETION_TIMEOUT);
+
+        // Show the cluster's events, such as elections, as they happen.
         let mut filter = NoticeFilter::default();
-        let watching = screen.clone();
+        let notice_screen = screen.clone();
         cluster.events().watch(move |event| {
-            if let Some(notice) = filter.notice(event, watching.notice_paint()) {
-                watching.notice(notice);
+            if let Some(notice) = filter.notice(event, notice_screen.notice_paint()) {
+                notice_screen.notice(notice);
             }
         });
+
         let runner = Runner::new(cluster, screen.clone(), ClockKind::Real);
         Self { runner, screen, context, client }
     }
@@ -153,8 +162,9 @@ impl<C: Explain> Session<C> {
         let mut status = 0;
         while let Some(line) = lines.next().await? {
             self.screen.begin_line(line.columns);
-            let done = self.carry_out(&line.text).await;
-            if end_line(&self.screen, done, line.number, options, &mut status)? == Flow::Quit {
+            let outcome = self.carry_out(&line.text).await;
+            let flow = end_line(&self.screen, outcome, line.number, options, &mut status)?;
+            if flow == Flow::Quit {
                 break;
             }
             lines.done();
@@ -167,15 +177,16 @@ impl<C: Explain> Session<C> {
     /// Executes one line, which Ctrl-C can interrupt, and then updates the names for tab
     /// completion.
     async fn carry_out(&mut self, text: &str) -> Result<Flow, Failure> {
-        let changes = may_change_files(text, self.runner.variables());
+        let may_write = may_change_files(text, self.runner.variables());
         let flow = tokio::select! {
             biased;
             () = interrupt(), if self.screen.terminal => {
-                self.screen.interrupted(if changes { OUTCOME_UNKNOWN } else { "interrupted" });
+                self.screen.interrupted(if may_write { OUTCOME_UNKNOWN } else { "interrupted" });
                 Ok(Flow::Next)
             }
             flow = self.execute_line(text) => flow,
         };
+
         if self.screen.terminal {
             let variables = self.runner.variables().keys().cloned().collect();
             let servers = self.runner.cluster().resolve(&Servers::All).unwrap_or_default();
@@ -184,13 +195,15 @@ impl<C: Explain> Session<C> {
                 context.servers = servers;
                 context.holders = self.runner.known_holders();
             });
-            if changes {
+            if may_write {
                 self.refresh_file_names();
             }
         }
         flow
     }
 
+    /// Executes one line. The session handles `why` and `save` itself, and passes any other line
+    /// to the runner.
     async fn execute_line(&mut self, text: &str) -> Result<Flow, Failure> {
         match jangada_script::internal::parse(text, self.runner.variables()) {
             Ok(Some(Statement::Why(inquiry))) => {
@@ -200,22 +213,25 @@ impl<C: Explain> Session<C> {
             _ => {
                 return match self.runner.run_line(text).await {
                     Err(failure) => Err(C::diagnose(&self.runner, failure).await),
-                    done => done,
+                    result => result,
                 };
             }
         }
         Ok(Flow::Next)
     }
 
-    /// Saves the session as a scenario. A replay in virtual time can differ from the real-time run,
-    /// so the scenario is replayed first, and lines that fail there are prefixed with `try for`.
+    /// Saves the session as a scenario.
+    ///
+    /// A scenario runs in virtual time, where it can behave differently from this real-time
+    /// session. So the scenario is replayed first. Any line that fails in the replay is prefixed
+    /// with `try for`, which allows the line to fail.
     async fn save(&self, path: &str) -> Result<(), Failure> {
         let file = jangada_text::expand_home(Path::new(path));
         let text = self.runner.recorded_scenario(file.parent().unwrap_or(Path::new("")))?;
-        let (text, failed) = on_another_thread(move |_| passing(text, &file)).await??;
+        let (text, failed_lines) = on_another_thread(move |_| passing(text, &file)).await??;
         self.runner.save_with(path, |_| Ok(text))?;
-        if failed > 0 {
-            let lines = pluralize(failed, "line");
+        if failed_lines > 0 {
+            let lines = pluralize(failed_lines, "line");
             self.screen.print(&format!(
                 "the session behaves differently when replayed in virtual time, so the file has \
                  `try for` before {lines}"
@@ -230,9 +246,9 @@ impl<C: Explain> Session<C> {
         let context = self.context.clone();
         actix_rt::spawn(async move {
             let query = Query::List { after: None, limit: MAX_NAMES };
-            // Without a leader the names stay as they were.
-            let Ok(done) = client.query(query).await else { return };
-            if let Answer::List { files, .. } = done.answer {
+            // If the query fails, for example because there is no leader, keep the old names.
+            let Ok(response) = client.query(query).await else { return };
+            if let Answer::List { files, .. } = response.answer {
                 let names = files.iter().map(|file| file.name.as_str().to_owned());
                 let names = names.chain(files.iter().map(|file| file.uuid.to_string())).collect();
                 context.update(|context| context.files = names);
@@ -253,7 +269,8 @@ impl Explain for Sandbox {
             status,
         };
         let answer =
-            on_another_thread(move |given_up| explain_live(given_up, live, &inquiry)).await?;
+            on_another_thread(move |is_interrupted| explain_live(is_interrupted, live, &inquiry))
+                .await?;
         let failed = |error| Failure::Other(format!("the question cannot be answered: {error}"));
         Ok(answer.map_err(failed)?.to_string())
     }
@@ -264,14 +281,14 @@ impl Explain for Sandbox {
 async fn on_another_thread<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    let (done, result) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     #[expect(clippy::disallowed_methods, reason = "runs other clusters, in virtual time")]
     std::thread::spawn(move || {
-        let result = work(&|| done.is_closed());
+        let result = work(&|| sender.is_closed());
         // Nobody receives the result if the user has interrupted the wait.
-        let _ = done.send(result);
+        let _ = sender.send(result);
     });
-    result.await.map_err(|_| {
+    receiver.await.map_err(|_| {
         Failure::Other(
             "the replay of this session panicked; this is a bug in jangada: please report it"
                 .to_owned(),
@@ -284,7 +301,8 @@ impl Explain for RemoteCluster {
         runner.cluster().answer(&inquiry).await.map_err(|error| Failure::Other(error.to_string()))
     }
 
-    /// A rejected token looks like an outage on the native port, so check the token over HTTP.
+    /// Checks over HTTP whether a failed call was caused by a rejected token, and says so if it
+    /// was. On the native port, a rejected token looks the same as an outage.
     async fn diagnose(runner: &Runner<Self>, failure: Failure) -> Failure {
         let outcome = match &failure {
             Failure::File(ClientError::NotDone(NotDone::Down(_))) => "not done:".to_owned(),

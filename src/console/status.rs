@@ -32,15 +32,15 @@ const COLUMNS: [Column<'static>; 14] = [
     Column::left("links"),
 ];
 
-/// The columns that are dropped on a narrow terminal, in this order. The faults in them are
-/// then listed below the table.
+/// The columns that are dropped on a narrow terminal, in this order. If a dropped column shows an
+/// injected fault, that fault is listed below the table instead.
 const DISPENSABLE: [&str; 7] = ["links", "apply", "disk", "speed", "vote", "timer", "applied"];
 
 /// The columns that show an injected delay, or `fast` if there is none.
 const DELAY_COLUMNS: [&str; 3] = ["speed", "disk", "apply"];
 
-/// The number of leading [`DISPENSABLE`] columns that a real server process does not report: its
-/// faults, its vote and its timer.
+/// How many of the [`DISPENSABLE`] columns are always dropped for real server processes. A process
+/// does not report the first six: its faults, its vote and its timer.
 const UNREPORTED: usize = 6;
 
 /// The title of a column that is left out if no server has a snapshot.
@@ -55,30 +55,31 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
     let cells: Vec<[String; COLUMNS.len()]> =
         cluster.servers.iter().map(|server| cells(server, cluster)).collect();
 
-    // Leave out the columns that a server process does not report. A process has no deadline,
-    // whereas a sandbox server has one even if its timer is held.
+    // Leave out the columns that a server process does not report. A process is recognized by the
+    // Raft deadline of zero in its status. A sandbox server always has a real deadline, even while
+    // an order has suspended its timer.
     let is_process = |server: &ServerStatus| {
         server.timer.is_none()
             && server.raft.as_ref().is_some_and(|raft| raft.deadline.as_nanos() == 0)
     };
-    let mut left_out = if cluster.servers.iter().any(is_process) { UNREPORTED } else { 0 };
-    let snapshots = cluster.servers.iter().any(|server| snapshot(server) > Index(0));
+    let mut dropped_count = if cluster.servers.iter().any(is_process) { UNREPORTED } else { 0 };
+    let has_snapshots = cluster.servers.iter().any(|server| snapshot(server) > Index(0));
 
     // Drop further columns one by one until the table fits.
     let lines = loop {
-        let shown = |at: &usize| {
+        let is_shown = |at: &usize| {
             let title = COLUMNS[*at].title;
-            !DISPENSABLE[..left_out].contains(&title) && (snapshots || title != SNAPSHOT)
+            !DISPENSABLE[..dropped_count].contains(&title) && (has_snapshots || title != SNAPSHOT)
         };
-        let shown: Vec<usize> = (0..COLUMNS.len()).filter(shown).collect();
+        let shown: Vec<usize> = (0..COLUMNS.len()).filter(is_shown).collect();
         let columns: Vec<Column<'_>> = shown.iter().map(|at| COLUMNS[*at]).collect();
         let rows = cells.iter().map(|row| shown.iter().map(move |at| &row[*at]));
         let lines = table::lines(&columns, rows);
         let widest = lines.iter().map(|line| line.chars().count()).max().unwrap_or(0);
-        if widest <= width || left_out == DISPENSABLE.len() {
+        if widest <= width || dropped_count == DISPENSABLE.len() {
             break lines;
         }
-        left_out += 1;
+        dropped_count += 1;
     };
 
     let mut text = format!("{}\n", summary(cluster));
@@ -91,7 +92,20 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
         text.push('\n');
     }
 
-    // Below the table, report clocks and failures.
+    text.push_str(&notes_below(cluster, &cells, &DISPENSABLE[..dropped_count]));
+    text
+}
+
+/// Formats the lines below the table. `rows` has the cells of each server, and `dropped` has the
+/// titles of the columns that the table leaves out.
+fn notes_below(
+    cluster: &ClusterStatus,
+    rows: &[[String; COLUMNS.len()]],
+    dropped: &[&str],
+) -> String {
+    let mut text = String::new();
+
+    // Report skewed clocks and failures.
     for server in &cluster.servers {
         if let Some(clock) = server.clock {
             text.push_str(&format!("clock of {}: {clock}\n", server.id));
@@ -103,9 +117,9 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
     }
 
     // Report the faults whose columns were left out, so that none goes unnoticed.
-    for (server, cells) in cluster.servers.iter().zip(&cells) {
+    for (server, cells) in cluster.servers.iter().zip(rows) {
         for (Column { title, .. }, cell) in COLUMNS.iter().zip(cells) {
-            if !DISPENSABLE[..left_out].contains(title) {
+            if !dropped.contains(title) {
                 continue;
             }
             if *title == "links" && !cell.is_empty() {
@@ -122,10 +136,10 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
 fn summary(cluster: &ClusterStatus) -> String {
     let up = cluster.up();
     let servers = cluster.servers.len();
-    let (.., quorum) = cluster.voters();
-    let leads = match cluster.leader().filter(|leader| leader.is_up()) {
+    let (.., has_quorum) = cluster.voters();
+    let leadership = match cluster.leader().filter(|leader| leader.is_up()) {
         Some(leader) => format!("{} leads term {}", leader.id, leader.term),
-        None if !quorum => "no quorum".to_owned(),
+        None if !has_quorum => "no quorum".to_owned(),
         None => "no leader".to_owned(),
     };
     let timing = cluster.timing.as_ref().map_or(String::new(), |timing| {
@@ -136,33 +150,33 @@ fn summary(cluster: &ClusterStatus) -> String {
             Time(timing.heartbeat),
         )
     });
-    format!("{up} of {servers} up; {leads}{timing}")
+    format!("{up} of {servers} up; {leadership}{timing}")
 }
 
 /// Returns the cells of a server's row, in the order of `COLUMNS`.
 fn cells(server: &ServerStatus, cluster: &ClusterStatus) -> [String; COLUMNS.len()] {
-    let someone = |id: Option<ServerId>| id.map_or("-".to_owned(), |id| id.to_string());
-    let runs = server.role.is_some();
-    let volatile = |value: String| if runs { value } else { "-".to_owned() };
+    let id_or_dash = |id: Option<ServerId>| id.map_or("-".to_owned(), |id| id.to_string());
+    let is_running = server.role.is_some();
+    let if_running = |value: String| if is_running { value } else { "-".to_owned() };
     let last = server.last_log.index;
-    let lost = server.lost_log().is_some();
+    let has_lost_log = server.lost_log().is_some();
 
     [
         server.id.to_string(),
         role(server, cluster),
-        if lost { "-".to_owned() } else { server.term.to_string() },
-        someone(server.voted_for),
-        someone(server.leader),
+        if has_lost_log { "-".to_owned() } else { server.term.to_string() },
+        id_or_dash(server.voted_for),
+        id_or_dash(server.leader),
         match &server.raft {
-            _ if lost => "lost".to_owned(),
+            _ if has_lost_log => "lost".to_owned(),
             _ if last.0 == 0 => "empty".to_owned(),
             Some(raft) if raft.log_base == last => "empty".to_owned(),
             Some(raft) => format!("{}..{last}", raft.log_base.next()),
             None => format!("to {last}"),
         },
-        volatile(snapshot(server).to_string()),
-        volatile(server.commit_index.to_string()),
-        volatile(server.applied_index.to_string()),
+        if_running(snapshot(server).to_string()),
+        if_running(server.commit_index.to_string()),
+        if_running(server.applied_index.to_string()),
         server.timer.map_or("-".to_owned(), |left| format!("{} ms", left.as_millis())),
         speed(server.latency),
         match server.disk {
@@ -180,6 +194,7 @@ fn snapshot(server: &ServerStatus) -> Index {
     server.raft.as_ref().map_or(Index(0), |raft| raft.snapshot)
 }
 
+/// Formats the role of a server, with any notes in parentheses, as in `leader (stale, paused)`.
 fn role(server: &ServerStatus, cluster: &ClusterStatus) -> String {
     let mut notes = members::notes(server, cluster);
     let role = match server.condition {
@@ -207,7 +222,9 @@ fn speed(latency: Duration) -> String {
     }
 }
 
-/// Groups the links from a server by their faults: `-x 3,4; -> 5 200ms loss 10%`.
+/// Formats the faults on a server's outgoing links, and groups the links that have the same fault.
+/// For example, `-x 3,4; -> 5 200ms loss 10%` means that the links to S3 and S4 are cut, and that
+/// the link to S5 delays and loses messages.
 fn links(server: &ServerStatus, cluster: &ClusterStatus) -> String {
     let mut groups: Vec<(LinkRule, Vec<ServerId>)> = Vec::new();
     for &(to, rule) in &server.links {
@@ -228,6 +245,7 @@ fn links(server: &ServerStatus, cluster: &ClusterStatus) -> String {
     groups.join("; ")
 }
 
+/// Formats the faults of a link that is not cut. Each fault begins with a space.
 fn effects(rule: &LinkRule) -> String {
     let mut text = String::new();
     if !rule.latency.is_zero() {
@@ -247,10 +265,10 @@ fn effects(rule: &LinkRule) -> String {
 
 /// Colours the role in a line of the table, and the rest grey if the server does not run.
 fn painted(line: &str, server: &ServerStatus, role: &str, paint: Paint) -> String {
-    // The number of a server never looks like a role, so the first match is the role's cell.
-    let Some((number, rest)) = line.split_once(role) else { return line.to_owned() };
+    // Only the server's ID precedes the role in the line, so the first match is the role's cell.
+    let Some((before_role, after_role)) = line.split_once(role) else { return line.to_owned() };
     let running = server.condition == Condition::Running;
-    let plain = |text: &str| {
+    let grey_unless_running = |text: &str| {
         if running || text.is_empty() { text.to_owned() } else { paint.paint(Color::Grey, text) }
     };
     let color = match (server.condition, server.role) {
@@ -262,7 +280,7 @@ fn painted(line: &str, server: &ServerStatus, role: &str, paint: Paint) -> Strin
         _ => None,
     };
     let role = color.map_or(role.to_owned(), |color| paint.paint(color, role));
-    format!("{}{role}{}", plain(number), plain(rest))
+    format!("{}{role}{}", grey_unless_running(before_role), grey_unless_running(after_role))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ impl<'a> Column<'a> {
         Self { title, alignment: CellAlignment::Left }
     }
 
-    /// A column that is aligned to the right, as numbers are.
+    /// Creates a column that is aligned to the right, as numbers are.
     pub(crate) const fn right(title: &'a str) -> Self {
         Self { title, alignment: CellAlignment::Right }
     }
@@ -27,14 +27,14 @@ pub(crate) fn lines<C: AsRef<str>>(
     columns: &[Column<'_>],
     rows: impl IntoIterator<Item = impl IntoIterator<Item = C>>,
 ) -> Vec<String> {
-    let cell = |cell: C| escape_control(cell.as_ref()).into_owned();
+    let escape = |cell: C| escape_control(cell.as_ref()).into_owned();
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(columns.iter().map(|column| column.title));
-    table.add_rows(rows.into_iter().map(|row| row.into_iter().map(cell)));
-    for (drawn, column) in table.column_iter_mut().zip(columns) {
-        drawn.set_padding((0, 2));
-        drawn.set_cell_alignment(column.alignment);
+    table.add_rows(rows.into_iter().map(|row| row.into_iter().map(escape)));
+    for (table_column, column) in table.column_iter_mut().zip(columns) {
+        table_column.set_padding((0, 2));
+        table_column.set_cell_alignment(column.alignment);
     }
     table.lines().map(|line| line.trim_end().to_owned()).collect()
 }

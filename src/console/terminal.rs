@@ -30,6 +30,7 @@ pub(super) fn exit_code(status: io::Result<u8>) -> ExitCode {
         Ok(status) => ExitCode::from(status),
         // The reader of the output has closed it.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
+        // The piped input is not valid text.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             let _ = writeln!(io::stderr(), "{error}");
             ExitCode::from(EXIT_PARSE_ERROR)
@@ -47,17 +48,20 @@ pub(super) fn exit_code(status: io::Result<u8>) -> ExitCode {
 /// `status`. Returns whether the session continues.
 pub(super) fn end_line(
     screen: &Terminal,
-    done: Result<Flow, Failure>,
+    outcome: Result<Flow, Failure>,
     number: usize,
     options: SessionOptions,
     status: &mut u8,
 ) -> io::Result<Flow> {
-    if let Err(failure) = &done {
-        screen.report_failure(failure, (!screen.terminal).then_some(number));
+    if let Err(failure) = &outcome {
+        let line_number = if screen.terminal { None } else { Some(number) };
+        screen.report_failure(failure, line_number);
     }
     screen.end_line()?;
-    Ok(match done {
+
+    Ok(match outcome {
         Ok(flow) => flow,
+        // At an interactive prompt, a failure neither ends the session nor affects its status.
         Err(_) if screen.terminal => Flow::Next,
         Err(_) if options.keep_going => {
             *status = EXIT_FAILED;
@@ -70,7 +74,7 @@ pub(super) fn end_line(
     })
 }
 
-/// Whether a person types the lines, and reads the output.
+/// Returns whether a person types the lines and reads the output, so that neither is a pipe.
 pub(super) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal()
 }
@@ -100,7 +104,8 @@ pub(super) fn open_terminal(
         let helper = LineHelper::new(context.clone(), output);
         let mut editor = prompt::editor(helper, output.is_on()).map_err(io::Error::other)?;
         if clock_kind == ClockKind::Real {
-            // A terminal that cannot move its cursor has no such printer.
+            // rustyline's external printer writes above the line that is being typed. It is not
+            // available on a terminal that cannot move its cursor.
             let printer = editor.create_external_printer().ok();
             let notices = NoticeSender::start(notice_printer(printer, bar.clone()));
             notice_sink = NoticeSink::AbovePrompt(notices);
@@ -122,7 +127,7 @@ fn notice_printer(
         if bar.print_above(&text) {
             return;
         }
-        // A terminal that is gone shows no notices.
+        // Ignore errors: if the terminal is gone, there is nowhere to show the notice.
         let _ = match &mut printer {
             Some(printer) => printer.print(text).map_err(io::Error::other),
             None => io::stderr().write_all(text.as_bytes()),

@@ -44,16 +44,17 @@ pub(super) fn open_at_end(
     end: Time,
     options: SessionOptions,
 ) -> ExitCode {
-    let what = format!("{} has run until {end} s; `timeline` shows its lines.", path.display());
-    let greeting = greeting(&timeline, &what);
+    let situation =
+        format!("{} has run until {end} s; `timeline` shows its lines.", path.display());
+    let greeting = greeting(&timeline, &situation);
     exit_code(run_with(timeline, &greeting, end, options, |session| {
         session.debugger.skip_to_end();
         Ok(())
     }))
 }
 
-/// Opens the console in virtual time, on a new cluster of a user's own state machine or of the file
-/// store.
+/// Opens the console in virtual time, on a new cluster. The cluster runs the custom state machine
+/// `machine`, or the file store if that is `None`.
 pub(super) fn open(options: &Options, machine: Option<&Blueprint>) -> ExitCode {
     exit_code(if is_interactive() {
         run(with_machine(new_timeline(options), machine), Path::new(""), options.session)
@@ -73,7 +74,8 @@ fn with_machine(timeline: Timeline, machine: Option<&Blueprint>) -> Timeline {
     }
 }
 
-/// Runs the lines of a pipe, and first the scenario that it may begin with.
+/// Runs piped input, and returns the exit status. If the input begins with a scenario, plays that
+/// scenario first, and then executes the remaining lines.
 pub(super) fn run_piped(
     mut lines: Lines,
     options: &Options,
@@ -90,11 +92,12 @@ pub(super) fn run_piped(
 
     // If the input begins with a scenario, that scenario becomes the timeline.
     let timeline = if wall_clock.block_on(piped::is_scenario(&mut lines))? {
-        let read = piped::read_scenario(&mut lines, options);
         let file = Path::new(piped::NAME);
-        let read = wall_clock.block_on(read)?;
-        let read = read.map_err(|error| Failure::Scenario { file: file.into(), error });
-        match read.and_then(|it| check_scenario(&it, file, machine).map(|()| it)) {
+        let checked = match wall_clock.block_on(piped::read_scenario(&mut lines, options))? {
+            Ok(scenario) => check_scenario(&scenario, file, machine).map(|()| scenario),
+            Err(error) => Err(Failure::Scenario { file: file.into(), error }),
+        };
+        match checked {
             Ok(scenario) => Timeline::new(&scenario, file),
             Err(failure) => {
                 screen.report_failure(&failure, None);
@@ -122,30 +125,38 @@ pub(super) fn run_piped(
     }
 
     // The remaining lines run as if they were typed at the prompt.
-    let after = run_lines(session, lines, &screen, &wall_clock, options.session, |_| {})?;
-    Ok(status.max(after))
+    let remaining_status =
+        run_lines(session, lines, &screen, &wall_clock, options.session, |_| {})?;
+    Ok(status.max(remaining_status))
 }
 
 /// Opens the console in virtual time, on a lesson. The exit code is that of [`main`](super::main).
 pub fn lesson(lesson: Lesson, options: SessionOptions) -> ExitCode {
-    let timeline = Timeline::new(&Scenario::default(), Path::new(""));
-    let task = lesson.introduction();
-    exit_code(lesson.try_setup().map_err(io::Error::other).and_then(|now| {
-        run_with(timeline, &task, now, options, |session| {
-            let attempt = Attempt::begin(lesson, &mut session.debugger);
-            session.attempt = Some(attempt.map_err(|error| io::Error::other(error.to_string()))?);
-            // A pipe gets no greeting.
-            if is_interactive() { Ok(()) } else { session.carry_out("lesson").map(drop) }
-        })
-    }))
+    exit_code(run_lesson(lesson, options))
 }
 
+/// Runs a session on a lesson, and returns the exit status.
+fn run_lesson(lesson: Lesson, options: SessionOptions) -> io::Result<u8> {
+    let timeline = Timeline::new(&Scenario::default(), Path::new(""));
+    let introduction = lesson.introduction();
+    let start_time = lesson.try_setup().map_err(io::Error::other)?;
+    run_with(timeline, &introduction, start_time, options, |session| {
+        let attempt = Attempt::begin(lesson, &mut session.debugger);
+        session.attempt = Some(attempt.map_err(|error| io::Error::other(error.to_string()))?);
+        // Only an interactive session shows the introduction as its greeting. In a pipe, print it
+        // with the command `lesson` instead.
+        if is_interactive() { Ok(()) } else { session.carry_out("lesson").map(drop) }
+    })
+}
+
+/// Runs a session from the start of `timeline`, and returns the exit status. `path` names the
+/// scenario in the greeting.
 fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u8> {
-    let what = match timeline.steps().len() {
+    let situation = match timeline.steps().len() {
         0 => "Time stands still while you type.".to_owned(),
         lines => format!("{} has {} to run.", path.display(), pluralize(lines, "line")),
     };
-    let greeting = greeting(&timeline, &what);
+    let greeting = greeting(&timeline, &situation);
     run_with(timeline, &greeting, Time::default(), options, |_| Ok(()))
 }
 
@@ -157,17 +168,21 @@ fn run_with(
     options: SessionOptions,
     set_up: impl FnOnce(&mut Session) -> io::Result<()>,
 ) -> io::Result<u8> {
-    // This check must fail before the line editor takes over the terminal.
+    // A session starts its own runtimes, which is impossible inside another runtime. Report that
+    // error now, before the line editor takes over the terminal.
     jangada_engine::internal::check_outside_runtime()?;
+
     let context = SharedContext::default();
     let prompt = Prompt::default();
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
     prompt.set(prompt_at(now));
     let (lines, screen) = open_terminal(ClockKind::Virtual, options, &context, &prompt, greeting)?;
+
     let wall_clock = Rc::new(WallClock::new(screen.terminal)?);
     let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
     set_up(&mut session)?;
     screen.end_line()?;
+
     run_lines(session, lines, &screen, &wall_clock, options, |debugger| {
         prompt.set(prompt_at(debugger.now()));
         context.update(|context| {
@@ -178,27 +193,28 @@ fn run_with(
     })
 }
 
-/// Executes the lines, and returns the exit status. In an interactive session, `prepare` is called
-/// after each line, to update the prompt and tab completion.
+/// Executes the lines, and returns the exit status. In an interactive session, `after_line` is
+/// called after each line, to update the prompt and tab completion.
 fn run_lines(
     mut session: Session,
     mut lines: Lines,
     screen: &Terminal,
     wall_clock: &WallClock,
     options: SessionOptions,
-    prepare: impl Fn(&Debugger),
+    after_line: impl Fn(&Debugger),
 ) -> io::Result<u8> {
     let mut status = 0;
     while let Some(line) = wall_clock.block_on(lines.next())? {
         screen.begin_line(line.columns);
         // Discard an earlier Ctrl-C, so that it does not interrupt this line.
         wall_clock.take_interrupt();
-        let done = session.carry_out(&line.text)?;
-        if end_line(screen, done, line.number, options, &mut status)? == Flow::Quit {
+        let outcome = session.carry_out(&line.text)?;
+        let flow = end_line(screen, outcome, line.number, options, &mut status)?;
+        if flow == Flow::Quit {
             break;
         }
         if screen.terminal {
-            prepare(&session.debugger);
+            after_line(&session.debugger);
         }
         lines.done();
     }
@@ -210,13 +226,15 @@ fn prompt_at(now: Time) -> String {
     format!("{now}s> ")
 }
 
-fn greeting(timeline: &Timeline, what: &str) -> String {
+/// Returns the text above the first prompt. `situation` is a sentence about the state in which the
+/// session begins.
+fn greeting(timeline: &Timeline, situation: &str) -> String {
     let servers = pluralize(timeline.servers() as usize, "server");
     let calls = timeline.machine().map_or(String::new(), |machine| {
         format!("`propose JSON` and `query JSON` call the state machine `{}`.\n", machine.name())
     });
     format!(
-        "a Raft cluster of {servers} in virtual time. {what}\n{calls}\
+        "a Raft cluster of {servers} in virtual time. {situation}\n{calls}\
          `play 2s` lets time pass, `step` advances by one message, `rewind 1s` goes back.\n\
          `help` lists the commands, Ctrl-C stops `play`, Ctrl-D exits. Seed: {}.",
         timeline.seed()

@@ -1,5 +1,8 @@
 //! Gives a session in virtual time what it needs from real time: it slows `play` down to a pace
 //! that a person can follow, and notices Ctrl-C.
+//!
+//! The *pace* is the number of virtual seconds per real second. `play` advances in short *slices*,
+//! and sleeps before each. At a pace of 2, it advances by 40 virtual ms every 20 real ms.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +20,8 @@ pub(super) struct WallClock {
 
 /// Paces `play`: it releases one slice of virtual time per slice of real time.
 pub(super) struct Pacer {
-    next: Instant,
+    /// The real time at which the latest slice was due.
+    due: Instant,
     real_slice: Duration,
     virtual_slice: Duration,
 }
@@ -38,14 +42,15 @@ impl WallClock {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let interrupted = Arc::<AtomicBool>::default();
         if interactive {
-            let heard = interrupted.clone();
+            let flag = interrupted.clone();
             runtime.spawn(async move {
                 while tokio::signal::ctrl_c().await.is_ok() {
-                    heard.store(true, Ordering::Relaxed);
+                    flag.store(true, Ordering::Relaxed);
                 }
             });
         }
         let wall_clock = Self { runtime, interrupted };
+        // Let the listener run once, so that it installs the signal handler.
         wall_clock.poll_ctrl_c();
         Ok(wall_clock)
     }
@@ -55,7 +60,7 @@ impl WallClock {
         self.runtime.block_on(main)
     }
 
-    /// Whether Ctrl-C was pressed since this was last asked.
+    /// Returns whether Ctrl-C was pressed since the last call.
     pub(super) fn take_interrupt(&self) -> bool {
         self.poll_ctrl_c();
         self.interrupted.swap(false, Ordering::Relaxed)
@@ -75,17 +80,17 @@ impl WallClock {
     pub(super) fn pacer(&self, pace: Option<f64>) -> Option<Pacer> {
         let pace = pace?;
         let real_slice = SLICE.max(MIN_VIRTUAL_SLICE.div_f64(pace));
-        let next = self.runtime.block_on(async { Instant::now() });
-        Some(Pacer { next, real_slice, virtual_slice: real_slice.mul_f64(pace) })
+        let now = self.runtime.block_on(async { Instant::now() });
+        Some(Pacer { due: now, real_slice, virtual_slice: real_slice.mul_f64(pace) })
     }
 }
 
 impl Pacer {
-    /// Waits for the next slice. Returns its virtual time.
+    /// Sleeps until the next slice is due. Returns how much virtual time that slice covers.
     pub(super) fn wait(&mut self, wall_clock: &WallClock) -> Duration {
-        self.next += self.real_slice;
+        self.due += self.real_slice;
         // A timer must be created inside the runtime it belongs to.
-        wall_clock.block_on(async { tokio::time::sleep_until(self.next).await });
+        wall_clock.block_on(async { tokio::time::sleep_until(self.due).await });
         self.virtual_slice
     }
 }

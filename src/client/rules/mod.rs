@@ -1,5 +1,8 @@
-//! Predicts what writes would do: which are refused, which files become public, and which expire.
-//! The prediction is called a *plan*, and has one *verdict* per file.
+//! Predicts what writes would do, for dry runs and warnings: which writes are refused, which files
+//! become public, and which files expire.
+//!
+//! The prediction is called a *plan*. It has one *verdict* (the predicted outcome) per file. The
+//! *rules* are the settings of a bucket that make its files public or let them expire.
 //!
 //! Normally a server computes the plan with [`judge`], from its complete state. If the server is
 //! too old or the token may not ask, the client runs the same code on the state that it can read.
@@ -23,10 +26,11 @@ use crate::call::request::Request;
 use crate::error::{Error, Refusal, if_available, is_unavailable};
 use crate::tokens::ClientScopeExt;
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] that are internal to jangada's crates, and not part of the public API.
 #[ext(ClientRulesExt)]
 pub impl Client {
-    /// Asks what some writes would do. `now` is used only if the client has to compute the plan.
+    /// Returns the plan for the writes in `request`. `now` is used only if the client has to
+    /// compute the plan itself.
     async fn plan(&self, request: &PlanRequest, now: Timestamp) -> Result<Plan, Error> {
         match self.call_recent_route(Request::idempotent(PLAN).json(request)).await {
             // An older server lacks the route, and a token without the role `write` may not use it.
@@ -37,9 +41,8 @@ pub impl Client {
         }
     }
 
-    /// Returns a message for each limit or quota that `growth` would exceed. `is_planned` tells
-    /// whether a name is among the files to be written. The store already counts interrupted
-    /// uploads of those files, so they are subtracted from the growth.
+    /// Returns a message for each limit or quota that would be exceeded if the store grew by
+    /// `growth`. `is_planned` returns whether a name is among the files to be written.
     async fn obstacles_to(
         &self,
         growth: Growth,
@@ -51,22 +54,25 @@ pub impl Client {
             return Ok(Vec::new());
         }
 
-        let rest = request.growth.insert(growth);
+        // An earlier run may have left unfinished uploads of the planned files. The store's usage
+        // already includes those uploads, so subtract them from the growth, and ask again.
+        let remaining = request.growth.insert(growth);
         for upload in if_available(self.uploads("").await)?.unwrap_or_default() {
             if !is_planned(&upload.name) {
                 continue;
             }
-            rest.files = rest.files.saturating_sub(1);
-            rest.disk_bytes = rest.disk_bytes.saturating_sub(upload.bytes);
-            if let Some(bytes) = rest.bytes.get_mut(bucket_of(&upload.name).unwrap_or_default()) {
+            remaining.files = remaining.files.saturating_sub(1);
+            remaining.disk_bytes = remaining.disk_bytes.saturating_sub(upload.bytes);
+            let bucket = bucket_of(&upload.name).unwrap_or_default();
+            if let Some(bytes) = remaining.bytes.get_mut(bucket) {
                 *bytes = bytes.saturating_sub(upload.bytes);
             }
         }
         Ok(self.plan(&request, now).await?.obstacles)
     }
 
-    /// Returns what the rules do to a stored file, or to the files in a folder. Returns `None` if the
-    /// file does not exist, or if this client may not list the folder.
+    /// Returns what the rules do to a stored file, or to the files in a folder. Returns `None` if
+    /// the file does not exist, or if this client may not list the folder.
     async fn effects_on(&self, name: &str, now: Timestamp) -> Result<Option<RuleEffects>, Error> {
         let request = PlanRequest { stored: Some(name.to_owned()), ..PlanRequest::default() };
         let plan = self.plan(&request, now).await?;
@@ -74,12 +80,15 @@ pub impl Client {
         if plan.rules.is_empty() {
             return Ok(Some(effects));
         }
+
+        // A name without a trailing slash is a single file, whose verdict is already in the plan.
         if !name.ends_with('/') {
             let Some(verdict) = &plan.stored else { return Ok(None) };
             effects.add_from(&plan, name, verdict);
             return Ok(Some(effects));
         }
 
+        // For a folder, list its files, and request a plan for each batch of them.
         let mut list = self.list(name, Consistency::Linearizable);
         loop {
             let page = match list.next_page().await {
@@ -99,7 +108,9 @@ pub impl Client {
 }
 
 impl Client {
-    /// Collects the facts that this client may read, and uses optimistic defaults for the rest.
+    /// Collects the inputs for computing a plan on the client: the token's permissions, and the
+    /// cluster's feature level, rules and limits. Whatever the client cannot read keeps a default
+    /// that allows the writes.
     async fn readable_facts(&self, request: &PlanRequest, now: Timestamp) -> Result<Facts, Error> {
         let mut facts = Facts::new(now);
         if let Some(Overview { roles, prefixes, .. }) = self.overview().await? {
@@ -107,16 +118,22 @@ impl Client {
             facts.is_administrator = roles.iter().any(|role| role == "admin");
             facts.scope = prefixes;
         }
-        if let Some(found) = if_available(self.level().await)? {
-            facts.level = FeatureLevel::new(found.level);
+        if let Some(level_info) = if_available(self.level().await)? {
+            facts.level = FeatureLevel::new(level_info.level);
         }
         let buckets = self.configured_buckets(Consistency::Linearizable).await;
         facts.buckets = if_available(buckets)?.unwrap_or_default();
 
-        if (request.is_upload || request.growth.is_some()) && facts.scope.is_empty() {
+        let needs_limits = request.is_upload || request.growth.is_some();
+        let may_use_all_names = facts.scope.is_empty();
+        if needs_limits && may_use_all_names {
             facts.limits = if_available(self.limits().await)?;
         }
-        if let Some(name) = request.stored.as_ref().filter(|name| !name.ends_with('/')) {
+
+        // Look up the stored file that the request asks about, unless the name is a folder.
+        if let Some(name) = &request.stored
+            && !name.ends_with('/')
+        {
             facts.stored = match self.details(name, None, Consistency::Linearizable).await {
                 Err(Error::Refused(_)) => None,
                 found => planned(&found?),
@@ -132,8 +149,8 @@ impl From<PlannedRefusal> for Error {
     }
 }
 
-/// Converts a stored file into the input for a plan. Returns `None` for a lock, because no rule
-/// deletes a lock.
+/// Converts a stored file into the input for a plan. Returns `None` for a lock (a file with a
+/// `ttl_ms`), because no rule deletes a lock.
 pub fn planned(details: &FileDetails) -> Option<PlannedFile> {
     let FileDetails { file, attributes, ttl_ms, .. } = details;
     ttl_ms.is_none().then(|| PlannedFile::new(&file.name, file.size, attributes))

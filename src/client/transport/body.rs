@@ -1,5 +1,8 @@
-//! Sends the body of a request. A content is streamed and hashed piece by piece, and its progress
-//! is recorded, so that the client can tell a slow upload from a server that hangs.
+//! The body of an HTTP request, in the form that hyper polls.
+//!
+//! A small body is sent from memory all at once. An upload sends a `Content` (a local file or a
+//! buffer), which is streamed and hashed piece by piece. The time of each piece is recorded, so
+//! that the client can distinguish a slow upload from a server that hangs.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,15 +21,17 @@ use crate::concurrent::locked;
 use crate::content::Content;
 use crate::endpoint::Endpoint;
 
-/// How many bytes of a content are sent at a time. It is small because a server counts as silent
-/// while a piece is being sent, and eight uploads may share a slow link.
+/// How many bytes of an upload are sent at a time.
+///
+/// The idle timeout of a request restarts only between pieces. A piece must therefore be small
+/// enough to be sent within that timeout, even if eight uploads share a slow link.
 pub(super) const PIECE: usize = 32 * 1024;
 
 /// The progress of one attempt at a request.
 pub(crate) struct AttemptState {
-    /// The server it is sent to.
+    /// The server to which the attempt is sent.
     pub(crate) endpoint: Endpoint,
-    /// When a piece of the body was last sent; at first, when the attempt began.
+    /// When a piece of the body was last sent, or when the attempt began if none has been sent.
     last_activity: Mutex<Instant>,
     /// The hash of the bytes that have been sent.
     hasher: Mutex<blake3::Hasher>,
@@ -47,17 +52,17 @@ pub(crate) struct Meter {
 pub enum RequestBody {
     /// The unsent rest of a body that is in memory.
     Small(Bytes),
-    /// A content.
+    /// A `Content` that is streamed piece by piece.
     Upload(UploadBody),
 }
 
-/// A content, as one attempt sends it.
+/// The streamed body of one attempt at an upload.
 pub struct UploadBody {
     content: Content,
     state: Arc<AttemptState>,
     meter: Meter,
     /// Receives a message on `100 Continue`. `None` if the upload is not waiting for that.
-    go_ahead: Option<mpsc::Receiver<()>>,
+    continue_signal: Option<mpsc::Receiver<()>>,
 }
 
 impl AttemptState {
@@ -74,7 +79,7 @@ impl AttemptState {
         *locked(&self.last_activity)
     }
 
-    /// The number of bytes sent of the body.
+    /// Returns how many bytes of the body have been sent.
     pub(crate) fn sent(&self) -> u64 {
         locked(&self.hasher).count()
     }
@@ -90,11 +95,13 @@ impl AttemptState {
 }
 
 impl Meter {
-    /// Returns a meter with the same total, for a part that begins at `offset`.
+    /// Returns a meter for the part of a multipart upload that begins at `offset`. Both meters
+    /// update the same total.
     pub(crate) fn after(&self, offset: u64) -> Self {
         Self { total: Arc::clone(&self.total), offset }
     }
 
+    /// Records that `sent` bytes of this meter's part have been sent so far.
     pub(crate) fn set(&self, sent: u64) {
         self.total.store(self.offset + sent, Ordering::Relaxed);
     }
@@ -119,41 +126,47 @@ impl Meter {
 
 impl UploadBody {
     pub(crate) fn new(content: Content, state: Arc<AttemptState>, meter: Meter) -> Self {
-        Self { content, state, meter, go_ahead: None }
+        Self { content, state, meter, continue_signal: None }
     }
 
     /// Holds the content back until this request is answered with `100 Continue`.
     pub(crate) fn wait_for_continue<B>(&mut self, request: &mut http::Request<B>) {
-        let (say, go_ahead) = mpsc::channel(1);
-        self.go_ahead = Some(go_ahead);
+        let (sender, receiver) = mpsc::channel(1);
+        self.continue_signal = Some(receiver);
         hyper::ext::on_informational(request, move |response| {
             if response.status() == StatusCode::CONTINUE {
                 // The channel is full if the server has sent `100 Continue` before.
-                let _ = say.try_send(());
+                let _ = sender.try_send(());
             }
         });
     }
 
+    /// Reads the next piece of the content, and records the progress. If the upload waits for
+    /// `100 Continue`, stays pending until that response arrives.
     fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
-        if let Some(go_ahead) = &mut self.go_ahead
-            && ready!(go_ahead.poll_recv(context)).is_none()
-        {
-            // The final response has arrived instead of `100 Continue`. Stay pending, because an
-            // error here would prevent the response body from being read.
-            return Poll::Pending;
+        if let Some(receiver) = &mut self.continue_signal {
+            let signal = ready!(receiver.poll_recv(context));
+            if signal.is_none() {
+                // The channel has closed, so the final response has arrived instead of
+                // `100 Continue`. Stay pending, because an error here would prevent the response
+                // body from being read.
+                return Poll::Pending;
+            }
         }
-        self.go_ahead = None;
+        self.continue_signal = None;
 
         let Self { content, state, meter, .. } = self;
         *locked(&state.last_activity) = Instant::now();
         let piece = content.read(state.sent(), PIECE).and_then(|piece| {
             let mut hasher = locked(&state.hasher);
             if content.is_pinned() && hasher.count() + piece.len() as u64 == content.size() {
-                // Send the last piece only if the whole content matches its pinned hash. Otherwise
-                // the local file has changed, and the upload must stay incomplete.
+                // This is the last piece of a pinned content, which was hashed before the upload.
+                // Send the piece only if the hash is still the same. Otherwise the local file has
+                // changed, and the upload must stay incomplete.
                 content.check_pass(hasher.clone().update(&piece).finalize())?;
             }
-            meter.set(hasher.update(&piece).count());
+            hasher.update(&piece);
+            meter.set(hasher.count());
             Ok(piece)
         });
 
@@ -167,7 +180,7 @@ impl UploadBody {
 }
 
 impl RequestBody {
-    /// The number of bytes that have not been sent.
+    /// Returns the number of bytes that have not been sent yet.
     pub(crate) fn left(&self) -> u64 {
         match self {
             Self::Small(bytes) => bytes.len() as u64,

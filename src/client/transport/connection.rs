@@ -36,8 +36,9 @@ pub struct Connection {
     /// The tokio runtime with which the socket is registered.
     runtime: runtime::Id,
     pub(super) opened: Instant,
-    /// Reads stay pending until the first write. A server may send an error as soon as the
-    /// connection opens, and hyper does not accept a response before it has sent a request.
+    /// Whether anything has been written. Until then, reads stay pending: a server may send an
+    /// error as soon as the connection opens, but hyper does not accept a response before it has
+    /// sent a request.
     has_written: bool,
 }
 
@@ -45,12 +46,13 @@ pub struct Connection {
 pub struct ResponseBody {
     incoming: Incoming,
     driver: Driver,
-    /// The lease through which the connection returns to the pool at the end of the body.
+    /// Returns the connection to its pool at the end of the body. `None` if the connection does
+    /// not belong to a pool, or once the body has ended.
     pub(super) lease: Option<Lease>,
 }
 
-/// hyper's state of a connection, which must be polled to make progress. `None` once the connection
-/// has ended.
+/// hyper's two halves of a connection: the handle that sends requests, and the HTTP/1 state
+/// machine, which must be polled to make progress. `None` once the connection has ended.
 struct Driver(Option<Box<(http1::SendRequest<RequestBody>, Protocol)>>);
 
 type Stream = Either<Box<dyn Socket>, Box<TlsStream<Box<dyn Socket>>>>;
@@ -60,7 +62,7 @@ type Protocol = http1::Connection<TokioIo<Connection>, RequestBody>;
 const BUFFER: usize = 128 << 10;
 
 impl Connection {
-    /// A connection without TLS.
+    /// Creates a connection without TLS.
     pub fn plain(socket: Box<dyn Socket>) -> Self {
         Self::new(Either::Left(socket))
     }
@@ -80,7 +82,7 @@ impl Connection {
         Self { stream, runtime: Handle::current().id(), opened: Instant::now(), has_written: false }
     }
 
-    /// Prepares a connection that was idle for a request on the current runtime.
+    /// Prepares an idle connection from the pool for another request, on the current runtime.
     ///
     /// # Errors
     /// If the server has closed it.
@@ -92,7 +94,10 @@ impl Connection {
         if !socket.is_idle() {
             return Err(io::ErrorKind::NotConnected.into());
         }
-        // The previous runtime may have shut down, or be idle until its next `block_on`.
+
+        // A socket gets its I/O events from the runtime with which it is registered. Move it to
+        // the current runtime, because the previous one may have shut down, or be idle until its
+        // next `block_on`.
         let current = Handle::current().id();
         if self.runtime != current {
             socket.change_runtime()?;
@@ -109,10 +114,13 @@ impl Connection {
     ) -> hyper::Result<Response<ResponseBody>> {
         let request = request.map(Into::into);
         // Bytes in hyper's write buffer already count as sent, so keep it small for an upload.
-        let buffer = if matches!(request.body(), RequestBody::Upload(_)) { PIECE } else { BUFFER };
+        let is_upload = matches!(request.body(), RequestBody::Upload(_));
+        let buffer_size = if is_upload { PIECE } else { BUFFER };
         let mut builder = http1::Builder::new();
-        builder.writev(true).max_buf_size(buffer);
+        builder.writev(true).max_buf_size(buffer_size);
         let (mut sender, protocol) = builder.handshake(TokioIo::new(self)).await?;
+
+        // No task drives the connection, so poll it here until the head of the response arrives.
         let mut response = pin!(sender.send_request(request));
         let mut driver = Driver(Some(Box::new((sender, protocol))));
         let response = poll_fn(|context| {
@@ -124,13 +132,19 @@ impl Connection {
 }
 
 impl Driver {
+    /// Lets hyper read from and write to the socket.
     fn drive(&mut self, context: &mut Context<'_>) {
-        // Drop the connection once it has ended. hyper reports any error through the response or
-        // its body.
-        self.0.take_if(|open| open.1.poll_without_shutdown(context).is_ready());
+        let Some(halves) = &mut self.0 else { return };
+        let (_, protocol) = &mut **halves;
+        let has_ended = protocol.poll_without_shutdown(context).is_ready();
+        if has_ended {
+            // Drop the connection. hyper reports any error through the response or its body.
+            self.0 = None;
+        }
     }
 
-    /// Returns the connection, if another request can follow on it.
+    /// Takes the connection back from hyper. Returns `None` if the connection cannot be reused,
+    /// because it has ended, is still busy, or has unread bytes.
     fn finish(&mut self) -> Option<Connection> {
         let (sender, protocol) = *self.0.take()?;
         let is_idle = sender.is_ready();
@@ -156,17 +170,22 @@ impl ResponseBody {
         })?;
         // A frame without data holds trailers, which end the body.
         let bytes = frame.and_then(|frame| frame.into_data().ok());
-        if (bytes.is_none() || self.incoming.is_end_stream())
-            && let (Some(lease), Some(connection)) = (self.lease.take(), self.driver.finish())
-        {
-            lease.give_back(connection);
+
+        // At the end of the body, return the connection to the pool if it can be reused.
+        let is_end_of_body = bytes.is_none() || self.incoming.is_end_stream();
+        if is_end_of_body {
+            let lease = self.lease.take();
+            let connection = self.driver.finish();
+            if let (Some(lease), Some(connection)) = (lease, connection) {
+                lease.give_back(connection);
+            }
         }
         Poll::Ready(Ok(bytes))
     }
 }
 
-/// Whether the server has closed the connection prematurely. Over TLS, this shows as an I/O error,
-/// whose message only refers to the rustls manual.
+/// Returns whether `error` means that the server has closed the connection prematurely. Over TLS,
+/// this is an `UnexpectedEof`, whose own message only refers to the rustls manual.
 pub(super) fn is_closed(error: &hyper::Error) -> bool {
     let io_error = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     error.is_incomplete_message()

@@ -1,5 +1,6 @@
-//! Opens connections to servers: it resolves the name, connects, and makes the TLS handshake. It
-//! also reads the client's token.
+//! Opens new connections for the pool: resolves the server's name, connects over TCP, and makes
+//! the TLS handshake. This module also reads the client's token, and builds the `Authorization`
+//! header from it.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -23,10 +24,10 @@ use crate::transport::connection::Connection;
 
 /// The timeout for the TCP connection, and separately for the TLS handshake. The attempt ends
 /// sooner if the host appears to be down while another server answers.
-const CONNECT: Duration = Duration::from_secs(3);
-/// The timeout for name resolution and connecting together. It is shorter than the 8 s for which a
-/// request tolerates a silent server.
-const REACH: Duration = Duration::from_secs(7);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for name resolution and the TCP connection together. It is shorter than the 8 s
+/// that a request waits for any traffic from a server.
+const RESOLVE_AND_CONNECT_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The maximum size of a token file.
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
@@ -39,55 +40,67 @@ pub(crate) struct Connector {
     environment: Arc<dyn Environment>,
     /// The TLS configuration, if any endpoint uses `https`.
     tls: Option<Arc<ClientConfig>>,
-    /// [`CONNECT`] and [`REACH`], or less for a client with a short timeout.
+    /// `CONNECT_TIMEOUT`, or less for a client with a short request timeout.
     connect_timeout: Duration,
-    reach_timeout: Duration,
-    /// All configured servers. The others are probed if a connection is slow to open.
+    /// `RESOLVE_AND_CONNECT_TIMEOUT`, or less for a client with a short request timeout.
+    resolve_and_connect_timeout: Duration,
+    /// All configured servers. If a connection to one server is slow to open, the connector checks
+    /// whether the other servers respond.
     endpoints: Arc<[Endpoint]>,
 }
 
 impl Connector {
-    /// A connector for requests to these servers with the timeout `within`.
+    /// Creates a connector for these servers. `authority` is a file with the CA certificates to
+    /// trust instead of the system's.
     pub(crate) fn new(
         environment: Arc<dyn Environment>,
         authority: Option<&Path>,
         endpoints: Arc<[Endpoint]>,
-        within: Duration,
+        request_timeout: Duration,
     ) -> Result<Self, Error> {
         let is_secure = endpoints.iter().any(Endpoint::is_secure);
+        let tls = if is_secure { Some(tls_config(authority)?) } else { None };
         Ok(Self {
             environment,
-            tls: is_secure.then(|| tls_config(authority)).transpose()?,
-            // An unreachable machine must leave time to try others.
-            connect_timeout: CONNECT.min(within / 4),
-            reach_timeout: REACH.min(within - within / 8),
+            tls,
+            // Use only part of the request's timeout, so that time remains to try other servers
+            // if a host is unreachable.
+            connect_timeout: CONNECT_TIMEOUT.min(request_timeout / 4),
+            resolve_and_connect_timeout: RESOLVE_AND_CONNECT_TIMEOUT
+                .min(request_timeout - request_timeout / 8),
             endpoints,
         })
     }
 
+    /// Opens a connection to the server `to`, with TLS if its endpoint uses `https`.
     pub(super) async fn connect(&self, to: &Endpoint) -> io::Result<Connection> {
         let addresses = self.environment.resolve(to.host(), to.port());
-        let socket = timeout(self.reach_timeout, self.reach(to, addresses)).await;
-        let socket = socket.map_err(|_| too_late())??;
+        let socket = timeout(self.resolve_and_connect_timeout, self.reach(to, addresses)).await;
+        let socket = socket.map_err(|_| timed_out())??;
         if !to.is_secure() {
             return Ok(Connection::plain(socket));
         }
+
         let tls = self.tls.clone().expect("invariant: `https` is used only if it was configured");
         // Strip the zone ID of an IPv6 address, which certificates never contain.
         let name = to.host().split('%').next().unwrap_or_default();
         let secured = timeout(self.connect_timeout, Connection::secure(socket, name, tls)).await;
-        secured.map_err(|_| too_late())?
+        secured.map_err(|_| timed_out())?
     }
 
-    /// Resolves the name and connects. The connect timeout starts only after resolution, because
-    /// the resolver waits 5 s if the first of several name servers is down.
+    /// Awaits the name resolution `addresses`, and then connects over TCP. The connect timeout
+    /// starts only after resolution, because the resolver waits 5 s if the first of several name
+    /// servers is down.
     async fn reach(
         &self,
         to: &Endpoint,
         addresses: impl Future<Output = io::Result<Vec<SocketAddr>>>,
     ) -> io::Result<Box<dyn Socket>> {
         let addresses = addresses.await?;
-        let until_off = async {
+
+        // Give up before the timeout if the host appears to be down: it ignores connections while
+        // another server responds. This future completes only in that case.
+        let host_is_down = async {
             sleep(probe::PROMPT).await;
             if !Prober(self.environment.clone()).is_off(to, &self.endpoints).await {
                 pending::<()>().await;
@@ -96,12 +109,12 @@ impl Connector {
         tokio::select! {
             biased;
             socket = self.environment.connect(addresses) => socket,
-            _ = timeout(self.connect_timeout, until_off) => Err(too_late()),
+            _ = timeout(self.connect_timeout, host_is_down) => Err(timed_out()),
         }
     }
 }
 
-fn too_late() -> io::Error {
+fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out")
 }
 
@@ -145,7 +158,7 @@ fn format_time(time: UnixTime) -> String {
 }
 
 /// Reads the client's token: the first line of `file`, or the variable `JANGADA_TOKEN` if there is
-/// no file.
+/// no file. Returns `None` if there is no file, and the variable is unset or empty.
 ///
 /// # Errors
 /// If the file cannot be read, or does not begin with a token.
@@ -155,28 +168,30 @@ pub fn read_token(file: Option<&Path>) -> io::Result<Option<String>> {
         let token = env::var("JANGADA_TOKEN").ok().map(|it| jangada_text::trim(&it).to_owned());
         return Ok(token.filter(|token| !token.is_empty()));
     };
+
     let name = jangada_text::name(path);
-    let named = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
-    let text = jangada_text::read(path, MAX_TOKEN_FILE_BYTES).map_err(|it| named(it.into()))?;
+    let with_path = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
+    let text = jangada_text::read(path, MAX_TOKEN_FILE_BYTES).map_err(|it| with_path(it.into()))?;
     let token = jangada_text::trim(text.lines().next().unwrap_or_default());
     if is_token(token) {
         Ok(Some(token.to_owned()))
     } else {
-        Err(named(io::Error::other(INVALID_TOKEN)))
+        Err(with_path(io::Error::other(INVALID_TOKEN)))
     }
 }
 
-/// Whether this can be sent as a token.
+/// Returns whether `text` can be sent as a token.
 fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// The value of the header `Authorization`.
+/// Returns the value of the `Authorization` header for this token.
 pub(crate) fn bearer(token: &str) -> Result<HeaderValue, Error> {
-    let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-        .ok()
-        .filter(|_| is_token(token))
-        .ok_or_else(|| Error::InvalidRequest(INVALID_TOKEN.to_owned()))?;
+    let invalid = || Error::InvalidRequest(INVALID_TOKEN.to_owned());
+    if !is_token(token) {
+        return Err(invalid());
+    }
+    let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| invalid())?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -1,5 +1,5 @@
-//! Sends single requests to a server that is not jangada's, such as the object store of an archive,
-//! with the connections and the certificates of this client.
+//! Sends HTTP requests to a server other than a jangada server, such as the object store of an
+//! archive. It reuses this crate's connection pool and TLS code, but does not retry requests.
 
 use std::fmt;
 use std::path::Path;
@@ -27,20 +27,22 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 pub struct OtherServer {
     endpoint: Endpoint,
     pool: Arc<Pool>,
-    /// The idle timeout: how long a request may go without sending or receiving a byte.
-    silence: Duration,
+    /// How long a request may go without sending or receiving a byte.
+    idle_timeout: Duration,
 }
 
 impl OtherServer {
-    /// Trusts the CA certificate in the file `authority`, or else the system's CAs.
+    /// Creates a pool for the server at `endpoint`. It trusts the CA certificate in the file
+    /// `authority`, or else the system's CAs.
     pub fn new(
         endpoint: Endpoint,
         authority: Option<&Path>,
-        silence: Duration,
+        idle_timeout: Duration,
     ) -> Result<Self, Error> {
-        let only = [endpoint.clone()].into();
-        let connector = Connector::new(Arc::new(OperatingSystem), authority, only, silence)?;
-        Ok(Self { endpoint, pool: Pool::new(connector, MAX_CONNECTIONS), silence })
+        let endpoints = [endpoint.clone()].into();
+        let connector =
+            Connector::new(Arc::new(OperatingSystem), authority, endpoints, idle_timeout)?;
+        Ok(Self { endpoint, pool: Pool::new(connector, MAX_CONNECTIONS), idle_timeout })
     }
 
     /// Makes one attempt at a request, and reads the whole response. An error has the kind
@@ -49,8 +51,9 @@ impl OtherServer {
         &self,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, (FailureKind, String)> {
-        let broken = |why| (FailureKind::MaybeApplied, why);
-        let silent = || broken(format!("the server has not responded for {:?}", self.silence));
+        let maybe_applied = |why| (FailureKind::MaybeApplied, why);
+        let timed_out =
+            || maybe_applied(format!("the server has not responded for {:?}", self.idle_timeout));
 
         // Address the request to this server, whatever its URL says.
         let (mut head, body) = request.into_parts();
@@ -65,27 +68,30 @@ impl OtherServer {
         let body = UploadBody::new(Content::from_bytes(body), state.clone(), Meter::default());
         let mut sending = pin!(lease.send(Request::from_parts(head, RequestBody::Upload(body))));
         let (head, mut body) = loop {
-            match timeout_at(state.last_activity() + self.silence, &mut sending).await {
-                Ok(sent) => break sent?.into_parts(),
-                Err(_) if state.last_activity().elapsed() >= self.silence => return Err(silent()),
+            match timeout_at(state.last_activity() + self.idle_timeout, &mut sending).await {
+                Ok(response) => break response?.into_parts(),
+                Err(_) if state.last_activity().elapsed() >= self.idle_timeout => {
+                    return Err(timed_out());
+                }
+                // More of the body was sent in the meantime, so keep waiting.
                 Err(_) => {}
             }
         };
 
         // Read the body, up to a size limit.
         let length = head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-        let mut all = Vec::with_capacity(length.unwrap_or(0).min(MAX_RESPONSE_BYTES));
-        while let Some(bytes) =
-            timeout(self.silence, body.next()).await.map_err(|_| silent())?.map_err(broken)?
-        {
-            if all.len() + bytes.len() > MAX_RESPONSE_BYTES {
-                return Err(broken(format!(
+        let mut received = Vec::with_capacity(length.unwrap_or(0).min(MAX_RESPONSE_BYTES));
+        loop {
+            let next = timeout(self.idle_timeout, body.next()).await.map_err(|_| timed_out())?;
+            let Some(bytes) = next.map_err(maybe_applied)? else { break };
+            if received.len() + bytes.len() > MAX_RESPONSE_BYTES {
+                return Err(maybe_applied(format!(
                     "its response has more than {MAX_RESPONSE_BYTES} bytes"
                 )));
             }
-            all.extend_from_slice(&bytes);
+            received.extend_from_slice(&bytes);
         }
-        Ok(Response::from_parts(head, all.into()))
+        Ok(Response::from_parts(head, received.into()))
     }
 }
 

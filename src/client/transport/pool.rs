@@ -1,7 +1,8 @@
 //! A bounded pool of connections, which are kept open for further requests.
 //!
-//! The pool of hyper-util is not suitable: it has no limit, and leaves each connection to a task of
-//! the runtime that opened it, which continues to send a request that has been cancelled.
+//! The pool of hyper-util is not suitable, for two reasons. It has no limit. And it drives each
+//! connection in a background task, on the runtime that opened the connection, and that task
+//! continues to send a request after the caller has cancelled it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -20,12 +21,12 @@ use crate::transport::connection::{Connection, ResponseBody};
 use crate::transport::connector::Connector;
 use crate::transport::{connection, connector};
 
-/// Connections to any servers.
+/// The open connections of a client, to all of its servers.
 pub(crate) struct Pool {
     connector: Connector,
     /// One permit for each connection that may be in use.
     permits: Arc<Semaphore>,
-    /// The idle connections, ordered by the time of their last use.
+    /// The idle connections, the least recently used first.
     idle: Mutex<VecDeque<Idle>>,
 }
 
@@ -35,7 +36,8 @@ struct Idle {
     since: Instant,
 }
 
-/// The right to use a connection.
+/// A permit to use one connection to `endpoint`. The connection itself is taken from the pool, or
+/// opened, only when the request is sent.
 pub(crate) struct Lease {
     pool: Arc<Pool>,
     endpoint: Endpoint,
@@ -49,7 +51,7 @@ const MAX_IDLE: Duration = Duration::from_secs(15);
 const MAX_AGE: Duration = Duration::from_secs(75);
 
 impl Pool {
-    /// A pool of which at most `limit` connections are in use at a time.
+    /// Creates a pool in which at most `limit` connections are in use at a time.
     pub(crate) fn new(connector: Connector, limit: usize) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(limit));
         Arc::new(Self { connector, permits, idle: Mutex::default() })
@@ -62,17 +64,24 @@ impl Pool {
         Lease { pool: Arc::clone(self), endpoint: endpoint.clone(), _permit: permit }
     }
 
-    /// Takes the most recently used idle connection to a server. The server is least likely to
-    /// close that one during the request, which would leave the outcome unknown.
+    /// Takes the most recently used idle connection to a server, if there is a usable one.
+    ///
+    /// If the server closes a connection during a request, the outcome of the request is unknown.
+    /// That is least likely for the connection that has been idle for the shortest time.
     fn reuse(&self, endpoint: &Endpoint) -> Option<Connection> {
         loop {
             let mut idle = locked(&self.idle);
-            let expired = idle.partition_point(|it| it.since.elapsed() > MAX_IDLE);
-            idle.drain(..expired);
-            let last = idle.iter().rposition(|it| it.endpoint == *endpoint)?;
-            let mut connection = idle.remove(last)?.connection;
+            let expired_count = idle.partition_point(|it| it.since.elapsed() > MAX_IDLE);
+            idle.drain(..expired_count);
+            let newest = idle.iter().rposition(|it| it.endpoint == *endpoint)?;
+            let mut connection = idle.remove(newest)?.connection;
             drop(idle);
-            if connection.opened.elapsed() <= MAX_AGE && connection.resume().is_ok() {
+
+            // If the connection is too old or the server has closed it, try the next one.
+            if connection.opened.elapsed() > MAX_AGE {
+                continue;
+            }
+            if connection.resume().is_ok() {
                 return Some(connection);
             }
         }
@@ -99,13 +108,14 @@ impl Lease {
         Ok(response)
     }
 
+    /// Returns `connection` to the pool for reuse, and releases the permit.
     pub(super) fn give_back(self, connection: Connection) {
         let mut idle = locked(&self.pool.idle);
         idle.push_back(Idle { endpoint: self.endpoint, connection, since: Instant::now() });
     }
 }
 
-/// Classifies a request that got no response, and says why in words.
+/// Converts the error of a request that got no response into a failure kind and a message.
 fn classify(error: &hyper::Error) -> (FailureKind, String) {
     let cause = connection::cause(error);
     if connection::is_closed(error) {

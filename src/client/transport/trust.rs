@@ -30,7 +30,8 @@ struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
 }
 
-/// Returns a configuration that trusts the certificates in a file, or else those of the system.
+/// Returns a TLS configuration that trusts the certificates in the file `authority`, or the
+/// system's CAs if no file is given.
 pub(super) fn tls_config(authority: Option<&Path>) -> Result<Arc<ClientConfig>, Error> {
     let (roots, trusted) = match authority {
         Some(path) => authorities_in(path)?,
@@ -65,18 +66,19 @@ fn system_authorities() -> Result<RootCertStore, Error> {
 
 /// Reads the certificates in a PEM file. Returns them both as a root store and as a plain list.
 fn authorities_in(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), Error> {
-    let wrong = |reason: String| Error::InvalidRequest(format!("{}: {reason}", path.display()));
-    let pem = jangada_text::read(path, MAX_PEM_BYTES).map_err(|it| wrong(it.to_string()))?;
-    let pem: String = pem.lines().flat_map(|line| [jangada_text::trim(line), "\n"]).collect();
+    let invalid = |reason: String| Error::InvalidRequest(format!("{}: {reason}", path.display()));
+    let text = jangada_text::read(path, MAX_PEM_BYTES).map_err(|it| invalid(it.to_string()))?;
+    let pem: String = text.lines().flat_map(|line| [jangada_text::trim(line), "\n"]).collect();
+
     let mut roots = RootCertStore::empty();
     let mut certificates = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
-        roots.add(certificate.clone()).map_err(|error| wrong(error.to_string()))?;
+        let certificate = certificate.map_err(|error| invalid(error.to_string()))?;
+        roots.add(certificate.clone()).map_err(|error| invalid(error.to_string()))?;
         certificates.push(certificate);
     }
     if roots.is_empty() {
-        return Err(wrong("holds no certificate".to_owned()));
+        return Err(invalid("holds no certificate".to_owned()));
     }
     Ok((roots, certificates))
 }
@@ -99,7 +101,7 @@ impl ServerCertVerifier for Verifier {
                 verify_server_name(&ParsedCertificate::try_from(presented)?, name)?;
                 Ok(ServerCertVerified::assertion())
             }
-            verdict => verdict,
+            result => result,
         }
     }
 

@@ -78,8 +78,8 @@ struct Arguments {
 /// | `FILE` | runs a scenario |
 /// | `FILE --open` | runs it, and opens the prompt where it ends or fails |
 ///
-/// The exit code is 1 if a line of a scenario or of a pipe fails, and 2 if one does not parse or does
-/// not fit the machine.
+/// The exit code is 1 if a line of a scenario or of a pipe fails, and 2 if one does not parse or
+/// does not fit the machine.
 ///
 /// # Panics
 /// Inside an async runtime, because it drives its own: call it from a plain `fn main`.
@@ -87,9 +87,10 @@ pub fn prompt<M: AnyMachine>() -> ExitCode {
     main(&Arguments::parse(), &Blueprint::of::<M>())
 }
 
-/// Runs the console as [`prompt`] does, and checks the invariants of a simulation: a server that
-/// breaks one reports a violation. So a scenario that the simulation has saved fails here in the
-/// same way, and `why` explains it.
+/// Runs the console as [`prompt`] does, and also checks the invariants that were added to
+/// `simulation`. A server that breaks an invariant reports a violation. A failing scenario that the
+/// simulation has saved therefore fails here in the same way, and the command `why` explains the
+/// failure.
 ///
 /// # Panics
 /// Inside an async runtime, because it drives its own: call it from a plain `fn main`.
@@ -125,7 +126,7 @@ fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
         return ExitCode::from(EXIT_PARSE_ERROR);
     }
     let scenario = match read_scenario_for(path, Some(machine)) {
-        // A trace names all settings, including the defaults.
+        // Fill in the defaults too, because the header of a trace lists all settings.
         Ok(scenario) => Scenario {
             servers: servers.or(scenario.servers).or(Some(Scenario::SERVERS)),
             seed: seed.or(scenario.seed).or(Some(Scenario::SEED)),
@@ -138,8 +139,9 @@ fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
         }
     };
 
-    let ran = jangada_engine::run(ClockKind::Virtual, run(arguments, &scenario, path, machine));
-    match ran.flatten() {
+    // Run the scenario. With `--open`, then open a prompt at the virtual time where it ended.
+    let result = jangada_engine::run(ClockKind::Virtual, run(arguments, &scenario, path, machine));
+    match result.flatten() {
         Ok((end, _)) if arguments.open => {
             let timeline = Timeline::new(&scenario, path).with_machine(machine.clone());
             virtual_prompt::open_at_end(timeline, path, end, session)
@@ -160,25 +162,27 @@ async fn run(
     machine: &Blueprint,
 ) -> io::Result<(Time, u8)> {
     let sandbox = Sandbox::start(machine.install(scenario.sandbox())).map_err(io::Error::other)?;
-    let record = |file: &PathBuf| record_trace(&sandbox, file, &header(scenario, path));
-    let end_trace = arguments.trace.as_ref().map(record).transpose()?;
+    let finish_trace = match &arguments.trace {
+        Some(file) => Some(record_trace(&sandbox, file, &header(scenario, path))?),
+        None => None,
+    };
     let screen = Rc::new(PlainScreen::new(io::stdout(), arguments.verbose));
-    let watching = screen.clone();
-    watch_notices(sandbox.events(), move |line| watching.info(line));
+    let notice_screen = screen.clone();
+    watch_notices(sandbox.events(), move |line| notice_screen.info(line));
     let mut runner =
         Runner::new(sandbox, screen.clone(), ClockKind::Virtual).with_machine(machine.clone());
 
-    let done = runner.run_scenario(scenario, path).await;
+    let outcome = runner.run_scenario(scenario, path).await;
     let end = runner.cluster().clock().now();
-    match &done {
+    match &outcome {
         Ok(()) => screen.print(&format!("ok   {} ({end} s virtual)", path.display())),
         Err(failure) => report(failure),
     }
-    if let Some(end_trace) = end_trace {
-        end_trace()?;
+    if let Some(finish_trace) = finish_trace {
+        finish_trace()?;
     }
 
-    let status = match done {
+    let status = match outcome {
         Ok(()) => 0,
         Err(failure) if failure.is_parse_error() => EXIT_PARSE_ERROR,
         Err(_) => EXIT_FAILED,
@@ -195,26 +199,28 @@ fn record_trace(
 ) -> io::Result<impl FnOnce() -> io::Result<()> + use<>> {
     let file = expand_home(file);
     let created = File::create(&file).map(BufWriter::new);
-    let named = move |error: io::Error| {
+    let with_path = move |error: io::Error| {
         io::Error::other(format!("cannot write the trace to {}: {error}", file.display()))
     };
-    let mut out = created.map_err(&named)?;
-    out.write_all(header.as_bytes()).map_err(&named)?;
+    let mut out = created.map_err(&with_path)?;
+    out.write_all(header.as_bytes()).map_err(&with_path)?;
 
     // The callback cannot return an error, so it stores the first one and stops writing.
     let trace = Rc::new(RefCell::new((out, Ok(()))));
-    let writing = trace.clone();
+    let shared_trace = trace.clone();
     sandbox.events().watch_trace(move |line| {
-        if let (out, written @ Ok(())) = &mut *writing.borrow_mut() {
-            *written = writeln!(out, "{line}");
+        if let (out, write_result @ Ok(())) = &mut *shared_trace.borrow_mut() {
+            *write_result = writeln!(out, "{line}");
         }
     });
+
     Ok(move || {
-        let (out, written) = &mut *trace.borrow_mut();
-        std::mem::replace(written, Ok(())).and_then(|()| out.flush()).map_err(named)
+        let (out, write_result) = &mut *trace.borrow_mut();
+        std::mem::replace(write_result, Ok(())).and_then(|()| out.flush()).map_err(with_path)
     })
 }
 
+/// Prints an error to standard error, with its control characters escaped.
 fn report(error: &dyn ToString) {
     // There is nowhere left to report that this failed.
     let _ = writeln!(io::stderr(), "{}", escape_control(&error.to_string()));

@@ -25,6 +25,7 @@ use super::view;
 pub(super) struct Connections {
     clock: Clock,
     pub(super) recorder: Recorder,
+    /// The connection to the native ports of all servers.
     connection: Connection,
     credentials: Credentials,
     servers: RefCell<BTreeMap<ServerId, KnownServer>>,
@@ -41,6 +42,7 @@ pub struct Credentials {
     pub token: Option<String>,
 }
 
+/// How to reach one server over HTTP, and the status that it reported last.
 #[derive(Clone)]
 struct KnownServer {
     http: Endpoint,
@@ -69,8 +71,8 @@ impl Credentials {
         endpoints: Vec<Endpoint>,
     ) -> Result<jangada_client::Client, OrderError> {
         let Self { authority, token } = self.clone();
-        let timeout = REQUEST_TIMEOUT;
-        let options = jangada_client::Options { endpoints, authority, token, timeout };
+        let options =
+            jangada_client::Options { endpoints, authority, token, timeout: REQUEST_TIMEOUT };
         jangada_client::Client::new(options).map_err(process_error)
     }
 }
@@ -87,6 +89,7 @@ impl Connections {
         config.token = credentials.token.clone();
         config.seed = Uuid::new_v4().as_u64_pair().0;
         let connection = Connection::open(config).await.map_err(process_error)?;
+
         let clock = Clock::start();
         let recorder = Recorder::new(clock, false, None, None);
         Ok(Self {
@@ -99,7 +102,7 @@ impl Connections {
         })
     }
 
-    /// Adds a server, or changes its addresses.
+    /// Adds a server, or changes its addresses. `peer` is the address of its native port.
     pub(super) fn add_server(
         &self,
         id: ServerId,
@@ -125,28 +128,34 @@ impl Connections {
         self.servers.borrow().get(&id)?.status.clone()
     }
 
-    /// Whether a server is a voter in the latest configuration that any server has reported. If no
-    /// configuration is known, every server counts as a voter.
+    /// Returns whether a server is a voter in the latest configuration that any server has
+    /// reported. If no configuration is known, every server counts as a voter.
     pub(super) fn votes(&self, id: ServerId) -> bool {
         let servers = self.servers.borrow();
         let statuses = servers.values().filter_map(|known| known.status.as_ref());
         let latest = statuses.max_by_key(|status| status.configuration_index);
-        let votes = |it: &Member| {
-            it.id == id.0 && matches!(it.membership, Membership::Voter | Membership::Leaving)
+        let Some(latest) = latest else { return true };
+        let is_this_voter = |member: &Member| {
+            member.id == id.0
+                && matches!(member.membership, Membership::Voter | Membership::Leaving)
         };
-        latest.is_none_or(|status| status.members.is_empty() || status.members.iter().any(votes))
+        latest.members.is_empty() || latest.members.iter().any(is_this_voter)
     }
 
-    /// Requests the status of these servers concurrently. Returns those that answered.
+    /// Requests the status of these servers concurrently, and stores it. Returns the servers that
+    /// answered.
     pub(super) async fn refresh(&self, ids: &[ServerId]) -> Vec<ServerId> {
-        // The caller may not be running in a `LocalSet`.
+        // The requests hold an `Rc`, so they must be spawned on a `LocalSet`. Create one here,
+        // because the caller might not be running in one.
         let tasks = tokio::task::LocalSet::new();
         let requests: Vec<_> = {
             let servers = self.servers.borrow();
             let clients = ids.iter().filter_map(|id| Some((*id, servers.get(id)?.client.clone())));
             let fetch = |client: Rc<jangada_client::Client>| async move {
-                let all = tokio::time::timeout(STATUS_TIMEOUT, client.statuses()).await.ok()?;
-                all.into_iter().next().map(|(_, status)| status)
+                // The client has a single endpoint, so there is one status.
+                let statuses =
+                    tokio::time::timeout(STATUS_TIMEOUT, client.statuses()).await.ok()?;
+                statuses.into_iter().next().map(|(_, status)| status)
             };
             clients.map(|(id, client)| (id, tasks.spawn_local(fetch(client)))).collect()
         };
@@ -182,7 +191,8 @@ impl Connections {
         self.token_refusal.borrow().clone()
     }
 
-    /// The leader of the latest term among these servers, according to their latest status.
+    /// Returns the leader among these servers, according to their latest status. If several claim
+    /// to lead, returns the one with the highest term.
     pub(super) fn leader(&self, among: &[ServerId]) -> Option<ServerId> {
         let servers = self.servers.borrow();
         let statuses = among.iter().filter_map(|id| Some((*id, servers.get(id)?.status.as_ref()?)));
@@ -191,7 +201,8 @@ impl Connections {
         leader.map(|(id, _)| id)
     }
 
-    /// Resolves `servers` to numbers; `up` are the running ones.
+    /// Resolves a selection such as `leader` or `all` to server IDs. `up` lists the servers that
+    /// are running.
     pub(super) fn resolve(
         &self,
         servers: &Servers,
@@ -204,27 +215,29 @@ impl Connections {
     pub(super) async fn record_order(
         &self,
         order: &Order,
-        carried_out: impl Future<Output = Result<(), OrderError>>,
+        execution: impl Future<Output = Result<(), OrderError>>,
     ) -> Result<(), OrderError> {
         self.recorder.record(EventKind::OrderIssued(order.clone()));
-        let done = carried_out.await;
-        if let Err(error) = &done {
+        let result = execution.await;
+        if let Err(error) = &result {
             self.recorder.record(EventKind::OrderRefused(error.clone()));
         }
-        done
+        result
     }
 
+    /// Returns a client that uses the native port.
     pub(super) fn client(&self) -> Client {
         self.connection.client()
     }
 
-    /// Tells the native clients how many of the voters are running.
+    /// Tells the native clients how many of the voters are running, so that their calls fail at
+    /// once if there is no quorum.
     pub(super) fn set_voters_up(&self, up: usize, voters: usize) {
         self.connection.set_voters_up(up, voters);
     }
 
-    /// The index that each server has applied, and a digest of its files: names, uuids, sizes,
-    /// hashes and revisions.
+    /// Returns, for each server, the index that it has applied and a digest of its files: their
+    /// names, UUIDs, sizes, hashes and revisions.
     pub(super) async fn states(
         &self,
         ids: &[ServerId],
@@ -234,10 +247,12 @@ impl Connections {
         let mut states = Vec::new();
         for id in ids {
             self.wait_until_connected(*id).await;
-            let own = client.at(*id).with(Consistency::Stale);
-            let seen = own.list_with_index().await;
+            // A stale read returns this server's own state, without consulting the leader.
+            let server_client = client.at(*id).with(Consistency::Stale);
+            let listing = server_client.list_with_index().await;
             let (index, files) =
-                seen.map_err(|error| OrderError::Process(format!("{id}: {error}")))?;
+                listing.map_err(|error| OrderError::Process(format!("{id}: {error}")))?;
+
             let mut hasher = blake3::Hasher::new();
             for file in files {
                 hasher.update(format!("{file:?}\n").as_bytes());
@@ -264,29 +279,35 @@ impl Connections {
     /// would be sent over the broken connection, and have an unknown outcome.
     pub(super) async fn wait_until_disconnected(&self, ids: &[ServerId]) {
         for id in ids {
-            // Whatever the outcome of this call is, the next one finds no connection.
+            // The probe makes the client discover that the connection is broken, so its result
+            // does not matter.
             let _ = self.probe(*id).await;
         }
     }
 
-    /// Makes a small call to a server.
+    /// Makes a cheap call to a server over the native port, to test the connection.
     async fn probe(&self, id: ServerId) -> Result<(), ClientError> {
-        let own = self.client().at(id).with(Consistency::Stale);
-        own.query(Query::List { after: None, limit: 1 }).await.map(drop)
+        let server_client = self.client().at(id).with(Consistency::Stale);
+        server_client.query(Query::List { after: None, limit: 1 }).await.map(drop)
     }
 
+    /// Sends a fault to one server. `order` is the text of the order, as in a scenario.
     pub(super) async fn inject_fault(&self, id: ServerId, order: &str) -> Result<(), OrderError> {
         let client = self.http(id)?;
         client.inject_fault(order).await.map_err(|error| refused(id, &error))
     }
 
+    /// Makes a server take a snapshot.
     pub(super) async fn snapshot(&self, id: ServerId) -> Result<(), OrderError> {
-        let done = self.http(id)?.snapshots().await.into_iter().next();
-        done.map_or(Ok(()), |(_, done)| done.map_err(|error| refused(id, &error)))
+        // The client has a single endpoint, so there is one result.
+        let results = self.http(id)?.snapshots().await;
+        let Some((_, result)) = results.into_iter().next() else { return Ok(()) };
+        result.map_err(|error| refused(id, &error))
     }
 
-    /// A client that tries the leader first, then the others: a leader that has just been removed
-    /// does not know its successor.
+    /// Returns an HTTP client that tries `leader` first, and then the other servers in `up`. It
+    /// needs the other servers because a leader that has just been removed from the cluster does
+    /// not know its successor.
     pub(super) fn client_starting_with(
         &self,
         leader: ServerId,
@@ -295,16 +316,17 @@ impl Connections {
         let others = up.iter().filter(|id| **id != leader);
         let endpoints = {
             let servers = self.servers.borrow();
-            let known = [&leader].into_iter().chain(others).filter_map(|id| servers.get(id));
-            known.map(|known| known.http.clone()).collect()
+            let in_order = [&leader].into_iter().chain(others).filter_map(|id| servers.get(id));
+            in_order.map(|server| server.http.clone()).collect()
         };
         self.credentials.client(endpoints)
     }
 
+    /// Returns the HTTP client that talks only to this server.
     pub(super) fn http(&self, id: ServerId) -> Result<Rc<jangada_client::Client>, OrderError> {
         let servers = self.servers.borrow();
-        let known = servers.get(&id).map(|known| known.client.clone());
-        known.ok_or(OrderError::NoSuchServer { server: id, servers: self.all() })
+        let client = servers.get(&id).map(|server| server.client.clone());
+        client.ok_or(OrderError::NoSuchServer { server: id, servers: self.all() })
     }
 }
 
@@ -312,7 +334,7 @@ fn refused(id: ServerId, error: &jangada_client::Error) -> OrderError {
     OrderError::Process(format!("{id}: {error}"))
 }
 
-/// Converts an error of which only the text matters.
+/// Wraps the message of any error in an `OrderError`.
 pub(super) fn process_error(error: impl Display) -> OrderError {
     OrderError::Process(error.to_string())
 }

@@ -24,52 +24,53 @@ pub struct ServerFolder {
 }
 
 impl ServerFolder {
-    /// The directory of server `id` within the directory `cluster`. Creates nothing on disk.
+    /// Returns the folder of server `id` within the directory `cluster`. Creates nothing on disk.
     pub fn new(cluster: &Path, id: ServerId) -> Self {
         Self { id, path: cluster.join(id.0.to_string()) }
     }
 
-    /// The server that the folder belongs to.
+    /// Returns the ID of the server that the folder belongs to.
     pub fn id(&self) -> ServerId {
         self.id
     }
 
-    /// The folder itself.
+    /// Returns the path of the folder itself.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The file with the settings.
+    /// Returns the path of the configuration file.
     pub fn config(&self) -> PathBuf {
         self.path.join("config.toml")
     }
 
-    /// The data directory.
+    /// Returns the path of the data directory.
     pub fn data(&self) -> PathBuf {
         self.path.join("data")
     }
 
-    /// The file with what the server has logged.
+    /// Returns the path of the file with the server's log messages.
     pub fn log(&self) -> PathBuf {
         self.path.join("log")
     }
 
-    /// The file with the standard output of the server.
+    /// Returns the path of the file with the server's standard output.
     pub fn out(&self) -> PathBuf {
         self.path.join("out")
     }
 
-    /// Writes the configuration file. Each of `peers` is `N=HOST:PORT`. `more` is appended as TOML.
+    /// Writes the configuration file. `listen` and `http` are the addresses of the native port and
+    /// the HTTP port. Each of `peers` is `N=HOST:PORT`. `extra_toml` is appended as it is.
     pub fn configure(
         &self,
         listen: &str,
         http: &str,
         peers: &[String],
-        more: &str,
+        extra_toml: &str,
     ) -> io::Result<()> {
         let peers: Vec<_> = peers.iter().map(|peer| toml_string(peer)).collect();
         let text = format!(
-            "id = {}\ndata = {}\nlisten = \"{listen}\"\nhttp = \"{http}\"\npeers = [{}]\n{more}",
+            "id = {}\ndata = {}\nlisten = \"{listen}\"\nhttp = \"{http}\"\npeers = [{}]\n{extra_toml}",
             self.id.0,
             toml_string(&self.data().to_string_lossy()),
             peers.join(", ")
@@ -100,7 +101,7 @@ impl ServerFolder {
         Ok(lines[lines.len().saturating_sub(count)..].join("\n"))
     }
 
-    /// Whether the server's last run has printed the line that says it is serving.
+    /// Returns whether the server's last run has printed the line that says it is serving.
     pub fn has_announced(&self) -> bool {
         let output = fs::read_to_string(self.out()).unwrap_or_default();
         output.contains("\"serving\"") && output.ends_with('\n')

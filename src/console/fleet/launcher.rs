@@ -23,6 +23,7 @@ use socket2::{Domain, Socket, Type};
 #[derive(Debug)]
 pub struct ReservedPort {
     address: SocketAddr,
+    /// The socket that keeps the port reserved. `None` on systems other than Linux.
     _held: Option<Socket>,
 }
 
@@ -36,7 +37,7 @@ impl ReservedPort {
         Ok(Self { address, _held: cfg!(target_os = "linux").then_some(socket) })
     }
 
-    /// The address at which the server should listen.
+    /// Returns the address at which the server should listen.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -105,12 +106,13 @@ impl ChildProcess {
         self.child.try_wait().ok()?
     }
 
-    /// Whether the process has not ended yet.
+    /// Returns whether the process has not ended yet.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Sends a signal, unless the process has exited, because its PID may have been reused.
+    /// Sends a signal to the process. Does nothing if the process has exited, because its PID may
+    /// then belong to another process.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_running() {
             // This fails only if the process has just ended by itself.

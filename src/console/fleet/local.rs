@@ -42,8 +42,8 @@ pub struct LocalClusterOptions {
     pub snapshots: Snapshots,
 }
 
-/// Servers that run as child processes, and communicate in plain text. They are killed when this is
-/// dropped.
+/// A cluster whose servers run as child processes, and communicate without TLS. Dropping the
+/// cluster kills them.
 pub struct LocalCluster {
     folder: PathBuf,
     program: PathBuf,
@@ -53,12 +53,14 @@ pub struct LocalCluster {
     connections: Connections,
     processes: RefCell<BTreeMap<ServerId, Process>>,
     timing: Cell<Timing>,
-    /// The faults that must be injected again into a server that is started.
+    /// The injected faults that are still in force, oldest first. A process keeps its faults only
+    /// in memory, so this list is replayed to every server that starts.
     active_faults: RefCell<Vec<Order>>,
 }
 
 /// How long a server may take to start, and to stop.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time between two checks while waiting for a server.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl LocalCluster {
@@ -75,11 +77,11 @@ impl LocalCluster {
             )));
         }
 
-        let io = |error: io::Error| cannot_create(&folder, &error);
-        std::fs::create_dir_all(&folder).map_err(io)?;
-        let path = folder.canonicalize().map_err(io)?;
+        let creation_error = |error: io::Error| cannot_create(&folder, &error);
+        std::fs::create_dir_all(&folder).map_err(creation_error)?;
+        let path = folder.canonicalize().map_err(creation_error)?;
         let cluster = Uuid::new_v4();
-        std::fs::write(path.join("cluster"), format!("{cluster}\n")).map_err(io)?;
+        std::fs::write(path.join("cluster"), format!("{cluster}\n")).map_err(creation_error)?;
 
         let connections =
             Connections::open(cluster, Security::Insecure, Credentials::default()).await?;
@@ -105,15 +107,17 @@ impl LocalCluster {
         Ok(fleet)
     }
 
-    /// Waits until all servers are able to vote. A server that missed the first election can vote
-    /// only after it has heard from the leader, and the scenario's first order may crash that
-    /// leader.
+    /// Waits until all servers are able to vote.
+    ///
+    /// A server with a new data directory that missed the first election can vote only after the
+    /// leader has contacted it. If the scenario's first order crashed the leader before that, the
+    /// remaining servers might be unable to elect a new one.
     async fn wait_for_votes(&self, ids: &[ServerId]) {
         let deadline = self.clock().now() + START_TIMEOUT;
-        let votes = |id: &ServerId| {
+        let can_vote = |id: &ServerId| {
             self.connections.last_status(*id).is_some_and(|status| !status.recovering)
         };
-        while !ids.iter().all(votes) && self.clock().now() < deadline {
+        while !ids.iter().all(can_vote) && self.clock().now() < deadline {
             self.clock().sleep(POLL_INTERVAL).await;
             self.refresh().await;
         }
@@ -137,28 +141,12 @@ impl LocalCluster {
 
     /// Starts servers that are down, and waits until they serve.
     async fn start(&self, ids: &[ServerId]) -> Result<(), OrderError> {
-        let flags = self.flags();
-
         // Start all processes before waiting for any of them.
-        {
-            let processes = &mut *self.processes.borrow_mut();
-            let peers: Vec<_> = processes
-                .iter()
-                .map(|(id, process)| format!("{}={}", id.0, process.peer.address()))
-                .collect();
-            let Snapshots { every, keep } = self.snapshots;
-            let more = format!("snapshot-entries = {every}\nsnapshot-keep = {keep}\n");
-            for id in ids {
-                let Some(process) = processes.get_mut(id) else { continue };
-                let started = process.configure(&peers, &more);
-                let started = started.and_then(|()| process.start(&self.program, &flags));
-                started
-                    .map_err(|error| OrderError::Process(format!("cannot start {id}: {error}")))?;
-            }
-        }
+        self.spawn_processes(ids)?;
 
         let deadline = self.clock().now() + START_TIMEOUT;
         for id in ids {
+            // Wait until the server is serving. Fail if its process exits instead.
             while !self.with(*id, Process::serves).map_err(OrderError::Process)? {
                 if self.clock().now() > deadline {
                     let log = self.with(*id, |process| process.folder.log().display().to_string());
@@ -191,8 +179,29 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// The command-line flags for the current timing. Values that `jangada serve` would refuse are
-    /// adjusted to the nearest valid ones.
+    /// Writes the configuration file of each of these servers, and spawns its process.
+    fn spawn_processes(&self, ids: &[ServerId]) -> Result<(), OrderError> {
+        let flags = self.flags();
+        let processes = &mut *self.processes.borrow_mut();
+        let peers: Vec<_> = processes
+            .iter()
+            .map(|(id, process)| format!("{}={}", id.0, process.peer.address()))
+            .collect();
+        let Snapshots { every, keep } = self.snapshots;
+        let extra_toml = format!("snapshot-entries = {every}\nsnapshot-keep = {keep}\n");
+
+        for id in ids {
+            let Some(process) = processes.get_mut(id) else { continue };
+            let cannot_start =
+                |error: io::Error| OrderError::Process(format!("cannot start {id}: {error}"));
+            process.configure(&peers, &extra_toml).map_err(cannot_start)?;
+            process.start(&self.program, &flags).map_err(cannot_start)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the command-line flags for the current timing. Values that `jangada serve` would
+    /// refuse are adjusted to the nearest valid ones.
     fn flags(&self) -> Vec<String> {
         let Timing { election_timeout_min: min, election_timeout_max: max, heartbeat } =
             self.timing.get();
@@ -218,28 +227,30 @@ impl LocalCluster {
 
     /// Checks which processes have exited by themselves, and logs why.
     fn reap_exited(&self) {
-        let ended: Vec<_> =
+        let exit_messages: Vec<_> =
             self.processes.borrow_mut().values_mut().filter_map(Process::reap).collect();
-        for why in &ended {
+        for why in &exit_messages {
             log::warn!("{why}");
         }
         self.update_voters_up();
     }
 
-    /// The servers that run and are not paused.
+    /// Returns the servers that run and are not paused.
     fn up(&self) -> Vec<ServerId> {
         let processes = self.processes.borrow();
         let up = processes.iter().filter(|(_, it)| it.condition == Condition::Running);
         up.map(|(id, _)| *id).collect()
     }
 
-    /// The servers that run, including paused ones. `leader` and `followers` refer to these.
+    /// Returns the servers that run, including paused ones. The words `leader` and `followers` in
+    /// an order select among these servers.
     fn alive(&self) -> Vec<ServerId> {
         let processes = self.processes.borrow();
         let alive = |it: &Process| matches!(it.condition, Condition::Running | Condition::Paused);
         processes.iter().filter(|(_, it)| alive(it)).map(|(id, _)| *id).collect()
     }
 
+    /// Tells the clients how many voters are up, so that they fail at once if there is no quorum.
     fn update_voters_up(&self) {
         let up = self.up();
         let processes = self.processes.borrow();
@@ -248,21 +259,22 @@ impl LocalCluster {
         self.connections.set_voters_up(voters_up, voters.len());
     }
 
-    /// The running servers among `servers`. Explicitly naming a server that is down is an error,
-    /// whereas `all` just skips such servers.
+    /// Returns the running servers among `servers`, including paused ones. Explicitly naming a
+    /// server that is down is an error, whereas `all` just skips such servers.
     fn running(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
         let alive = self.alive();
         let running = |id| alive.contains(&id).then_some(id);
         servers.select(self.resolve(servers)?, running, OrderError::Down)
     }
 
-    /// The running servers among these that are not paused. Naming one that is paused is an error.
+    /// Returns the servers among `servers` that run and are not paused. Selecting a paused server
+    /// by its ID or as `leader` is an error, whereas other selections just skip it.
     fn unpaused(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
-        let named = matches!(servers, Servers::Leader | Servers::Only(_));
+        let is_explicit = matches!(servers, Servers::Leader | Servers::Only(_));
         let mut unpaused = Vec::new();
         for id in self.running(servers)? {
             match self.condition(id) {
-                Condition::Paused if named => return Err(OrderError::Paused(id)),
+                Condition::Paused if is_explicit => return Err(OrderError::Paused(id)),
                 Condition::Paused => {}
                 _ => unpaused.push(id),
             }
@@ -270,6 +282,8 @@ impl LocalCluster {
         Ok(unpaused)
     }
 
+    /// Returns the servers among `servers` that are down. Explicitly naming a running server is an
+    /// error, whereas `all` just skips such servers.
     fn down(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
         let alive = self.alive();
         let down = |id| (!alive.contains(&id)).then_some(id);
@@ -305,7 +319,8 @@ impl LocalCluster {
                     for order in missed {
                         self.connections.inject_fault(id, &order).await?;
                     }
-                    // Connections to a paused server are closed after a while.
+                    // The connection to the server may have been closed during a long pause, so
+                    // wait until it is open again.
                     self.connections.wait_until_connected(id).await;
                 }
             }
@@ -343,12 +358,15 @@ impl LocalCluster {
         });
     }
 
-    /// Stops servers gracefully, and waits until they have exited. Kills those that do not in time.
+    /// Stops servers gracefully, and waits until they have exited. Kills any server that does not
+    /// exit in time.
     async fn stop(&self, ids: &[ServerId]) {
         for id in ids {
+            // A paused process cannot handle `SIGTERM`, so resume it first.
             self.resume(*id);
             self.with(*id, |process| process.signal(Signal::TERM));
         }
+
         let deadline = self.clock().now() + START_TIMEOUT;
         for id in ids {
             while !self.with(*id, Process::has_stopped) {
@@ -366,8 +384,9 @@ impl LocalCluster {
     /// the fault for servers that are resumed or started later.
     async fn inject_fault(&self, order: &Order) -> Result<(), OrderError> {
         if let Order::Timeout(servers) = order {
-            // Each server gets the whole list: one that cannot become leader refuses unless another
-            // on the list can.
+            // `timeout` starts an election, so it is sent once and not recorded. Each server gets
+            // the whole list of servers, not only its own ID. A server that cannot become leader
+            // would refuse the order, unless the list contains another server that can.
             let text = Order::Timeout(Servers::Only(self.running(servers)?)).to_string();
             for id in self.unpaused(servers)? {
                 self.connections.inject_fault(id, &text).await?;
@@ -375,10 +394,12 @@ impl LocalCluster {
             return Ok(());
         }
 
-        // A paused server cannot respond, so it gets the fault when it is resumed.
         let Some(order) = self.connections.with_server_ids(order, &self.alive())? else {
+            // The fault affects no server.
             return Ok(());
         };
+
+        // Send the fault. A paused server cannot respond, so it gets the fault when it is resumed.
         let text = order.to_string();
         for id in self.alive() {
             match self.condition(id) {
@@ -393,15 +414,15 @@ impl LocalCluster {
                 self.timing.set(order.change_timing(self.timing.get())?);
             }
             // `heal` repairs only the links: other faults stay active.
-            Order::Heal => self.active_faults.borrow_mut().retain(|order| {
+            Order::Heal => self.active_faults.borrow_mut().retain(|fault| {
                 matches!(
-                    order,
+                    fault,
                     Order::Speed { .. } | Order::ApplyLatency { .. } | Order::ApplyStall(_)
                 )
             }),
             _ => {
                 let active_faults = &mut *self.active_faults.borrow_mut();
-                active_faults.retain(|before| *before != order);
+                active_faults.retain(|earlier| *earlier != order);
                 active_faults.push(order);
             }
         }
@@ -420,12 +441,11 @@ impl LocalCluster {
             self.create(*id, jangada_daemon::join)?;
             let active_faults = &mut *self.active_faults.borrow_mut();
             if !active_faults.is_empty() {
-                // An earlier partition does not cut the links of a new server.
+                // An earlier partition must not cut the links of the new server. The active faults
+                // will be replayed to it, so append orders that heal its links in both directions.
                 let new = Servers::from(*id);
                 let all = Servers::Only(self.connections.all());
-                let from = new.clone();
-                let to = all.clone();
-                active_faults.push(Order::HealLinks { from, to });
+                active_faults.push(Order::HealLinks { from: new.clone(), to: all.clone() });
                 active_faults.push(Order::HealLinks { from: all, to: new });
             }
         }
@@ -434,7 +454,9 @@ impl LocalCluster {
 
     /// Reads a server's Raft log from its data directory: the term and a description of each entry.
     fn read_log(&self, server: ServerId) -> Result<BTreeMap<Index, (Term, String)>, OrderError> {
+        // Fail if there is no such server.
         self.resolve(&Servers::Only(vec![server]))?;
+
         let data = self.with(server, |process| process.folder.data());
         let mut entries = BTreeMap::new();
         let read = jangada_storage::inspect(&data, |line| {
@@ -454,7 +476,7 @@ impl LocalCluster {
     }
 }
 
-/// The error for a cluster that cannot be created in this directory.
+/// Returns the error for a cluster that cannot be created in this directory.
 fn cannot_create(folder: &Path, error: &io::Error) -> OrderError {
     let folder = folder.display();
     OrderError::Process(format!("the cluster in {folder} cannot be created: {error}"))
@@ -472,6 +494,7 @@ impl Cluster for LocalCluster {
 
     async fn order(&self, order: Order) -> Result<Meant, OrderError> {
         self.refresh().await;
+        // Note which servers `leader` and `followers` stand for, before the order changes that.
         let meant = Meant::by(&order, |servers| self.resolve(servers));
         self.connections.record_order(&order, self.execute(&order)).await?;
         Ok(meant)

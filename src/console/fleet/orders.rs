@@ -9,7 +9,8 @@ use jangada_raft::ServerId;
 
 use super::connections::{Connections, process_error};
 
-/// Whether the leader carries out this order, because it is about members or leadership.
+/// Returns whether this order must be sent to the leader, because it changes the members or the
+/// leadership.
 pub(super) fn is_for_leader(order: &Order) -> bool {
     matches!(
         order,
@@ -30,19 +31,21 @@ impl Connections {
         order: &Order,
         up: &[ServerId],
     ) -> Result<Option<Order>, OrderError> {
-        let none = Servers::Only(Vec::new());
+        let no_servers = Servers::Only(Vec::new());
         let mut order = order.clone();
         for servers in order.servers_mut() {
             *servers = Servers::Only(self.resolve(servers, up)?);
         }
+
         if let Order::Partition(groups) = &mut order {
-            groups.retain(|group| *group != none);
+            groups.retain(|group| *group != no_servers);
             if groups.is_empty() {
                 // No group is left. Put all servers into one group, which partitions nothing.
                 groups.push(Servers::Only(self.all()));
             }
         }
-        let has_effect = order.servers_mut().iter().all(|servers| **servers != none);
+
+        let has_effect = order.servers_mut().iter().all(|servers| **servers != no_servers);
         Ok(has_effect.then_some(order))
     }
 
@@ -52,8 +55,8 @@ impl Connections {
         order: &Order,
         up: &[ServerId],
     ) -> Result<(), OrderError> {
-        let one = |servers: &Servers| match self.resolve(servers, up)?[..] {
-            [one] => Ok(one.0),
+        let single_id = |servers: &Servers| match self.resolve(servers, up)?[..] {
+            [id] => Ok(id.0),
             _ => Err(OrderError::OneAtATime),
         };
         let leader_client = || {
@@ -67,22 +70,23 @@ impl Connections {
                 ChangeMembers { add, ..ChangeMembers::default() }
             }
             Order::Remove(servers) => {
-                ChangeMembers { remove: Some(one(servers)?), ..ChangeMembers::default() }
+                ChangeMembers { remove: Some(single_id(servers)?), ..ChangeMembers::default() }
             }
             Order::Members(voters) => {
                 let voters = Some(voters.iter().map(|id| id.0).collect());
                 ChangeMembers { voters, ..ChangeMembers::default() }
             }
             Order::Priority { servers, priority } => {
-                let priority = Some(Priority { id: one(servers)?, priority: *priority });
+                let priority = Some(Priority { id: single_id(servers)?, priority: *priority });
                 ChangeMembers { priority, ..ChangeMembers::default() }
             }
             Order::Transfer(to) => {
+                // Fail if the target of the transfer does not exist.
                 if let Some(to) = to {
                     self.resolve(&Servers::Only(vec![*to]), up)?;
                 }
-                let done = leader_client()?.transfer(to.map(|to| to.0)).await;
-                return done.map_err(process_error);
+                let result = leader_client()?.transfer(to.map(|id| id.0)).await;
+                return result.map_err(process_error);
             }
             _ => return Ok(()),
         };

@@ -14,6 +14,7 @@ use super::launcher::{ChildProcess, ReservedPort};
 /// A server on this machine.
 pub(super) struct Process {
     pub(super) folder: ServerFolder,
+    /// The current process, or `None` while the server is down.
     child: Option<ChildProcess>,
     pub(super) condition: Condition,
     /// The fault orders that the server missed while it was paused. They are sent when it resumes.
@@ -39,11 +40,13 @@ impl Process {
         })
     }
 
-    pub(super) fn configure(&self, peers: &[String], more: &str) -> io::Result<()> {
-        let more = format!("insecure = true\nchaos = true\n{more}");
+    /// Writes the configuration file, with TLS off and fault injection (`chaos`) on. Each of
+    /// `peers` is `N=HOST:PORT`.
+    pub(super) fn configure(&self, peers: &[String], extra_toml: &str) -> io::Result<()> {
+        let settings = format!("insecure = true\nchaos = true\n{extra_toml}");
         let peer = self.peer.address().to_string();
         let http = self.http.address().to_string();
-        self.folder.configure(&peer, &http, peers, &more)
+        self.folder.configure(&peer, &http, peers, &settings)
     }
 
     /// Starts the server with these flags, which override its configuration file. Does not wait
@@ -62,10 +65,11 @@ impl Process {
         Ok(())
     }
 
-    /// Whether the server has announced that it is serving. Fails with a message if it has exited.
+    /// Returns whether the server has announced that it is serving. Fails with a message if it has
+    /// exited.
     pub(super) fn serves(&mut self) -> Result<bool, String> {
-        if let Some(ended) = self.reap() {
-            return Err(ended);
+        if let Some(exit_message) = self.reap() {
+            return Err(exit_message);
         }
         Ok(self.folder.has_announced())
     }
@@ -82,6 +86,7 @@ impl Process {
 
     /// Ends the server as `kill -9` does.
     pub(super) fn kill(&mut self) {
+        // Dropping a `ChildProcess` kills the process, and waits for it to exit.
         drop(self.child.take());
         self.condition = Condition::Crashed;
     }
@@ -92,7 +97,8 @@ impl Process {
         }
     }
 
-    /// Whether the server has exited after it was told to stop. If so, also marks it as stopped.
+    /// Returns whether the server has exited after it was told to stop. If so, also marks it as
+    /// stopped.
     pub(super) fn has_stopped(&mut self) -> bool {
         if self.child.as_mut().is_some_and(ChildProcess::is_running) {
             return false;

@@ -26,7 +26,7 @@ use super::view;
 /// The options of a [`RemoteCluster`].
 #[derive(Clone)]
 pub struct RemoteClusterOptions {
-    /// Some of its servers.
+    /// The HTTP endpoints of one or more of the cluster's servers.
     pub endpoints: Vec<Endpoint>,
     /// The credentials for the HTTP API.
     pub credentials: Credentials,
@@ -41,8 +41,9 @@ pub struct RemoteClusterOptions {
 pub struct RemoteCluster {
     connections: Connections,
     /// A client for requests that any server can answer.
-    any: jangada_client::Client,
-    secure: bool,
+    any_server: jangada_client::Client,
+    /// Whether the servers' HTTP ports use TLS.
+    uses_https: bool,
     /// The servers that answered the latest request for their status.
     up: RefCell<Vec<ServerId>>,
 }
@@ -57,9 +58,9 @@ impl RemoteCluster {
         let RemoteClusterOptions { endpoints, credentials, tls } = options;
 
         // Ask any endpoint over HTTP for the cluster's ID and members.
-        let secure = endpoints.iter().any(Endpoint::is_secure);
-        let any = credentials.client(endpoints)?;
-        let status = any.status().await.map_err(process_error)?;
+        let uses_https = endpoints.iter().any(Endpoint::is_secure);
+        let any_server = credentials.client(endpoints)?;
+        let status = any_server.status().await.map_err(process_error)?;
         let cluster = status.cluster.parse::<Uuid>().map_err(|_| {
             OrderError::Process(format!(
                 "the server reports the invalid cluster ID `{}`: check that the address belongs \
@@ -70,17 +71,16 @@ impl RemoteCluster {
 
         // Choose the security of the native connections.
         let role = Role::Client(super::connections::NAME.to_owned());
-        // Servers with HTTPS use TLS on the native port, too. In plain text, anyone on the network
-        // could read the token.
-        let without_certificate = || {
-            if !secure {
-                return None;
+        let tls_files = match (tls, &credentials.authority) {
+            (Some(folder), _) => Some(TlsFiles::in_directory(&folder, &role)),
+            // Servers with HTTPS use TLS on the native port, too. So use TLS even without a client
+            // certificate. In plain text, anyone on the network could read the token.
+            (None, Some(authority)) if uses_https => {
+                Some(TlsFiles { authority: authority.clone(), identity: None })
             }
-            let authority = credentials.authority.clone()?;
-            Some(TlsFiles { authority, identity: None })
+            (None, _) => None,
         };
-        let files = tls.map(|folder| TlsFiles::in_directory(&folder, &role));
-        let security = match files.or_else(without_certificate) {
+        let security = match tls_files {
             Some(files) => {
                 let tls = Tls::load(files, cluster, role).map_err(|error| {
                     OrderError::Process(format!(
@@ -94,13 +94,13 @@ impl RemoteCluster {
         };
 
         let connections = Connections::open(cluster, security, credentials).await?;
-        let remote = Self { connections, any, secure, up: RefCell::default() };
+        let remote = Self { connections, any_server, uses_https, up: RefCell::default() };
         remote.add_members(&status.members);
         Cluster::refresh(&remote).await;
 
         // Check one native connection now, so that a wrong setup is reported at the start.
-        let first = remote.up.borrow().first().copied();
-        if let Some(id) = first
+        let first_up = remote.up.borrow().first().copied();
+        if let Some(id) = first_up
             && !remote.connections.wait_until_connected(id).await
         {
             let member = status.members.iter().find(|member| ServerId(member.id) == id);
@@ -117,7 +117,7 @@ impl RemoteCluster {
 
     /// Connects to the members that are not known yet, if they advertise both of their addresses.
     fn add_members(&self, members: &[Member]) {
-        let scheme = if self.secure { "https" } else { "http" };
+        let scheme = if self.uses_https { "https" } else { "http" };
         for member in members {
             let id = ServerId(member.id);
             if self.connections.knows(id) {
@@ -134,7 +134,8 @@ impl RemoteCluster {
         }
     }
 
-    /// Asks the cluster for the cause of something.
+    /// Sends a `why` question to the cluster, such as why there is no leader, and returns the
+    /// explanation.
     ///
     /// # Errors
     /// If no server can answer the question.
@@ -142,6 +143,7 @@ impl RemoteCluster {
         self.answer(&inquiry.into()).await
     }
 
+    /// Implements `why` for the console's internal form of a question.
     pub(crate) async fn answer(
         &self,
         inquiry: &AnyInquiry,
@@ -155,11 +157,12 @@ impl RemoteCluster {
                 None
             }
         };
-        server.as_deref().unwrap_or(&self.any).why(&inquiry.to_string()).await
+        server.as_deref().unwrap_or(&self.any_server).why(&inquiry.to_string()).await
     }
 
     /// Asks the servers over HTTP whether they still accept the token, and returns an error message
-    /// if one does not. On the native port, such a server only appears to be down.
+    /// if one does not. The check needs HTTP, because on the native port a server that rejects the
+    /// token looks the same as a server that is down.
     pub(crate) async fn check_token(&self) -> Option<String> {
         Cluster::refresh(self).await;
         self.connections.token_refusal()
@@ -246,6 +249,7 @@ impl Cluster for RemoteCluster {
 
     async fn order(&self, order: Order) -> Result<Meant, OrderError> {
         self.refresh_authorized().await?;
+        // Note which servers `leader` and `followers` stand for, before the order changes that.
         let meant = Meant::by(&order, |servers| self.resolve(servers));
         self.connections.record_order(&order, self.execute(&order)).await?;
         Ok(meant)
@@ -255,7 +259,7 @@ impl Cluster for RemoteCluster {
         self.refresh_authorized().await?;
         let up = self.up.borrow();
         let servers = self.connections.all().into_iter().map(|id| {
-            // The console cannot know why a server does not answer.
+            // The console cannot know why a server does not answer, so it assumes a crash.
             let condition = if up.contains(&id) { Condition::Running } else { Condition::Crashed };
             view::server(id, condition, self.connections.last_status(id).as_ref())
         });

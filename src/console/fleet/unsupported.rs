@@ -24,27 +24,34 @@ const LOST: &str =
 /// Returns an error message for each unsupported line of a scenario, including the scenarios that
 /// it runs with `submit`. `path` is the scenario's file.
 pub fn unsupported_lines(scenario: &Scenario, path: &Path) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut seen = path.canonicalize().into_iter().collect();
-    check(scenario, path, MAX_DEPTH, &mut seen, &mut found);
-    found
+    let mut errors = Vec::new();
+    let mut seen = BTreeSet::new();
+    if let Ok(canonical) = path.canonicalize() {
+        seen.insert(canonical);
+    }
+    check(scenario, path, MAX_DEPTH, &mut seen, &mut errors);
+    errors
 }
 
-/// Checks a scenario and those that it submits. `seen` has the files that were checked, so that
-/// each is checked once.
+/// Adds a message to `errors` for each unsupported line of a scenario. Follows `submit` into other
+/// scenarios for up to `depth` levels. `seen` holds the canonical paths of the files that were
+/// checked, so that each file is checked only once.
 fn check(
     scenario: &Scenario,
     path: &Path,
     depth: usize,
     seen: &mut BTreeSet<PathBuf>,
-    found: &mut Vec<String>,
+    errors: &mut Vec<String>,
 ) {
     let error = |number: usize, line: &str, why: &str| {
         let path = path.display();
         format!("{path}:{number}: not for a cluster of processes: {why}\n    {line}")
     };
 
-    if let Some(kind) = scenario.disks.filter(|kind| *kind != DiskKind::default()) {
+    // Report a `disks` setting that asks for simulated disks.
+    if let Some(kind) = scenario.disks
+        && kind != DiskKind::default()
+    {
         let setting = Statement::Setting(Setting::Disks(kind));
         // Parsed settings have no line numbers, so find the line in the file. A pipe cannot be read
         // again, so its setting is reported as line 0.
@@ -53,11 +60,11 @@ fn check(
         } else {
             String::new()
         };
-        let is_here = |line: &str| {
+        let is_the_setting = |line: &str| {
             parse(line, &Variables::new()).is_ok_and(|it| it.as_ref() == Some(&setting))
         };
-        let number = text.lines().position(is_here).map_or(0, |place| place + 1);
-        found.push(error(number, &setting.to_string(), DISK));
+        let number = text.lines().position(is_the_setting).map_or(0, |index| index + 1);
+        errors.push(error(number, &setting.to_string(), DISK));
     }
 
     for (step, statement) in scenario.statements() {
@@ -72,23 +79,31 @@ fn check(
             Statement::Submit(other) if depth > 0 => {
                 let folder = path.parent().unwrap_or(Path::new(""));
                 let other = jangada_text::resolve(folder, Path::new(other));
-                // If it cannot be read, running it will report that.
-                if let Ok(real) = other.canonicalize()
-                    && real.is_file()
-                    && seen.insert(real.clone())
-                    && let Ok(scenario) = read_scenario(&real)
-                {
-                    check(&scenario, &other, depth - 1, seen, found);
+                if let Some(submitted) = read_unless_seen(&other, seen) {
+                    check(&submitted, &other, depth - 1, seen, errors);
                 }
                 None
             }
             _ => None,
         };
-        found.extend(why.map(|why| error(step.number, step.text.trim(), why)));
+        if let Some(why) = why {
+            errors.push(error(step.number, step.text.trim(), why));
+        }
     }
 }
 
-/// Why a cluster of processes cannot carry out this order, if it cannot.
+/// Reads the scenario at `path`, and adds its file to `seen`. Returns `None` if the file was seen
+/// before, is not a regular file, or cannot be read. Running the scenario will report a read error.
+fn read_unless_seen(path: &Path, seen: &mut BTreeSet<PathBuf>) -> Option<Scenario> {
+    let canonical = path.canonicalize().ok()?;
+    if !canonical.is_file() {
+        return None;
+    }
+    let is_new = seen.insert(canonical.clone());
+    if is_new { read_scenario(&canonical).ok() } else { None }
+}
+
+/// Returns why a cluster of processes cannot carry out this order, or `None` if it can.
 pub(super) fn unsupported_reason(order: &Order) -> Option<&'static str> {
     match order {
         Order::DiskLatency { .. } | Order::DiskStall(_) | Order::DiskFault { .. } => Some(DISK),

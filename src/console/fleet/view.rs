@@ -8,7 +8,7 @@ use jangada_raft::{
     Configuration, Fetched, Index, PeerStatus, Position, RoleKind, ServerId, Term, Time,
 };
 
-/// The status of a server, from what it last reported.
+/// Builds the console's view of a server from the `status` that the server last reported, if any.
 pub fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> ServerStatus {
     let mut server = ServerStatus::new(id, condition);
     let Some(status) = status else { return server };
@@ -22,6 +22,7 @@ pub fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> Se
     server
 }
 
+/// Returns whether the server reports that it is the leader.
 pub(super) fn leads(status: &Status) -> bool {
     role(&status.role) == RoleKind::Leader
 }
@@ -50,7 +51,7 @@ fn raft_status(status: &Status) -> jangada_raft::Status {
     }
 }
 
-/// The progress of a member, if a leader reports it.
+/// Returns the replication progress of a member. Only a leader's status includes it.
 fn peer(member: &Member) -> Option<PeerStatus> {
     let Progress { match_index, alive, snapshot } = member.progress?;
     Some(PeerStatus {

@@ -5,6 +5,10 @@
 //! The `Debugger` runs the cluster, and records each line as a *step* on a `Timeline`. After a
 //! rewind, the later steps remain as the *recorded future*, which `play` runs again. A new command
 //! that changes the cluster *forks* the timeline: it discards the recorded future.
+//!
+//! The command `step` is unrelated to those steps: it shows the cluster's messages one at a time.
+//! For that, the `Debugger` can queue a line of output for each message and event. `keep_output`
+//! starts the queue, and `skip_output` discards it.
 
 pub(crate) mod transcript;
 
@@ -32,7 +36,7 @@ use super::notices::{Notice, NoticeFilter};
 use super::paint::{Color, Paint};
 use transcript::Transcript;
 
-/// How much virtual time passes between checks for Ctrl-C, at the highest pace.
+/// How much virtual time passes between checks for Ctrl-C, when time runs as fast as possible.
 const SLICE: Duration = Duration::from_secs(1);
 /// How long `step` waits for a message or an event, in virtual time.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +49,8 @@ const PROPOSAL_UNKNOWN: &str = "interrupted: outcome unknown; check with `query`
 
 /// What a session shows besides the results of statements.
 pub(crate) trait SessionScreen: Screen {
-    /// Whether the session is interactive, so that the user can interrupt an endless `play`.
+    /// Returns whether the session is interactive, so that the user can interrupt an endless
+    /// `play`.
     fn is_terminal(&self) -> bool;
     /// Shows complete lines, which may have colours.
     fn show(&self, text: &str);
@@ -57,12 +62,13 @@ pub(crate) trait SessionScreen: Screen {
     fn set_watching(&self, watching: bool) -> bool;
     /// Reports the failure of a recorded line, after which the session goes on.
     fn report_failure(&self, failure: &Failure);
+    /// Shows the message `why` after the user has interrupted a line.
     fn interrupted(&self, why: &str);
 }
 
 /// The session's link to real time: Ctrl-C, and the pacing of `play`.
 pub(crate) trait RealTime {
-    /// Whether the user has interrupted the session since the last call.
+    /// Returns whether the user has interrupted the session since the last call.
     fn take_interrupt(&self) -> bool;
     /// Returns a function that sleeps until the next time slice is due at this pace, and returns
     /// how much virtual time that slice covers. Returns `None` if time passes as fast as possible.
@@ -85,7 +91,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Creates a session whose output is collected.
+    /// Creates a session without a terminal, whose output is collected in `transcript`.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -98,18 +104,22 @@ impl Session {
         screen: Rc<dyn SessionScreen>,
         wall_clock: Rc<dyn RealTime>,
     ) -> io::Result<Self> {
-        let watching = screen.clone();
-        let watcher = move || -> Watcher {
+        // A rewind replays the run from its start, with a new watcher. The filter must see the
+        // replayed events too, because it tracks the servers' roles, but they are not shown again.
+        let notice_screen = screen.clone();
+        let new_watcher = move || -> Watcher {
             let filter = RefCell::new(NoticeFilter::default());
-            let screen = watching.clone();
-            Box::new(move |event, shown| {
+            let screen = notice_screen.clone();
+            Box::new(move |event, is_shown| {
                 let notice = filter.borrow_mut().notice(event, screen.notice_paint());
-                if shown && let Some(notice) = notice {
+                if is_shown && let Some(notice) = notice {
                     screen.notice(notice);
                 }
             })
         };
-        let debugger = Debugger::new(timeline, screen.clone(), watcher)?;
+        let debugger = Debugger::new(timeline, screen.clone(), new_watcher)?;
+
+        // Play at real speed on a terminal, and otherwise as fast as possible.
         let pace = screen.is_terminal().then_some(1.0);
         Ok(Self { debugger, attempt: None, waits: true, screen, wall_clock, pace })
     }
@@ -117,9 +127,16 @@ impl Session {
     /// Executes a line. The inner error is the line's failure. The outer error ends the session.
     pub fn carry_out(&mut self, text: &str) -> io::Result<Result<Flow, Failure>> {
         // A lesson sees the line first: it responds to its own commands, and may refuse others.
-        if let Some(answer) = self.attempt.as_mut().and_then(|it| it.take(text, &mut self.debugger))
+        if let Some(attempt) = &mut self.attempt
+            && let Some(response) = attempt.take(text, &mut self.debugger)
         {
-            return Ok(answer.map(|answer| self.screen.print(&answer)).map(|()| Flow::Next));
+            return match response {
+                Ok(answer) => {
+                    self.screen.print(&answer);
+                    Ok(Ok(Flow::Next))
+                }
+                Err(failure) => Ok(Err(failure)),
+            };
         }
 
         let statement = match jangada_script::internal::parse(text, self.debugger.variables()) {
@@ -132,12 +149,12 @@ impl Session {
             }
         };
 
-        // The runner normally shows the notes on surprising syntax in a line. These statements
-        // bypass the runner, so show the notes here.
+        // The scenario runner warns about parts of a line that may not mean what the user expects.
+        // These statements never reach the runner, so show their warnings here.
         if matches!(statement, Statement::Why(_) | Statement::TimeTravel(_)) {
             show_remarks(&*self.screen, "", text, self.debugger.variables());
         }
-        let done = match statement {
+        let outcome = match statement {
             Statement::Why(inquiry) => Ok(self.explain(Some(&inquiry))?),
             Statement::WhyFailed => Ok(self.explain(None)?),
             Statement::TimeTravel(travel) => self.travel(travel)?,
@@ -145,7 +162,7 @@ impl Session {
         };
 
         // Fail if a replay has diverged from the recorded run. The line's own failure comes first.
-        let differs = self.debugger.take_difference().map(|line| {
+        let divergence = self.debugger.take_difference().map(|line| {
             let suspect = match self.debugger.timeline().machine() {
                 Some(_) => "the state machine is not deterministic",
                 None => "a local file that the run loads has changed",
@@ -156,21 +173,22 @@ impl Session {
                  of `timeline`"
             ))
         });
-        Ok(match (done, differs) {
+        Ok(match (outcome, divergence) {
             (Ok(()), None) => Ok(Flow::Next),
             (Err(failure), _) | (Ok(()), Some(failure)) => Err(failure),
         })
     }
 
-    /// Answers this question or, without one, explains what has gone wrong.
+    /// Prints the answer to a `why` question. If `inquiry` is `None`, explains what has gone wrong
+    /// in the run.
     fn explain(&self, inquiry: Option<&AnyInquiry>) -> io::Result<()> {
-        let given_up = || self.wall_clock.take_interrupt();
+        let is_interrupted = || self.wall_clock.take_interrupt();
         let timeline = &self.debugger.shown_timeline();
         let present = self.debugger.present();
         let answer = match inquiry {
-            Some(inquiry) => explain_unless(&given_up, timeline, &[], inquiry, present.now())
+            Some(inquiry) => explain_unless(&is_interrupted, timeline, &[], inquiry, present.now())
                 .map(|answer| answer.to_string()),
-            None => explain_failure(&given_up, timeline, present),
+            None => explain_failure(&is_interrupted, timeline, present),
         };
         match answer {
             Ok(answer) => self.screen.print(answer.trim_end()),
@@ -182,25 +200,26 @@ impl Session {
         Ok(())
     }
 
+    /// Executes a command that moves through virtual time, such as `play`, `step` or `rewind`.
     fn travel(&mut self, travel: TimeTravel) -> io::Result<Result<(), Failure>> {
         let now = self.debugger.now();
         if matches!(travel, TimeTravel::Play(_) | TimeTravel::Fork) {
             self.debugger.skip_output();
         }
         match travel {
-            TimeTravel::Play(time) => return Ok(self.play(time.map(|time| now + time))),
+            TimeTravel::Play(duration) => return Ok(self.play(duration.map(|it| now + it))),
             TimeTravel::Pace(pace) => self.pace = pace,
             TimeTravel::Step(messages) => return self.step(messages as usize),
             TimeTravel::StepEvent => return self.step_event(),
-            TimeTravel::Rewind(time) => {
-                let left = now.since(Time::default()).saturating_sub(time);
-                return self.goto(Time::default() + left);
+            TimeTravel::Rewind(duration) => {
+                let since_start = now.since(Time::default()).saturating_sub(duration);
+                return self.goto(Time::default() + since_start);
             }
             TimeTravel::Goto(time) => return self.goto(Time::default() + time),
             TimeTravel::Fork => {
-                let forgotten = self.debugger.fork();
+                let discarded_steps = self.debugger.fork();
                 self.debugger.go(Until::time(now));
-                self.report_fork(forgotten);
+                self.report_fork(discarded_steps);
             }
             TimeTravel::Timeline => {
                 let text = timeline(&self.debugger, self.screen.output_paint());
@@ -212,27 +231,31 @@ impl Session {
 
     /// Submits a statement, and lets time pass until it is done.
     fn execute(&mut self, text: &str, statement: &Statement) -> io::Result<Result<(), Failure>> {
-        let forgotten = match self.debugger.submit(text, statement)? {
+        let discarded_steps = match self.debugger.submit(text, statement)? {
+            // A read-only statement is done at once, and is not recorded.
             Ok(Submitted::Inspected) => return Ok(Ok(())),
             Ok(Submitted::Scheduled { forgotten }) => forgotten,
             Err(failure) => return Ok(Err(failure)),
         };
         self.debugger.skip_output();
-        if forgotten > 0 {
-            self.report_fork(forgotten);
+        if discarded_steps > 0 {
+            self.report_fork(discarded_steps);
         }
-        // An election or a write finishes before the next prompt. Keep the output, so that `step`
-        // can still walk through its messages afterwards.
+
+        // An election or a write finishes before the next prompt appears, so the user has no chance
+        // to step through it live. Queue its messages, so that `step` can show them afterwards.
         if self.waits && !lets_time_pass(statement) {
             self.debugger.keep_output();
         }
-        let done = self.finish(text);
+        let outcome = self.finish(text);
+
+        // Without any messages, there is nothing to step through, so discard the queue.
         let is_message =
             |output: &_| matches!(output, ReplayOutput::Delivered(_) | ReplayOutput::Lost(_));
         if self.debugger.count_output(is_message) == 0 {
             self.debugger.skip_output();
         }
-        Ok(done)
+        Ok(outcome)
     }
 
     /// Lets time pass until this line is done, or until Ctrl-C.
@@ -245,10 +268,11 @@ impl Session {
                 StopReason::Reached if self.waits => {}
                 StopReason::Reached | StopReason::Finished | StopReason::Seen => return Ok(()),
             }
+
             if self.wall_clock.take_interrupt() {
                 self.debugger.cancel_step();
-                let changes = may_change_files(text, self.debugger.variables());
-                self.screen.interrupted(match (changes, self.debugger.timeline().machine()) {
+                let may_write = may_change_files(text, self.debugger.variables());
+                self.screen.interrupted(match (may_write, self.debugger.timeline().machine()) {
                     (false, _) => "interrupted",
                     (true, None) => OUTCOME_UNKNOWN,
                     (true, Some(_)) => PROPOSAL_UNKNOWN,
@@ -258,8 +282,10 @@ impl Session {
         }
     }
 
-    /// Lets time pass until the given moment, or until Ctrl-C. Without a moment, it stops at the
-    /// end of the recorded run, if any of that lies ahead.
+    /// Lets time pass until the moment `until`, or until Ctrl-C.
+    ///
+    /// If `until` is `None`, plays the recorded future to its end. If there is no recorded future
+    /// either, only Ctrl-C can stop it, so it fails unless the session is interactive.
     fn play(&mut self, until: Option<Time>) -> Result<(), Failure> {
         let plays_recording = until.is_none() && self.debugger.has_future();
         if until.is_none() && !plays_recording && !self.screen.is_terminal() {
@@ -284,20 +310,27 @@ impl Session {
                 until => until,
             };
             let time = end.map_or(now + slice, |end| end.min(now + slice));
-            let finished = plays_recording && has_steps;
+            let stops_after_last_step = plays_recording && has_steps;
 
-            // Stop when a violation is detected, but only the first time.
-            let violated = self.debugger.violated();
-            let seen = if violated() { None } else { Some(&violated as &dyn Fn() -> bool) };
-            match self.debugger.go(Until { time, finished, seen }) {
+            // Stop as soon as an invariant is violated. If one has been violated already, the user
+            // wants to play on past it, so do not stop again.
+            let is_violated = self.debugger.violated();
+            let stop_condition =
+                if is_violated() { None } else { Some(&is_violated as &dyn Fn() -> bool) };
+            match self.debugger.go(Until {
+                time,
+                finished: stops_after_last_step,
+                seen: stop_condition,
+            }) {
                 StopReason::Failed { failure, .. } if is_shown_anyway(&failure) => {}
-                // This line also failed when it was typed, and the session continued, so continue
-                // now.
+                // A failure of a line that was typed at the prompt did not end the session then, so
+                // it does not end the replay either.
                 StopReason::Failed { step, failure }
                     if self.debugger.timeline().steps().get(step).is_some_and(Step::was_typed) =>
                 {
                     self.screen.report_failure(&failure);
                 }
+                // The step comes from a scenario, so add its file and line to the failure.
                 StopReason::Failed { step, failure } => {
                     return Err(self.debugger.placed(step, failure));
                 }
@@ -305,11 +338,11 @@ impl Session {
                 StopReason::Reached | StopReason::Finished => {}
             }
 
-            let now = self.debugger.now();
-            if until.is_some_and(|until| now >= until)
-                || plays_recording && !self.debugger.has_future()
-                || self.wall_clock.take_interrupt()
-            {
+            let has_reached_end = match until {
+                Some(until) => self.debugger.now() >= until,
+                None => plays_recording && !self.debugger.has_future(),
+            };
+            if has_reached_end || self.wall_clock.take_interrupt() {
                 return Ok(());
             }
         }
@@ -320,18 +353,23 @@ impl Session {
         fn arrived(output: &ReplayOutput) -> bool {
             matches!(output, ReplayOutput::Delivered(_))
         }
-        // Run first, and print afterwards.
-        let watching = self.screen.set_watching(false);
-        let reason = self.debugger.step(arrived, count, STEP_TIMEOUT)?;
-        self.screen.set_watching(watching);
 
-        // Print the output up to the requested arrival, and only count the later arrivals.
+        // Run with live notices off. The debugger queues the events together with the messages,
+        // and they are printed in order below.
+        let was_watching = self.screen.set_watching(false);
+        let reason = self.debugger.step(arrived, count, STEP_TIMEOUT)?;
+        self.screen.set_watching(was_watching);
+
+        // Print the queued output up to the last requested message. Further messages stay in the
+        // queue for the next `step`, and only their number is shown.
         let mut left = count;
         let paint = self.screen.output_paint();
         while left > 0
             && let Some(output) = self.debugger.next_output()
         {
-            left -= usize::from(arrived(&output));
+            if arrived(&output) {
+                left -= 1;
+            }
             match output {
                 ReplayOutput::Delivered(line) => self.screen.info(&line),
                 ReplayOutput::Lost(line) => self.screen.show(&paint.paint(Color::Red, line)),
@@ -354,10 +392,11 @@ impl Session {
 
     /// Lets time pass until the next event.
     fn step_event(&mut self) -> io::Result<Result<(), Failure>> {
-        let watching = self.screen.set_watching(false);
-        let event = |output: &ReplayOutput| matches!(output, ReplayOutput::Event(_));
-        let reason = self.debugger.step(event, 1, STEP_TIMEOUT)?;
-        self.screen.set_watching(watching);
+        let was_watching = self.screen.set_watching(false);
+        let is_event = |output: &ReplayOutput| matches!(output, ReplayOutput::Event(_));
+        let reason = self.debugger.step(is_event, 1, STEP_TIMEOUT)?;
+        self.screen.set_watching(was_watching);
+
         while let Some(output) = self.debugger.next_output() {
             match output {
                 ReplayOutput::Event(line) => self.screen.info(&line),
@@ -368,8 +407,9 @@ impl Session {
         Ok(self.step_result(reason, "nothing happens"))
     }
 
-    /// Converts the end of a `step` into its result. `nothing` starts the message for a timeout.
-    fn step_result(&self, reason: StopReason, nothing: &str) -> Result<(), Failure> {
+    /// Converts the reason why a `step` command stopped into the command's result. If it timed
+    /// out, the error begins with `timeout_message`, such as "no message arrives".
+    fn step_result(&self, reason: StopReason, timeout_message: &str) -> Result<(), Failure> {
         match reason {
             StopReason::Failed { step, failure } => Err(self.debugger.placed(step, failure)),
             StopReason::Reached => {
@@ -380,38 +420,43 @@ impl Session {
                 } else {
                     ""
                 };
-                let message = format!("{nothing} within {seconds} s; still at {now} s{ahead}");
+                let message =
+                    format!("{timeout_message} within {seconds} s; still at {now} s{ahead}");
                 Err(Failure::Other(message))
             }
             StopReason::Seen | StopReason::Finished => Ok(()),
         }
     }
 
-    /// Goes to this moment. On the way forward, Ctrl-C stops it, and the first failure is reported
-    /// at the end.
+    /// Moves forward or back to the moment `time`. A forward move goes in slices, so that Ctrl-C
+    /// can stop it. If steps fail on the way, the move continues, and returns the first failure.
     fn goto(&mut self, time: Time) -> io::Result<Result<(), Failure>> {
-        let mut failed = None;
+        let mut first_failure = None;
         loop {
             let now = self.debugger.now();
             let next = if time > now { time.min(now + SLICE) } else { time };
-            failed = failed.or(self.debugger.goto(next)?);
+            let failure = self.debugger.goto(next)?;
+            first_failure = first_failure.or(failure);
             if next == time || self.wall_clock.take_interrupt() {
                 break;
             }
         }
-        let (begun, under_way) = self.debugger.progress();
-        let ahead = self.debugger.timeline().steps().len() - begun + usize::from(under_way);
-        let ahead = match ahead {
+
+        // Report the new position, and how many recorded steps have not finished yet.
+        let (steps_begun, is_step_running) = self.debugger.progress();
+        let steps_left =
+            self.debugger.timeline().steps().len() - steps_begun + usize::from(is_step_running);
+        let ahead = match steps_left {
             0 => String::new(),
-            ahead => format!("; {}", pluralize(ahead, "more recorded line")),
+            count => format!("; {}", pluralize(count, "more recorded line")),
         };
         self.screen.info(&format!("at {} s{ahead}", self.debugger.now()));
-        Ok(failed.map_or(Ok(()), Err))
+        Ok(first_failure.map_or(Ok(()), Err))
     }
 
-    fn report_fork(&self, forgotten: usize) {
+    fn report_fork(&self, discarded_steps: usize) {
         let now = self.debugger.now();
-        let what = match forgotten {
+        let what = match discarded_steps {
             0 => "there was no recorded future".to_owned(),
             lines => format!("discarded {}", pluralize(lines, "recorded line")),
         };
@@ -419,7 +464,8 @@ impl Session {
     }
 }
 
-/// Whether the purpose of a statement is to let time pass, so that its messages are of no interest.
+/// Returns whether the purpose of a statement is to let time pass, as for `wait`. The messages that
+/// are sent meanwhile are not worth queueing for `step`.
 fn lets_time_pass(statement: &Statement) -> bool {
     matches!(
         statement,
@@ -430,25 +476,28 @@ fn lets_time_pass(statement: &Statement) -> bool {
     )
 }
 
-/// Formats what is recorded, and the current position.
+/// Formats the output of the command `timeline`: the recorded steps, with an arrow at the current
+/// position. The steps of the recorded future are grey.
 fn timeline(debugger: &Debugger, paint: Paint) -> String {
     let timeline = debugger.timeline();
-    let (begun, under_way) = debugger.progress();
+    let (steps_begun, is_step_running) = debugger.progress();
     let mut text = format!("servers {}, seed {}\n", timeline.servers(), timeline.seed());
     let here = format!(" --> {:>8} s  here\n", debugger.now());
-    for (place, step) in timeline.steps().iter().enumerate() {
-        if place == begun {
+
+    for (index, step) in timeline.steps().iter().enumerate() {
+        if index == steps_begun {
             text.push_str(&paint.paint(Color::Green, &here));
         }
         let moment = match step.moment() {
             Some(moment) => format!("{moment:>8} s"),
             None => "      then".to_owned(),
         };
-        let note = if under_way && place + 1 == begun { "  (running)" } else { "" };
+        let note = if is_step_running && index + 1 == steps_begun { "  (running)" } else { "" };
         let line = format!("     {moment}  {}{note}\n", escape_control(&step.text));
-        text.push_str(&if place < begun { line } else { paint.paint(Color::Grey, line) });
+        text.push_str(&if index < steps_begun { line } else { paint.paint(Color::Grey, line) });
     }
-    if begun >= timeline.steps().len() {
+
+    if steps_begun >= timeline.steps().len() {
         text.push_str(&paint.paint(Color::Green, here));
     }
     if timeline.end() > debugger.now() {
@@ -458,7 +507,8 @@ fn timeline(debugger: &Debugger, paint: Paint) -> String {
     text
 }
 
-/// Whether a line may write to the store. If so, its outcome is unknown after an interruption.
+/// Returns whether a line may write to the store. If so, its outcome is unknown after an
+/// interruption.
 pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
     match jangada_script::internal::parse(text, variables) {
         Ok(Some(
@@ -477,8 +527,9 @@ pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
     }
 }
 
-/// Whether the failure is a violated invariant in a student's Raft implementation. The browser page
-/// displays that separately, and the line that happens to be running did not cause it.
+/// Returns whether the failure is a violated invariant in a student's Raft implementation. Such a
+/// failure does not fail the line that happens to be running, because the line did not cause it.
+/// The browser page displays it separately.
 fn is_shown_anyway(failure: &Failure) -> bool {
     matches!(failure, Failure::Violated { .. }) && has_student_servers()
 }

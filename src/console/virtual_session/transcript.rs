@@ -21,11 +21,13 @@ const MAX_BYTES: usize = 256 << 10;
 /// Collects what a terminal would show, without colours.
 pub struct Transcript {
     lines: RefCell<Vec<(LineKind, String)>>,
+    /// The size of the output since the last `take`, including any that exceeded the limit.
     bytes: Cell<usize>,
     /// File content that is not in `lines` yet. It stays as bytes, because it may end in the middle
     /// of a UTF-8 character.
     content: RefCell<Vec<u8>>,
     columns: Cell<usize>,
+    /// Whether notices about events in the cluster are collected.
     watching: Cell<bool>,
     must_stop: Box<dyn Fn() -> bool>,
 }
@@ -77,7 +79,8 @@ impl Transcript {
     /// Appends text of this kind, unless the size limit has been reached.
     pub fn add(&self, kind: LineKind, text: &str) {
         self.end_content();
-        if self.count_bytes(text.len()) {
+        let is_within_limit = self.count_bytes(text.len());
+        if is_within_limit {
             let text = escape_control(text.trim_end_matches('\n')).into_owned();
             self.lines.borrow_mut().push((kind, text));
         }
@@ -147,7 +150,8 @@ impl SessionScreen for Transcript {
         Paint::PLAIN
     }
 
-    fn notice(&self, (Notice::Command(text) | Notice::Other(text)): Notice) {
+    fn notice(&self, notice: Notice) {
+        let (Notice::Command(text) | Notice::Other(text)) = notice;
         if self.watching.get() {
             self.add(LineKind::Notice, &text);
         }

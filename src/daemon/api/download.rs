@@ -18,6 +18,7 @@ use jangada_host::internal::{InFlight, Reservation};
 pub(crate) struct PagedBody {
     pub(crate) pages: Download,
     pub(crate) length: u64,
+    /// Keeps the download's memory reserved until the body is dropped.
     pub(crate) _memory: Reservation,
     /// Counts the request as in flight, so that pipelined requests stay in the socket. Otherwise
     /// actix-web would buffer them, and busy-poll the connection once its buffer is full.
@@ -31,25 +32,29 @@ struct BlockBody {
     /// The length of this body, including the hashes.
     body_length: u64,
     /// Bytes that were read from `content`, but not sent yet.
-    taken: Bytes,
+    unsent: Bytes,
+    /// The hash of all content that has been sent.
     hasher: blake3::Hasher,
-    /// A block has just ended, so its hash is sent next.
+    /// Whether a block has just ended, so that a hash must be sent next.
     is_hash_due: bool,
 }
 
-/// Converts a response with the file range `blocks.range` to the block format.
+/// Converts a response to the block format, in which a hash follows each block of content. The
+/// body of `response` must be the range `blocks.range` of the file.
 pub(crate) fn in_blocks(response: HttpResponse, blocks: &Blocks) -> HttpResponse {
     response.map_body(|head, content| {
-        let kind = HeaderValue::try_from(blocks.to_string()).expect("invariant: it is ASCII");
-        head.headers_mut().insert(CONTENT_TYPE, kind);
-        // A cache would serve this format to other clients, under the ETag of the plain file.
+        let content_type =
+            HeaderValue::try_from(blocks.to_string()).expect("invariant: it is ASCII");
+        head.headers_mut().insert(CONTENT_TYPE, content_type);
+        // Forbid caching. The response has the same ETag as the plain file, so a cache might serve
+        // the block format to clients that did not ask for it.
         head.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         head.headers_mut().append(VARY, HeaderValue::from_static("accept"));
         BoxBody::new(BlockBody {
             content,
             content_length: blocks.range.end - blocks.range.start,
             body_length: blocks.body_length(),
-            taken: Bytes::new(),
+            unsent: Bytes::new(),
             hasher: blake3::Hasher::new(),
             is_hash_due: false,
         })
@@ -88,20 +93,22 @@ impl MessageBody for BlockBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Self::Error>>> {
-        let Self { content, content_length, taken, hasher, is_hash_due, .. } = self.get_mut();
-        if std::mem::take(is_hash_due) {
+        let Self { content, content_length, unsent, hasher, is_hash_due, .. } = self.get_mut();
+        if *is_hash_due {
+            *is_hash_due = false;
             return Poll::Ready(Some(Ok(Bytes::copy_from_slice(hasher.finalize().as_bytes()))));
         }
-        while taken.is_empty() {
+
+        while unsent.is_empty() {
             match ready!(Pin::new(&mut *content).poll_next(context)) {
-                Some(Ok(bytes)) => *taken = bytes,
-                end => return Poll::Ready(end),
+                Some(Ok(bytes)) => *unsent = bytes,
+                end_or_error => return Poll::Ready(end_or_error),
             }
         }
 
         // Send data up to the end of the current block. The last block may be shorter.
         let left_in_block = BLOCK_BYTES - hasher.count() % BLOCK_BYTES;
-        let piece = taken.split_to(taken.len().min(left_in_block as usize));
+        let piece = unsent.split_to(unsent.len().min(left_in_block as usize));
         hasher.update(&piece);
         *is_hash_due = piece.len() as u64 == left_in_block || hasher.count() == *content_length;
         Poll::Ready(Some(Ok(piece)))

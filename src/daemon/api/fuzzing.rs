@@ -23,6 +23,8 @@ use super::watch::WatchParameters;
 pub fn http_path(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (path, query) = text.split_once('?').unwrap_or((&text, ""));
+
+    // Route the request with each method, and check its query against the route.
     for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
         let operation = match router::ROUTER.find(method, path, query) {
             Some(found) => found.map(|(route, _)| &route.operation),
@@ -43,20 +45,21 @@ pub fn http_path(data: &[u8]) {
     if let Err(problem) = attributes::parse::<Put>(query) {
         check(&problem);
     }
-    read::<CopyFrom>(query);
-    read::<PartPlace>(query);
-    read::<Uploads>(query);
-    read::<Get>(query);
-    read::<Change>(query);
-    read::<List>(query);
-    read::<WatchParameters>(query);
-    read::<Why>(query);
-    read::<AdminParameters>(query);
+    parse_query::<CopyFrom>(query);
+    parse_query::<PartPlace>(query);
+    parse_query::<Uploads>(query);
+    parse_query::<Get>(query);
+    parse_query::<Change>(query);
+    parse_query::<List>(query);
+    parse_query::<WatchParameters>(query);
+    parse_query::<Why>(query);
+    parse_query::<AdminParameters>(query);
 
-    // A list of versions must round-trip, too.
+    // Use the query as a header value, too. A list of ETags must round-trip, and the parser of
+    // idempotency keys must not panic.
     if let Some(Versions::These(versions)) = Versions::parse(query) {
-        let again: Vec<_> = versions.iter().map(|version| etag(*version)).collect();
-        assert_eq!(Versions::parse(&again.join(",")), Some(Versions::These(versions)));
+        let etags: Vec<_> = versions.iter().map(|version| etag(*version)).collect();
+        assert_eq!(Versions::parse(&etags.join(",")), Some(Versions::These(versions)));
     }
     let _ = RequestId::parse(query, "a");
 }
@@ -76,7 +79,7 @@ pub fn http_body(data: &[u8]) {
 }
 
 /// Parses `query` as the parameters `T`, and checks the error if that fails.
-fn read<T: DeserializeOwned>(query: &str) {
+fn parse_query<T: DeserializeOwned>(query: &str) {
     if let Err(problem) = query::parse::<T>(query) {
         check(&problem);
     }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::endpoint::Endpoint;
 use crate::environment::{Environment, Socket};
 
-/// The time within which a healthy server nearly always answers.
+/// The time within which a healthy server nearly always answers. It is the timeout of most probes.
 pub(crate) const PROMPT: Duration = Duration::from_millis(400);
 
 /// Sends probes, each over a connection of its own.
@@ -27,16 +27,18 @@ pub(crate) const PROMPT: Duration = Duration::from_millis(400);
 pub(crate) struct Prober(pub(crate) Arc<dyn Environment>);
 
 impl Prober {
-    /// Whether a server answers a probe in time.
+    /// Returns whether a server answers a probe within the given time.
     pub(crate) async fn answers(&self, endpoint: &Endpoint, within: Duration) -> bool {
-        let answer = async { self.ask(endpoint).await?.read_u8().await };
+        let answer = async { self.send_probe(endpoint).await?.read_u8().await };
         matches!(timeout(within, answer).await, Ok(Ok(_)))
     }
 
-    /// Whether a server accepts a connection but does not answer a probe, while another does.
+    /// Returns whether the server at `endpoint` appears to hang: it accepts a connection but does
+    /// not answer a probe, while another of the `endpoints` does answer.
     pub(crate) async fn hangs(&self, endpoint: &Endpoint, endpoints: &[Endpoint]) -> bool {
-        // Without a connection, the request itself fails soon, and certainly has no effect.
-        let Ok(mut connection) = self.ask(endpoint).await else { return false };
+        // If the probe cannot connect, the real request cannot either. That request then fails
+        // soon, and certainly has no effect, so the server need not be reported as hanging.
+        let Ok(mut connection) = self.send_probe(endpoint).await else { return false };
         let others = endpoints.iter().filter(|other| *other != endpoint).cloned().collect();
         tokio::select! {
             biased;
@@ -45,8 +47,8 @@ impl Prober {
         }
     }
 
-    /// Whether the machine of a server neither accepts nor refuses a connection, while
-    /// another server answers a probe.
+    /// Returns whether the host of `endpoint` appears to be down: it neither accepts nor refuses a
+    /// connection, while another of the `endpoints` answers a probe.
     pub(crate) async fn is_off(&self, endpoint: &Endpoint, endpoints: &[Endpoint]) -> bool {
         let others = endpoints
             .iter()
@@ -60,17 +62,18 @@ impl Prober {
         }
     }
 
-    /// Waits briefly for the suspected server, then returns whether one of the `others` answers a
-    /// probe. If none does, the cause is more likely the network, the load or the client's own
-    /// host.
+    /// Sleeps briefly to give the suspected server time to respond, and then returns whether one
+    /// of the `others` answers a probe. If none does, the delay is more likely caused by the
+    /// network, the load or the client's own host than by the suspected server.
     async fn another_answers(&self, others: Vec<Endpoint>) -> bool {
         sleep(PROMPT).await;
-        // Ask them at the same time, because several may hang.
+
+        // Probe the other servers concurrently, because several of them may hang.
         let mut probes: JoinSet<bool> = others
             .into_iter()
             .map(|other| {
-                let this = self.clone();
-                async move { this.answers(&other, PROMPT).await }
+                let prober = self.clone();
+                async move { prober.answers(&other, PROMPT).await }
             })
             .collect();
         while let Some(answered) = probes.join_next().await {
@@ -81,9 +84,11 @@ impl Prober {
         false
     }
 
-    /// Sends a request that needs no token. An HTTPS server rejects it with a TLS alert, which is an
-    /// answer, too.
-    async fn ask(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Socket>> {
+    /// Sends a probe, and returns the socket on which the answer will arrive.
+    ///
+    /// A probe needs no token, and is always plain HTTP. An HTTPS server rejects it with a TLS
+    /// alert, which also counts as an answer.
+    async fn send_probe(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Socket>> {
         let host = endpoint.authority();
         let path = endpoint.path();
         let mut connection = self.connect(endpoint).await?;
@@ -94,6 +99,7 @@ impl Prober {
     }
 
     async fn connect(&self, to: &Endpoint) -> io::Result<Box<dyn Socket>> {
-        self.0.connect(self.0.resolve(to.host(), to.port()).await?).await
+        let addresses = self.0.resolve(to.host(), to.port()).await?;
+        self.0.connect(addresses).await
     }
 }

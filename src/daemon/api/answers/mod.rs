@@ -10,9 +10,9 @@
 //! A key is stored with a *fingerprint* of its request, to detect reuse for a different request. An
 //! upload's fingerprint includes the hash of its content, which is unknown if the upload is
 //! rejected before the content is read. Such a rejection is recorded with a placeholder that is
-//! derived from the announced length. A retry may therefore present one fingerprint while the file
-//! store has the other, which yields "key reused". The server then asks again with the other
-//! fingerprint.
+//! derived from the announced length. Two attempts at the same upload can therefore have different
+//! fingerprints: one with the placeholder, and one with the real hash. The file store reports that
+//! as "key reused". The server then repeats the lookup with the fingerprint that it has not tried.
 
 use blake3::Hash;
 use jangada_engine::internal::prelude::*;
@@ -24,32 +24,42 @@ use jangada_museum::internal::is_on;
 
 use super::upload::Upload;
 
-/// Returns the saved response for `key`, if there is one, and otherwise fails with `problem`. A
-/// [final](Problem::is_final) problem is recorded as the response for `key`. Of the temporary
-/// problems, only a full store leads to a lookup.
+/// Rejects a request with `problem`, unless an earlier attempt with the same `key` has a saved
+/// response. In that case, returns the saved response.
+///
+/// - A [final](Problem::is_final) problem, which every retry must get too, is saved as the response
+///   for `key` if there is none yet.
+/// - A temporary `StoreFull` (a full disk) is not saved, but the saved response is looked up.
+/// - Any other temporary problem is returned without a lookup.
 pub(crate) async fn refuse_or_replay(
     client: &Client,
     key: Option<IdempotencyKey>,
     problem: Problem,
 ) -> Result<ClientResponse, Problem> {
-    let Some(client) = key.map(|key| client.with_key(key)) else { return Err(problem) };
+    let Some(key) = key else { return Err(problem) };
+    let client = client.with_key(key);
     if is_on(Bug::HttpRefusesOwnRetry) {
         return Err(problem);
     }
-    // These calls are boxed, because they are rare, and would enlarge the future of every request.
+
+    // Box the futures of these calls. They are rarely needed, and would otherwise be inlined into
+    // the future of every request.
     if problem.is_final() {
         return Ok(Box::pin(client.decline(to_refusal(&problem))).await?);
     }
     if problem.code == Code::StoreFull
-        && let Some(first) = Box::pin(client.recall()).await
+        && let Some(saved_response) = Box::pin(client.recall()).await
     {
-        return Ok(first?);
+        return Ok(saved_response?);
     }
     Err(problem)
 }
 
 /// Like [`refuse_or_replay`], for an upload whose content was not read completely. The rest is read
 /// only if the key already has a response, to check by the hash whether it is the same request.
+///
+/// `key_for` builds the request's key from a content hash. It returns `None` if the request has no
+/// idempotency key.
 pub(crate) async fn refuse_content_or_replay(
     client: &Client,
     key_for: impl Fn(Hash) -> Option<IdempotencyKey>,
@@ -59,27 +69,31 @@ pub(crate) async fn refuse_content_or_replay(
     let placeholder_key = key_for(placeholder_hash(content.body.length()));
     match refuse_or_replay(client, placeholder_key, problem.clone()).await {
         Err(reused) if reused.code == Code::KeyReused => {
-            refuse_or_replay(client, content.hash().await?.and_then(key_for), problem).await
+            // An earlier attempt may have been saved with the real hash, so look that up.
+            let real_key = content.hash().await?.and_then(key_for);
+            refuse_or_replay(client, real_key, problem).await
         }
-        settled => settled,
+        result => result,
     }
 }
 
-/// Returns `done`, the result of an upload whose content was read and had the announced `length`.
-/// If that result is "key reused", an earlier attempt may have been rejected before its content was
-/// read, so that rejection is looked up by the placeholder fingerprint.
+/// Returns `result`, the outcome of an upload whose content was read, unless it is "key reused".
+///
+/// In that case, an earlier attempt may have been rejected before its content was read. Its
+/// rejection is then saved under the placeholder for the announced `length`, so this function looks
+/// it up there. `key_for` builds the request's key from a content hash.
 pub(crate) async fn or_earlier_refusal(
     client: &Client,
     key_for: impl Fn(Hash) -> Option<IdempotencyKey>,
     length: Option<u64>,
-    done: Result<ClientResponse, ClientError>,
+    result: Result<ClientResponse, ClientError>,
 ) -> Result<ClientResponse, Problem> {
-    match done {
+    match result {
         Err(reused @ ClientError::Refused(Refusal::KeyReused { .. })) => {
             Box::pin(refuse_or_replay(client, key_for(placeholder_hash(length)), reused.into()))
                 .await
         }
-        done => Ok(done?),
+        other => Ok(other?),
     }
 }
 
@@ -88,8 +102,8 @@ pub(crate) fn to_refusal(problem: &Problem) -> Refusal {
     Refusal::Declined { code: problem.code.to_string(), detail: problem.detail.clone() }
 }
 
-/// The placeholder for the hash of a content that was not read. No real content has this hash. It
-/// is part of stored keys, so its derivation must never change.
+/// Returns the placeholder for the hash of a content that was not read. No real content has this
+/// hash. It is part of stored keys, so its derivation must never change.
 fn placeholder_hash(length: Option<u64>) -> Hash {
     let length = length.unwrap_or(u64::MAX).to_le_bytes();
     blake3::derive_key("jangada: a content that was not read", &length).into()

@@ -20,9 +20,12 @@ const MAX_BODY: usize = 256 << 10;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Parameters {
+    /// List only the buckets after the one with this name.
     after: Option<String>,
     consistency: Consistency,
+    /// Create the bucket if it does not exist.
     create: bool,
+    /// Whether the request has a fencing token in the header `If-Lock`.
     fenced: bool,
 }
 
@@ -64,16 +67,18 @@ impl FileApi {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let (body, _memory) =
             self.large_body(request, payload, auth.token.as_deref(), MAX_BODY).await?;
+
         let conditions =
             if create { Vec::new() } else { vec![Condition::Bucket { name: name.clone() }] };
         let change = parse_json(&body)?;
 
-        // Compare with the current settings, so that the change also records whether it removes
-        // public access.
+        // A bucket's settings keep a mark if its public access has been removed. Compare the change
+        // with the current settings, and extend it to set or clear that mark. A refused lookup, as
+        // for a bucket that does not exist yet, counts as the default settings.
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         let change = match reader.bucket_details(&name).await {
             Err(ClientError::Refused(_)) => BucketSettings::default().with_private_mark(change),
-            old => old?.settings.with_private_mark(change),
+            details => details?.settings.with_private_mark(change),
         };
         let command = Command::ConfigureBucket { name, change: Box::new(change) };
         self.change_setting(request, sender, command.when(conditions), &body).await
@@ -86,13 +91,8 @@ impl FileApi {
     ) -> Result<HttpResponse, Problem> {
         let Parameters { fenced, .. } = query::from_request(request)?;
         let command = Command::DeleteBucket { name: bucket_name(name)? };
-        self.change_as_requested(
-            request,
-            Sender::of(request, auth, fence::of_change(request, fenced)?)?,
-            command,
-            &[],
-        )
-        .await?;
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        self.change_as_requested(request, sender, command, &[]).await?;
         Ok(HttpResponse::NoContent().finish())
     }
 
@@ -105,17 +105,13 @@ impl FileApi {
         let body = self.worker.small_body(request, payload).await?;
         let NewTags { tags } = parse_json(&body)?;
         let command = Command::SetTags { file: format!("/{}", name.as_str()), tags };
-        self.change_setting(
-            request,
-            Sender::of(request, auth, fence::of_change(request, fenced)?)?,
-            command,
-            &body,
-        )
-        .await
+        let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
+        self.change_setting(request, sender, command, &body).await
     }
 
-    /// Executes a command that needs the feature level for bucket settings. Below that level, the
-    /// request is refused in a way that respects its idempotency key.
+    /// Executes a command that needs the feature level for bucket settings. Below that level,
+    /// refuses the request. The refusal goes through the request's idempotency key, so that every
+    /// attempt gets the same response even if the level is raised in between.
     async fn change_setting(
         &self,
         request: &HttpRequest,

@@ -31,6 +31,7 @@ impl FileApi {
 
         let reader = self.store.reader(Consistency::Linearizable);
         let mut keys = reader.access_keys().await?;
+        // Do not fail yet if the S3 port is unusable: an earlier attempt may have created the key.
         let port = self.port_for(&keys);
         let new_uuid = || self.shared.config.environment.new_uuid();
 
@@ -40,17 +41,17 @@ impl FileApi {
         let request_uuid =
             sender.request_id.map_or_else(new_uuid, |id| id.uuid_for_lock("", &body));
         let id_prefix = format!("JG{}", letters(request_uuid));
-        let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&id_prefix);
+        let is_from_this_request = |key: &jangada_files::AccessKey| key.id.starts_with(&id_prefix);
 
         // Create the key, unless an earlier attempt has done so.
-        if !keys.iter().any(is_own) {
-            let is_taken = keys
+        if !keys.iter().any(is_from_this_request) {
+            let is_name_taken = keys
                 .iter()
                 .cloned()
                 .chain(self.chosen_keys())
                 .any(|other| other.label == wanted.name);
             let checked_port = match port.clone() {
-                Ok(_) if is_taken => {
+                Ok(_) if is_name_taken => {
                     let detail = format!("there is a key named `{}`: revoke it first", wanted.name);
                     Err(Problem::new(Code::NameExists, detail))
                 }
@@ -66,23 +67,28 @@ impl FileApi {
                     self.change(request, sender, put).await?
                 }
                 Err(problem) => {
-                    let key = sender.request_id.map(|id| id.key_for_access_key(&wanted.name));
-                    refuse_or_replay(&self.store.writer()?, key, problem).await?
+                    // Refuse, unless the idempotency key already has a saved response.
+                    let idempotency_key =
+                        sender.request_id.map(|id| id.key_for_access_key(&wanted.name));
+                    refuse_or_replay(&self.store.writer()?, idempotency_key, problem).await?
                 }
             };
 
-            // The key exists by now, so a failure to read it must not look like a refusal.
+            // Read the new key back. It has been created by now, so report a failed read as an
+            // unknown outcome. A refusal would tell the client that nothing has changed.
             let unknown =
                 |error: ClientError| Problem::new(Code::OutcomeUnknown, error.to_string());
             keys = reader.access_keys().await.map_err(unknown)?;
         }
 
-        // The secret is not replicated. This server derives it from its own settings.
-        let key = keys.into_iter().find(is_own).ok_or_else(|| {
+        let key = keys.into_iter().find(is_from_this_request).ok_or_else(|| {
             let detail = "the access key that was created with this `Idempotency-Key` has been \
                           revoked since, or was created with other rights";
             Problem::new(Code::Refused, detail)
         })?;
+
+        // The key's secret is not replicated. This server derives it from its own `s3-secret`, so
+        // check that the key was created with that same setting.
         let port = port.and_then(|_| self.port_for(std::slice::from_ref(&key))).map_err(|problem| {
             let detail = format!(
                 "the access key was created, but this server cannot return its secret; repeat the \
@@ -118,7 +124,7 @@ impl FileApi {
         let keys = self.store.reader(Consistency::Linearizable).access_keys().await?;
         let keys = keys.into_iter().chain(self.chosen_keys());
         let mut keys: Vec<_> = keys.map(|key| AccessKey::new(&key, None)).collect();
-        keys.sort_by(|one, other| one.name.cmp(&other.name));
+        keys.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(json(HttpResponse::Ok(), &AccessKeys { keys }))
     }
 
@@ -139,12 +145,15 @@ impl FileApi {
 
         // Check that the access key may read the bucket, and that the file exists.
         let reader = self.store.reader(Consistency::Linearizable);
-        let chosen = self.chosen_keys().find(|key| key.id == wanted.key);
-        let key = chosen
-            .or(reader.access_key(&wanted.key).await?)
-            .filter(|key| key.access(bucket) >= Some(Access::Read));
-        let detail = || format!("there is no such access key, or it may not read `{bucket}`");
-        let key = key.ok_or_else(|| Problem::new(Code::Refused, detail()))?;
+        let configured_key = self.chosen_keys().find(|key| key.id == wanted.key);
+        let replicated_key = reader.access_key(&wanted.key).await?;
+        let key = match configured_key.or(replicated_key) {
+            Some(key) if key.access(bucket) >= Some(Access::Read) => key,
+            _ => {
+                let detail = format!("there is no such access key, or it may not read `{bucket}`");
+                return Err(Problem::new(Code::Refused, detail));
+            }
+        };
         let port = self.port_for(std::slice::from_ref(&key))?;
         reader.stat(&wanted.name).await?;
 

@@ -59,26 +59,30 @@ impl FileApi {
         if length <= CHUNK_BYTES as u64 {
             return Ok(());
         }
-        let excess = async |consistency| {
-            excess(&self.reader(request, consistency), file, growth, length).await
+
+        let check = async |consistency| {
+            exceeded_limit(&self.reader(request, consistency), file, growth, length).await
         };
-        // A stale read is fast, but may be outdated. Confirm an excess with a linearizable read.
-        if excess(Consistency::Stale).await.is_some()
-            && let Some(problem) = excess(Consistency::Linearizable).await
+        // Check with a stale read first, because it is fast. Its result may be outdated, so refuse
+        // the write only if a linearizable read confirms the problem.
+        if check(Consistency::Stale).await.is_some()
+            && let Some(problem) = check(Consistency::Linearizable).await
         {
             return Err(problem);
         }
+
         match self.store.check_free_space(length).await {
             Some(reason) => Err(Problem::new(Code::StoreFull, reason)),
             None => Ok(()),
         }
     }
 
-    /// Turns a problem into `StoreFull`, with a list of the full disks, if those may have caused
-    /// it.
+    /// Replaces `problem` with a `StoreFull` that lists the full disks, if full disks may have
+    /// caused the problem. Otherwise returns `problem` unchanged.
     ///
-    /// Chunks that wait for free space are not acknowledged. Their upload then seems lost, although
-    /// sending it again would not help.
+    /// This also applies to `UploadLost`. A chunk that waits for free space is not acknowledged, so
+    /// its upload fails as lost. That error would suggest a retry, which cannot help while the
+    /// disks are full.
     pub(crate) async fn with_full_disks(&self, problem: Problem) -> Problem {
         let may_be_due_to_full_disk = problem.code == Code::UploadLost
             || (problem.code == Code::StoreFull && problem.detail.contains(&DiskFull.to_string()));
@@ -91,16 +95,20 @@ impl FileApi {
         }
     }
 
-    /// Whether the cluster is at the feature level of attributes.
+    /// Returns whether the cluster's feature level is high enough to store file attributes.
     pub(crate) async fn keeps_attributes(&self) -> Result<bool, Problem> {
         self.has_level(FeatureLevel::ATTRIBUTES).await
     }
 
-    /// Whether the cluster's feature level is at least `needed`. Asks the cluster only if the
-    /// cached level is too low.
+    /// Returns whether the cluster's feature level is at least `needed`. Asks the cluster only if
+    /// the cached level is too low.
     pub(super) async fn has_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
-        // The rare case is boxed, because it would enlarge the future of every write.
-        Ok(self.level.get() >= needed || Box::pin(self.has_reached_level(needed)).await?)
+        if self.level.get() >= needed {
+            return Ok(true);
+        }
+        // Box the future of this rare case. It would otherwise be inlined into the future of every
+        // write.
+        Box::pin(self.has_reached_level(needed)).await
     }
 
     /// Refreshes the cached feature level, and returns whether it is now at least `needed`.
@@ -109,30 +117,33 @@ impl FileApi {
         if self.level.get() < needed {
             // This server may have missed a completed raise of the level, or may not have heard
             // from any leader yet. Ask the leader.
-            let asked = self.store.reader(Consistency::Linearizable).query(Query::Level).await;
-            let applied = match asked.map(|done| done.answer) {
+            let result = self.store.reader(Consistency::Linearizable).query(Query::Level).await;
+            let applied_level = match result.map(|response| response.answer) {
                 Ok(Answer::Level(level)) => level,
                 // A server of the first release does not know the query.
                 Ok(_) | Err(ClientError::Refused(_)) => FeatureLevel::FIRST,
                 Err(error) => return Err(error.into()),
             };
-            // A new cluster records its level at once, and applies it with its first session.
-            self.level.set(self.recorded_level().await?.max(applied));
+            // The leader's answer can be too low: a new cluster records its level at once, but the
+            // file store applies it only when the first session opens. So read the recorded level
+            // again, and use the higher of the two.
+            self.level.set(self.recorded_level().await?.max(applied_level));
         }
         Ok(self.level.get() >= needed)
     }
 
-    /// Returns the highest feature level that this server has heard of.
+    /// Returns the highest feature level that this server knows of, without asking the leader.
     async fn recorded_level(&self) -> Result<FeatureLevel, Problem> {
         Ok(FeatureLevel::new(self.shared.admin.level().await?.level).max(self.level.get()))
     }
 
-    /// Fails unless the cluster is at the feature level of attributes. Handlers call this before
-    /// they read a body or log anything.
+    /// Fails unless the cluster's feature level is high enough to store file attributes. Handlers
+    /// call this before they read a body or add anything to the Raft log.
     pub(crate) async fn require_attributes(&self) -> Result<(), Problem> {
         self.require_level(FeatureLevel::ATTRIBUTES).await
     }
 
+    /// Fails with `NeedsLevel` unless the cluster's feature level is at least `needed`.
     pub(crate) async fn require_level(&self, needed: FeatureLevel) -> Result<(), Problem> {
         if self.has_level(needed).await? {
             return Ok(());
@@ -144,19 +155,26 @@ impl FileApi {
 
 /// Returns the problem if a write of `length` bytes to `file` would exceed a limit. Returns `None`
 /// if the write fits, or if the cluster does not respond.
-async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Option<Problem> {
+async fn exceeded_limit(
+    client: &Client,
+    file: &str,
+    growth: Growth,
+    length: u64,
+) -> Option<Problem> {
     let Usage { capacity, files, bytes, .. } = client.capacity().await.ok()?;
-    let old = match client.query(Query::Stat { file: file.to_owned() }).await.map(|it| it.answer) {
-        Ok(Answer::Stat(info)) => Some(info.size),
-        Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => None,
-        _ => return None,
-    };
+    let old_size =
+        match client.query(Query::Stat { file: file.to_owned() }).await.map(|it| it.answer) {
+            Ok(Answer::Stat(info)) => Some(info.size),
+            Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => None,
+            _ => return None,
+        };
 
     // `size` is the size of the file after the write. `kept_bytes` is the part of the store's
     // current usage that the write does not replace.
     let (size, kept_bytes) = match growth {
-        Growth::Replace => (length, bytes.saturating_sub(old.unwrap_or(0))),
-        Growth::Append => (length.saturating_add(old?), bytes),
+        Growth::Replace => (length, bytes.saturating_sub(old_size.unwrap_or(0))),
+        // An append to a missing file fails for another reason, so there is no limit to report.
+        Growth::Append => (length.saturating_add(old_size?), bytes),
     };
 
     // Check the limits of the store first, and the quota of the bucket last.
@@ -173,7 +191,7 @@ async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Opt
             Code::StoreFull,
             format!("{length} bytes do not fit: the store has {used} of its limit of {limit}"),
         )
-    } else if old.is_none() && files >= capacity.files {
+    } else if old_size.is_none() && files >= capacity.files {
         (Code::StoreFull, format!("the store has {files} files; its limit is {}", capacity.files))
     } else {
         let refusal = client.excess_over_quota(file.strip_prefix('/')?, size).await?;
