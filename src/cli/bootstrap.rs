@@ -1,5 +1,9 @@
-//! The commands that prepare a data directory while no server runs on it. `jangada init`, `join`
-//! and `salvage` create one, and `jangada adopt` records which state machine it belongs to.
+//! The commands that prepare a data directory while no server runs on it. `jangada init` and
+//! `jangada join` create a data directory, and `jangada adopt` records which state machine it
+//! belongs to.
+//!
+//! This module also has the parsers for paths and server IDs that other commands use, and the
+//! helpers with which `jangada salvage` reports its result.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -33,7 +37,8 @@ pub(crate) struct Init {
     /// The IDs of all initial members
     #[arg(long, value_name = "N,N,...", value_parser = server_ids)]
     #[arg(visible_alias = "founders")]
-    // With the full path of `Vec`, clap takes the whole list for one value.
+    // clap treats a field of type `Vec` as a repeatable option. Writing `std::vec::Vec` turns that
+    // off, so that `server_ids` parses the whole list as one value.
     voters: std::vec::Vec<ServerId>,
     /// The cluster's UUID [default: generate and print a new one]
     #[arg(long, env = "JANGADA_CLUSTER", value_name = "UUID")]
@@ -76,7 +81,7 @@ pub(super) fn file() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| jangada_text::expand_home(&path))
 }
 
-/// Parses the path of a directory.
+/// Parses the path of a directory like `file`, but rejects `-`.
 pub(super) fn directory() -> impl TypedValueParser<Value = PathBuf> {
     file().try_map(|path| {
         if jangada_text::is_standard(&path) {
@@ -88,11 +93,13 @@ pub(super) fn directory() -> impl TypedValueParser<Value = PathBuf> {
     })
 }
 
-/// Parses `3`, or `S3` as `jangada status` prints it. The caller checks the range.
+/// Parses a server's number, which is written as `3`, or as `S3` like in `jangada status`. A bare
+/// number may be out of range for a server ID, so the caller must check it.
 pub(super) fn server_number(text: &str) -> Result<u64, String> {
     text.parse().or_else(|_| parse_server_id(text).map(|id| id.0))
 }
 
+/// Parses exactly one valid server ID.
 pub(super) fn parse_server_id(text: &str) -> Result<ServerId, String> {
     match server_ids(text)?[..] {
         [id] => Ok(id),
@@ -103,17 +110,20 @@ pub(super) fn parse_server_id(text: &str) -> Result<ServerId, String> {
 /// Creates the data directory of an initial member.
 pub(crate) fn init(arguments: &Init) -> Outcome {
     let Init { server: ServerArguments { id, data }, voters, cluster, if_missing } = arguments;
-    let made = if *if_missing {
+
+    // On success, this yields the cluster's UUID, and whether the directory is new.
+    let outcome = if *if_missing {
         bootstrap_if_missing(data, *id, *cluster, voters)
     } else {
         let cluster = cluster.unwrap_or_else(Uuid::new_v4);
         bootstrap(data, &Identity { cluster, server: *id }, voters).map(|()| (cluster, true))
     };
+
     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
     let machine = machine_note(data);
     let data = data.display();
     let voters = voters.join(", ");
-    let message = made.map(|(cluster, is_new)| {
+    let message = outcome.map(|(cluster, is_new)| {
         if is_new {
             format!("{data} is {id} of cluster {cluster}, founded by {voters}")
         } else {
@@ -127,16 +137,17 @@ pub(crate) fn init(arguments: &Init) -> Outcome {
 pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
     let Join { server: ServerArguments { id, data }, cluster, damaged } = arguments;
     let identity = Identity { cluster: *cluster, server: *id };
-    let made =
+
+    // On success, this yields the path to which `--damaged` has moved the old log, if any.
+    let outcome =
         if *damaged { rejoin(data, &identity) } else { join(data, &identity).map(|()| None) };
-    finish(
-        "join",
-        made.map(|aside| {
-            let aside = aside.map(|path| moved_log_note(data, &path)).unwrap_or_default();
-            let machine = machine_note(data);
-            format!("{} is {id} and joins cluster {cluster}{machine}{aside}", data.display())
-        }),
-    )
+
+    let message = outcome.map(|old_log| {
+        let log_note = old_log.map(|path| moved_log_note(data, &path)).unwrap_or_default();
+        let machine = machine_note(data);
+        format!("{} is {id} and joins cluster {cluster}{machine}{log_note}", data.display())
+    });
+    finish("join", message)
 }
 
 /// Records the state machine of a data directory.
@@ -152,12 +163,14 @@ pub(super) fn own_machine(data: &Path) -> Option<MachineName> {
     DataDir::machine_of(data).ok()?.filter(|name| *name != MachineName::FILES)
 }
 
-/// Names the state machine of a directory in parentheses, unless that is the file store.
+/// Returns a suffix for messages that names the custom state machine of a data directory. The
+/// suffix is empty for the file store.
 pub(super) fn machine_note(data: &Path) -> String {
     own_machine(data).map(|name| format!(" (state machine `{name}`)")).unwrap_or_default()
 }
 
-/// Says where the damaged log was moved, and what to do if there is no other server.
+/// Returns a suffix for the message of `join --damaged`. It says that the corrupted log was moved
+/// to `aside`, and how to undo that if there is no other server to recover from.
 fn moved_log_note(data: &Path, aside: &Path) -> String {
     format!(
         "; its old log is now {aside}. The server will recover all data from the other servers, \
@@ -169,8 +182,8 @@ fn moved_log_note(data: &Path, aside: &Path) -> String {
 }
 
 /// Prints the success message of `command`, or converts its error.
-pub(super) fn finish(command: &str, made: Result<String, BootstrapError>) -> Outcome {
-    let message = made.map_err(|error| failure_of(command, &error))?;
+pub(super) fn finish(command: &str, outcome: Result<String, BootstrapError>) -> Outcome {
+    let message = outcome.map_err(|error| failure_of(command, &error))?;
     print(format_args!("{message}\n"));
     Ok(ExitCode::SUCCESS)
 }

@@ -23,11 +23,13 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let name = jangada_text::name(&arguments.file);
     let history = History::read_file(&arguments.file);
     let history = history.map_err(|error| invalid(format!("{name}: {error}")))?;
-    let clock = stopwatch();
+
+    let elapsed = stopwatch();
     let checked = check_linearizable(&history);
-    let took = clock().as_secs_f64();
+    let seconds = elapsed().as_secs_f64();
+
     let (mark, text, code) = verdict(&checked);
-    print(format_args!("{mark} {name} ({took:.2} s)\n{text}\n"));
+    print(format_args!("{mark} {name} ({seconds:.2} s)\n{text}\n"));
     Ok(ExitCode::from(code))
 }
 

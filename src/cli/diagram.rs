@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     title: Option<String>,
 }
 
-/// The value of one `--servers`.
+/// The list of servers in one `--servers` option. The option may be repeated.
 type Servers = Vec<ServerId>;
 
 fn parse_servers(text: &str) -> Result<Servers, String> {
@@ -46,7 +46,7 @@ fn parse_servers(text: &str) -> Result<Servers, String> {
 /// Draws a trace. Exits with 0, or with 2 if it cannot be read, drawn or written.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let Arguments { trace, output, from, to, servers, title } = arguments;
-    let name = || {
+    let default_title = || {
         if jangada_text::is_standard(trace) {
             "trace".to_owned()
         } else {
@@ -54,16 +54,20 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         }
     };
     let view = View {
-        title: title.clone().unwrap_or_else(name),
+        title: title.clone().unwrap_or_else(default_title),
         from: *from,
         to: *to,
         servers: servers.concat(),
     };
+
     let diagram = streams::open(trace).and_then(|input| draw(input, &view));
     let diagram = diagram.map_err(|error| invalid_file(trace, error))?;
+
     let written = streams::create(output)
         .and_then(|mut out| out.write_all(diagram.svg.as_bytes()).and_then(|()| out.flush()));
     written.map_err(|error| invalid(format!("cannot write {}: {error}", output.display())))?;
+
+    // A diagram has a maximum length. If the trace continues beyond it, say how to draw the rest.
     if let Some(cut) = diagram.cut {
         let at = cut.as_secs_f64();
         print_error(&format!(

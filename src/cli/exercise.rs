@@ -1,5 +1,14 @@
 //! `jangada exercise` generates a skeleton of Raft for a student to complete, and then checks,
 //! shows and runs the student's implementation.
+//!
+//! The exercise has *stages*, such as `election` and `replication`, which build on each other. To
+//! check a stage, jangada runs the student's program in the stage's *situations*, which are fixed
+//! scenarios, and in scenarios that are generated from seeds. A *finding* describes the first rule
+//! that the program has broken. A check is *relaxed* if it accepts designs beyond figure 2 of the
+//! Raft paper.
+//!
+//! In this file, `Failure` is a failed run of the student's program, whereas `super::Failure` is an
+//! error of the command itself.
 
 use std::fs;
 use std::num::NonZero;
@@ -31,6 +40,8 @@ const MAX_SCENARIO_BYTES: u64 = 256 << 10;
 /// The most threads for a check. Each thread runs six processes of the student's program, and each
 /// process has four open pipes.
 const MAX_JOBS: usize = 4;
+/// The most bytes of an error message that go into a CSV cell.
+const MAX_DETAIL_BYTES: usize = 300;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -97,6 +108,7 @@ struct Strictness {
     relaxed: bool,
 }
 
+/// The scenario file of `--scenario`, as text and in parsed form.
 #[derive(Clone)]
 struct OwnScenario {
     path: String,
@@ -129,7 +141,9 @@ struct NodeArguments {
     #[arg(value_name = "N")]
     id: u16,
     /// The number of servers
-    // Under the name `servers`, clap would take it for the option of the prompt.
+    // The field is not named `servers`, because clap identifies an option by its field name. It
+    // would confuse this option with the top-level `--servers`, which sizes the interactive
+    // console's cluster.
     #[arg(long = "servers", value_name = "N", default_value_t = 5)]
     #[arg(value_parser = value_parser!(u16).range(3..=9))]
     count: u16,
@@ -140,6 +154,7 @@ struct NodeArguments {
     strictness: Strictness,
 }
 
+/// Returns the parser for the name of a stage.
 fn stage() -> impl TypedValueParser<Value = Stage> {
     let names = PossibleValuesParser::new(Stage::ALL.map(Stage::name));
     names.try_map(|name| {
@@ -147,6 +162,7 @@ fn stage() -> impl TypedValueParser<Value = Stage> {
     })
 }
 
+/// Reads and parses the file of `--scenario`.
 fn own_scenario(path: &str) -> Result<OwnScenario, String> {
     let text =
         jangada_text::read(path.as_ref(), MAX_SCENARIO_BYTES).map_err(|it| it.to_string())?;
@@ -173,14 +189,32 @@ fn build(dir: &Path) -> Result<std::sync::Arc<Program>, super::Failure> {
 }
 
 fn exit_code(has_passed: bool) -> ExitCode {
-    ExitCode::from(u8::from(!has_passed))
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Saves the scenario of a failed run at `path`, for `jangada exercise show`. `heading` is the
+/// comment in the file's first line. Only warns if the file cannot be written.
+fn save_failure(path: &Path, heading: &str, failure: &Failure) {
+    // The line that selects the exercise's servers goes directly below the heading.
+    let machine_line = format!("machine {EXERCISE}\n");
+    let other_lines = failure.scenario.to_string().replace(&machine_line, "");
+    let text = heading.to_owned() + &machine_line + &other_lines;
+
+    // Remove the file first, so that a symbolic link in its place is not followed.
+    let _ = fs::remove_file(path);
+    if let Err(why) = replace(path, &text) {
+        print_error(&format!(
+            "warning: cannot save this failure for `jangada exercise show`: {why}"
+        ));
+    }
 }
 
 impl New {
     fn run(&self) -> Outcome {
-        let known = LANGUAGES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&self.language));
-        let (_, files) = known.expect("invariant: clap has checked the language");
+        let language = LANGUAGES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&self.language));
+        let (_, files) = language.expect("invariant: clap has checked the language");
         write_skeleton(&self.dir, files, self.solved).map_err(|it| invalid_file(&self.dir, it))?;
+
         let (main_source, _) = files[0];
         let [readme, source] = ["README.md", main_source].map(|it| quote_path(&self.dir.join(it)));
         let dir = quote_path(&self.dir);
@@ -196,103 +230,104 @@ impl CheckArguments {
     /// Returns the stages in which the program in `dir` is checked, in their order.
     fn stages(&self, dir: &Path) -> Result<Vec<Stage>, super::Failure> {
         let declared = Program::stages(dir).map_err(invalid)?;
-        let chosen = match &self.scenario {
-            _ if !self.stage.is_empty() => self.stage.clone(),
-            Some(own) => vec![Mode::of_scenario(&own.text, &declared).stage.max(Stage::Figure8)],
-            None => declared,
+        let chosen = if !self.stage.is_empty() {
+            self.stage.clone()
+        } else if let Some(own) = &self.scenario {
+            // A scenario file runs once, under the rules of its own stage, but at least under those
+            // of `figure-8`.
+            vec![Mode::of_scenario(&own.text, &declared).stage.max(Stage::Figure8)]
+        } else {
+            declared
         };
         Ok(Stage::ALL.into_iter().filter(|stage| chosen.contains(stage)).collect())
     }
 
+    /// Returns the label under which the output reports a stage.
     fn name_of(&self, stage: Stage) -> &str {
         if self.scenario.is_some() { "scenario" } else { stage.name() }
     }
 
     /// Checks the program in `dir` up to its first failure, and saves that failure there for
-    /// `show`. `passed` is called after each stage that passes. `found` receives the failed run and
-    /// its finding immediately, because shrinking the run takes a while.
+    /// `show`. Returns the failed stage and its run, or `None` if all stages pass.
+    ///
+    /// `on_pass` is called after each stage that passes. `on_failure` receives the stage, the name
+    /// of the failed run and its finding. It is called immediately, because shrinking the run to a
+    /// short scenario takes a while.
     fn check(
         &self,
         dir: &Path,
-        mut passed: impl FnMut(Stage),
-        found: impl Fn(Stage, &str, &Finding),
+        mut on_pass: impl FnMut(Stage),
+        on_failure: impl Fn(Stage, &str, &Finding),
     ) -> Result<Option<(Stage, Failure)>, super::Failure> {
         let program = build(dir)?;
-        let path = dir.join(FAILURE);
+        let failure_file = dir.join(FAILURE);
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
-        let is_relaxed = self.strictness.relaxed
-            || self
-                .scenario
-                .as_ref()
-                .is_some_and(|own| Mode::of_scenario(&own.text, &[]).is_relaxed);
+        let is_scenario_relaxed =
+            self.scenario.as_ref().is_some_and(|own| Mode::of_scenario(&own.text, &[]).is_relaxed);
+        let is_relaxed = self.strictness.relaxed || is_scenario_relaxed;
 
         for stage in self.stages(dir)? {
             let mode = Mode { stage, is_relaxed };
             let checked = match &self.scenario {
                 Some(OwnScenario { path, scenario, .. }) => {
-                    Check::run_own(&program, mode, path, scenario).inspect(|failure| {
-                        if let Some(failure) = failure {
-                            found(stage, path, &failure.finding);
-                        }
-                    })
+                    let checked = Check::run_own(&program, mode, path, scenario);
+                    if let Ok(Some(failure)) = &checked {
+                        on_failure(stage, path, &failure.finding);
+                    }
+                    checked
                 }
-                None => Check::run(&program, mode, self.seeds, jobs, |origin, it| {
-                    found(stage, origin, it);
+                None => Check::run(&program, mode, self.seeds, jobs, |origin, finding| {
+                    on_failure(stage, origin, finding);
                 }),
             };
 
-            // Save a failure as a scenario, unless the program was only too slow to be judged.
+            // A saved failure begins with this comment, from which `show` reads the stage and the
+            // flag.
             let flag = if is_relaxed { ", with --relaxed" } else { "" };
             let what =
                 if self.scenario.is_some() { "a scenario of the stage" } else { "the check" };
             let heading = format!("# This run has failed {what} `{}`{flag}.\n", stage.name());
+
+            // Save a failure as a scenario, unless the program was only too slow to be judged.
             if let Some(failure) = checked.map_err(failed)? {
-                if failure.finding.is_inconclusive() {
-                    return Ok(Some((stage, failure)));
-                }
-                let mark = format!("machine {EXERCISE}\n");
-                let lines = failure.scenario.to_string().replace(&mark, "");
-                // Remove the file first, so that a symbolic link in its place is not followed.
-                let _ = fs::remove_file(&path);
-                if let Err(why) = replace(&path, &(heading + &mark + &lines)) {
-                    print_error(&format!(
-                        "warning: cannot save this failure for `jangada exercise show`: {why}"
-                    ));
+                if !failure.finding.is_inconclusive() {
+                    save_failure(&failure_file, &heading, &failure);
                 }
                 return Ok(Some((stage, failure)));
             }
 
             // The stage has passed. Remove the saved failure if it came from this same check, or if
             // all stages are being checked.
-            let is_whole = self.stage.is_empty() && self.scenario.is_none();
-            let is_outdated = |text: String| text.starts_with(&heading) || is_whole;
-            if path.is_file()
-                && jangada_text::read(&path, MAX_SCENARIO_BYTES).is_ok_and(is_outdated)
+            let checks_all_stages = self.stage.is_empty() && self.scenario.is_none();
+            let is_outdated = |text: String| text.starts_with(&heading) || checks_all_stages;
+            if failure_file.is_file()
+                && jangada_text::read(&failure_file, MAX_SCENARIO_BYTES).is_ok_and(is_outdated)
             {
-                let _ = fs::remove_file(&path);
+                let _ = fs::remove_file(&failure_file);
             }
-            passed(stage);
+            on_pass(stage);
         }
         Ok(None)
     }
 
     /// Checks one directory, and explains the first failure in detail.
     fn for_student(&self, dir: &Path) -> Outcome {
-        let passed = |stage: Stage| {
+        let print_pass = |stage: Stage| {
             let situations = pluralize(stage.situations().len(), "situation");
             let seeds = pluralize(self.seeds as usize, "seed");
-            let runs = self
-                .scenario
-                .as_ref()
-                .map_or(format!("{situations} and {seeds}"), |own| own.path.clone());
+            let runs = match &self.scenario {
+                Some(own) => own.path.clone(),
+                None => format!("{situations} and {seeds}"),
+            };
             print(format_args!("{:12} passes {runs}\n", self.name_of(stage)));
         };
-        let failure = self.check(dir, passed, |stage, origin, finding| {
+        let failure = self.check(dir, print_pass, |stage, origin, finding| {
             let verdict = if finding.is_inconclusive() { "cannot be judged" } else { "FAILS" };
             let stage = self.name_of(stage);
             let rule = &finding.name;
             print(format_args!("{stage:12} {verdict} in {origin}: {rule}\n"));
         })?;
+
         if let Some((_, Failure { finding, scenario, .. })) = &failure {
             let lines = scenario.to_string().trim_end().replace('\n', "\n  ");
             print(format_args!("\n{finding:#}\n"));
@@ -314,15 +349,18 @@ impl CheckArguments {
             let mut passed = 0;
             let checked = self.check(dir, |_| passed += 1, |_, _, _| {});
             let detail = match &checked {
-                Ok(failure) => {
-                    failure.as_ref().map(|(_, it)| it.finding.summary()).unwrap_or_default()
+                Ok(None) => String::new(),
+                Ok(Some((_, failure))) => failure.finding.summary(),
+                Err(error) => {
+                    error.why[..error.why.floor_char_boundary(MAX_DETAIL_BYTES)].to_owned()
                 }
-                Err(error) => error.why[..error.why.floor_char_boundary(300)].to_owned(),
             };
+            // `error` means that the check says nothing about the student's Raft, for example
+            // because the program did not build or start.
             let [result, stage, rule] = match &checked {
                 Ok(None) => ["pass", "", ""],
-                Ok(Some((stage, it))) if !it.finding.is_error() => {
-                    ["fail", self.name_of(*stage), &it.finding.name]
+                Ok(Some((stage, failure))) if !failure.finding.is_error() => {
+                    ["fail", self.name_of(*stage), &failure.finding.name]
                 }
                 _ => ["error", "", ""],
             };
@@ -345,8 +383,10 @@ impl Show {
             }
             return Ok(exit_code(finding.is_none()));
         }
-        // Each browser tab prepares the run again, so reloading the page shows the latest code and
-        // the latest failure.
+
+        // Each browser tab calls `prepare`, which reads the scenario and builds the program again.
+        // So reloading the page shows the latest code and the latest failure. `install` makes the
+        // tab's sandbox run the student's program as its servers.
         let show = self.clone();
         let prepare = move || {
             let (name, text) = show.scenario().unwrap_or_else(|_| (name.clone(), text.clone()));
@@ -356,12 +396,14 @@ impl Show {
         serve(exercise_subject(prepare), &self.serving)
     }
 
+    /// Returns the stage and the strictness by which the run is judged, given its scenario's text.
     fn mode(&self, scenario: &str) -> Mode {
         let mode = Mode::of_scenario(scenario, &Program::stages(&self.dir).unwrap_or_default());
         Mode { is_relaxed: mode.is_relaxed || self.strictness.relaxed, ..mode }
     }
 
-    /// Returns the name and the text of the run.
+    /// Returns the name and the text of the scenario to show. The default is the saved failure, or
+    /// else a free run.
     fn scenario(&self) -> Result<(String, String), super::Failure> {
         let path = match self.run.as_deref() {
             None if self.dir.join(FAILURE).exists() => self.dir.join(FAILURE),
@@ -392,6 +434,10 @@ impl NodeArguments {
         let program = build(&self.dir)?;
         let is_relaxed = self.strictness.relaxed;
         let node = Node { program, id, servers, base_port, is_relaxed, say };
-        Err(failed(node.run().map_err(failed)?))
+
+        // The server runs until Ctrl+C ends this process. So `run` returns only if the program
+        // fails.
+        let reason = node.run().map_err(failed)?;
+        Err(failed(reason))
     }
 }

@@ -76,19 +76,20 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if !arguments.quiet {
         super::note_debug_build();
     }
-    let clock = stopwatch();
+    let elapsed = stopwatch();
 
-    // A failed assertion in the Raft core is reported as a finding, so do not print its panic.
-    let hook = std::panic::take_hook();
+    // The exploration catches a failed assertion in the Raft core, and reports it as a violation.
+    // So do not print such a panic.
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if !is_of_the_core(panic) {
-            hook(panic);
+        if !is_from_raft_core(panic) {
+            previous_hook(panic);
         }
     }));
 
     let report = explore(&bounds, |progress| {
         if !arguments.quiet {
-            let seconds = clock().as_secs_f64();
+            let seconds = elapsed().as_secs_f64();
             let _ = writeln!(
                 io::stderr(),
                 "depth {:3}: {:9} states, {:10} transitions, {seconds:6.1} s",
@@ -98,10 +99,12 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             );
         }
     });
-    drop(std::panic::take_hook());
-    let took = clock();
 
-    // Standard output may be closed.
+    // Remove the hook from above, which restores Rust's default hook.
+    drop(std::panic::take_hook());
+    let took = elapsed();
+
+    // Ignore a failure to print, because standard output may be closed.
     let _ = show(&report, took);
     if let Some(path) = &arguments.json {
         fs::write(path, json(&report, took)).map_err(|error| {
@@ -114,11 +117,12 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     })
 }
 
-/// Whether a panic comes from the source of the Raft core.
-fn is_of_the_core(panic: &PanicHookInfo<'_>) -> bool {
+/// Returns whether a panic comes from the source of the Raft core.
+fn is_from_raft_core(panic: &PanicHookInfo<'_>) -> bool {
     panic.location().is_some_and(|location| location.file().contains("src/raft/"))
 }
 
+/// Prints the report on standard output. `took` is the duration of the exploration.
 fn show(report: &Report, took: Duration) -> io::Result<()> {
     let mut out = io::stdout().lock();
     let seconds = took.as_secs_f64();
@@ -126,10 +130,12 @@ fn show(report: &Report, took: Duration) -> io::Result<()> {
         writeln!(out, "{what:36} {count:12}")?;
     }
     writeln!(out, "{report}")?;
+    // The lower bound avoids a division by zero.
     let rate = report.transitions as f64 / seconds.max(1e-9);
     writeln!(out, "{seconds:.1} s, {rate:.0} transitions a second")
 }
 
+/// Formats the report for `--json`.
 fn json(report: &Report, took: Duration) -> String {
     let Bounds { servers, terms, entries, crashes, pre_vote, .. } = report.bounds;
     let members: Vec<_> = report.bounds.members.iter().map(|member| member.0).collect();

@@ -1,7 +1,8 @@
 //! Adds examples to the help of every command, and groups the commands in `jangada --help` by task.
 //!
-//! The summary, `jangada -h`, has one list under `Commands:` like the help of every subcommand, so
-//! that a script can walk through all of them in the same way.
+//! The short help, `jangada -h`, has no groups. It has one list under `Commands:`, like the help of
+//! every subcommand, so that a script can find all commands by parsing each help text in the same
+//! way.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -19,6 +20,7 @@ const COMMON: [&str; 8] = ["web", "cluster", "put", "get", "ls", "status", "doct
 /// Returns the headings, each with the names of the commands below it.
 fn groups() -> Vec<(&'static str, Vec<String>)> {
     let named = |names: &str| names.split(' ').map(str::to_owned).collect();
+    // Take the names of the file commands from their definition, by adding them to a dummy command.
     let files = FileCommand::augment_subcommands(Command::new("files"));
     vec![
         ("Work with files", files.get_subcommands().map(|it| it.get_name().to_owned()).collect()),
@@ -48,6 +50,7 @@ pub(super) fn with_examples(mut command: Command, path: &str) -> Command {
     })
 }
 
+/// Returns the section of `examples.txt` for the command whose full name is `path`.
 fn examples_of(path: &str) -> Option<&'static str> {
     // The file is split only once, because this runs for all commands at every start.
     static SECTIONS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
@@ -59,9 +62,12 @@ fn examples_of(path: &str) -> Option<&'static str> {
 
 /// Returns `program` with a help text that lists its commands in groups.
 pub(super) fn with_groups(program: Command) -> Command {
+    // These are terminal styles: `{header}` turns a style on, and `{header:#}` turns it off.
     let header = program.get_styles().get_header();
     let literal = program.get_styles().get_literal();
     let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
+
+    // Formats one command and its description. Returns `None` for a command that this build lacks.
     let line = |name: &str| {
         let about = match name {
             // Clap adds this command only when it parses the arguments.
@@ -70,6 +76,8 @@ pub(super) fn with_groups(program: Command) -> Command {
         };
         Some(format!("\n  {literal}{name:width$}{literal:#}  {about}"))
     };
+
+    // Build the `sections` for `--help`, and the single list `summary` for `-h`.
     let common: String = COMMON.into_iter().filter_map(line).collect();
     let mut sections = vec![format!("{header}Common commands:{header:#}{common}")];
     let mut summary = format!("{header}Commands:{header:#}{common}");
@@ -79,6 +87,9 @@ pub(super) fn with_groups(program: Command) -> Command {
         sections.push(format!("{header}{heading}:{header:#}{lines}"));
         summary.extend(names.filter(|name| !COMMON.contains(name)).filter_map(line));
     }
+
+    // The template leaves out clap's own list of commands, and puts `{before-help}` in its place.
+    // Clap fills that in with the short or the long text, depending on the flag.
     let template = format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n\
          {{before-help}}{header}Options:{header:#}\n{{options}}{{after-help}}"

@@ -1,5 +1,5 @@
-//! `jangada lesson` opens a lesson about Raft at the prompt, and `jangada grade` checks the files
-//! that students hand in, and prints the results as CSV.
+//! `jangada lesson` opens a lesson about Raft in the interactive console, and `jangada grade`
+//! checks the files that students hand in, and prints the results as CSV.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -32,6 +32,7 @@ pub(crate) struct Grade {
     files: Vec<PathBuf>,
 }
 
+/// Runs `jangada lesson`, which prints a lesson as an exam, opens a lesson, or lists the lessons.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if arguments.exam {
         if Lesson::named(&arguments.lesson).is_ok() {
@@ -41,21 +42,24 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             ));
         }
         let text = read(Path::new(&arguments.lesson))?;
-        // This only validates the lesson.
+        // Load the lesson only to make sure that it is valid.
         find(&arguments.lesson)?;
         print_result(Lesson::for_exam(&text).as_bytes()).map_err(failed)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let wants_list = ["list", "ls"].iter().any(|it| arguments.lesson.eq_ignore_ascii_case(it));
     if !wants_list {
         return Ok(jangada_console::internal::lesson(find(&arguments.lesson)?, arguments.session));
     }
+
     for Lesson { name, kind, section, title, .. } in Lesson::all() {
         print(format_args!("{name:<18} {:<15} {section:<6} {title}\n", kind.name()));
     }
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints one CSV row for each submission. Exits with 0 if all of them pass, and otherwise with 1.
 pub(crate) fn grade(arguments: &Grade) -> Outcome {
     let lesson = find(&arguments.lesson)?;
     let mut all_passed = true;
@@ -81,16 +85,20 @@ pub(crate) fn grade(arguments: &Grade) -> Outcome {
 pub(super) fn find(name: &str) -> Result<Lesson, super::Failure> {
     let path = Path::new(name);
     let lesson = match Lesson::named(name) {
+        // If the name looks like a file name, report an error about the file, and not about an
+        // unknown lesson.
         Err(_) if path.exists() || path.extension().is_some() => {
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
             Lesson::parse(&name, &read(path)?).map_err(|error| invalid_file(path, error))?
         }
-        named => named.map_err(invalid)?,
+        built_in => built_in.map_err(invalid)?,
     };
     lesson.try_setup().map_err(invalid)?;
-    if Lesson::named(name).is_err() {
-        for doubt in &jangada_console::internal::doubts_about(&lesson) {
-            print_error(doubt);
+
+    let is_from_file = Lesson::named(name).is_err();
+    if is_from_file {
+        for warning in &jangada_console::internal::doubts_about(&lesson) {
+            print_error(warning);
         }
     }
     Ok(lesson)
@@ -102,11 +110,17 @@ fn read(path: &Path) -> Result<String, super::Failure> {
 
 /// Returns the CSV columns `result`, `goals_met`, `goals`, `orders` and `reason`.
 fn columns(Verdict { passed, goals, orders, prediction, .. }: &Verdict) -> [String; 5] {
-    let unmet =
-        goals.iter().filter_map(|(line, found)| Some(format!("{line}: {}", found.as_ref()?)));
-    let unmet: Vec<String> = unmet.collect();
+    // A goal that is not met comes with a description of what was found instead.
+    let mut unmet = Vec::new();
+    for (goal, found_instead) in goals {
+        if let Some(found) = found_instead {
+            unmet.push(format!("{goal}: {found}"));
+        }
+    }
+
+    // In a multiple-choice lesson, the reason for a failure begins with the student's choice.
     let prediction = match prediction {
-        Some(it) if !passed => format!("predict {it}: "),
+        Some(letter) if !passed => format!("predict {letter}: "),
         _ => String::new(),
     };
     [
@@ -131,8 +145,10 @@ pub(super) fn print_row<const N: usize>(cells: [&str; N]) -> Result<(), super::F
 fn escape_formulas(cell: &str) -> String {
     let one_line = cell.split_whitespace().collect::<Vec<_>>().join(" ");
     let parts = one_line.split(';').map(|part| {
-        let formula = part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
-        format!("{}{}", if formula { "'" } else { "" }, escape_control(part))
+        let is_formula = part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
+        // A leading apostrophe makes a spreadsheet treat the cell as text.
+        let prefix = if is_formula { "'" } else { "" };
+        format!("{prefix}{}", escape_control(part))
     });
     parts.collect::<Vec<_>>().join(";")
 }

@@ -1,5 +1,9 @@
 //! `jangada log` prints or verifies the log in a data directory. It reads the files directly, and
 //! needs no server.
+//!
+//! Both subcommands end with a report of labelled lines. `verdict` says whether the directory is
+//! intact, and `next` says what the operator should do. If data is lost, `if alone` gives the
+//! remedy for the case that no other server has a copy.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -37,6 +41,8 @@ pub(crate) enum Arguments {
     },
 }
 
+/// Runs `jangada log dump` or `verify`. Exits with 0 if the directory is intact, 1 if it has
+/// corruption, and 2 if it cannot be read.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let mut out = BufWriter::new(io::stdout().lock());
     let (directory, from) = match arguments {
@@ -45,7 +51,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     };
 
     // Scan the log. `dump` prints every line from the requested index on.
-    let mut begun = from == Some(Index(0));
+    let mut is_printing = from == Some(Index(0));
     // The reader may close standard output early, as `head` does. The scan then continues without
     // printing.
     let mut written = Ok(());
@@ -54,9 +60,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             && let Some(from) = from
             && entry.index >= from
         {
-            begun = true;
+            is_printing = true;
         }
-        if begun && written.is_ok() {
+        if is_printing && written.is_ok() {
             written = writeln!(out, "{line}");
         }
     });
@@ -74,12 +80,15 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         let _ = writeln!(out, "last entry  term {}, index {}", last.term, last.index);
     }
 
-    // Find out whether a server could start. In an intact directory that no server is using,
-    // `verify` also looks for files that were corrupted earlier.
+    // Find out whether a server could start from this directory.
     let can_start = match corruption {
         None | Some(StorageError::ChunkLost { .. }) => true,
         Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
     };
+
+    // Files can be corrupted although all checksums are valid, if the corrupted block has been
+    // rewritten since. `verify` looks for such files in an intact directory that no server is
+    // using.
     let is_verify = matches!(arguments, Arguments::Verify { .. });
     let earlier = if is_verify && corruption.is_none() && in_use.is_none() {
         earlier_corruption(&DataPath::real(directory), &inspection)
@@ -88,8 +97,43 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     };
 
     // Print the verdict, and what the operator should do next.
-    let (verdict, next) = match corruption {
-        None if earlier.is_some() => {
+    let (verdict, next) =
+        verdict_and_next_step(directory, &inspection, can_start, earlier.is_some());
+    let _ = writeln!(out, "verdict     {verdict}");
+    if let Some(next) = next {
+        let _ = writeln!(out, "next        {next}");
+    }
+    if corruption.as_ref().is_some_and(StorageError::must_join_again) {
+        for line in advice_if_alone(directory, &inspection, can_start) {
+            let _ = writeln!(out, "{line}");
+        }
+    }
+    for line in earlier.iter().flat_map(corruption_report) {
+        let _ = writeln!(out, "{line}");
+    }
+    let _ = out.flush();
+
+    if let Some(pid) = in_use {
+        let pid_note = pid.map_or(String::new(), |id| format!(" (pid {id})"));
+        print_error(&format_args!(
+            "a server{pid_note} is using the directory: writes in progress may look torn or \
+             corrupted"
+        ));
+    }
+    let is_sound = corruption.is_none() && earlier.is_none();
+    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns the texts of the report's lines `verdict` and `next`. The latter is `None` if there is
+/// no advice. `can_start` says whether a server could start from the directory.
+fn verdict_and_next_step(
+    directory: &Path,
+    inspection: &Inspection,
+    can_start: bool,
+    has_earlier_corruption: bool,
+) -> (String, Option<String>) {
+    match &inspection.damage {
+        None if has_earlier_corruption => {
             let verdict = "the log is intact, but these files were corrupted earlier".to_owned();
             let next = "start the server: `jangada doctor` says how to repair them";
             (verdict, Some(next.to_owned()))
@@ -100,58 +144,33 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
                  archive. `jangada doctor` lists the files that it cannot repair";
             (diagnosis(error), Some(next.to_owned()))
         }
+        // A standalone server has no cluster that it could join again.
         Some(error) if directory.join(STANDALONE_SETTINGS).exists() => {
             (format!("a server must not start from it: {}", diagnosis(error)), None)
         }
         Some(error) => {
             let next = error.must_join_again().then(|| {
-                let rejoin = rejoin_instructions(directory, *identity);
+                let rejoin = rejoin_instructions(directory, inspection.identity);
                 format!("{rejoin}, unless the next line gives a simpler fix")
             });
             (format!("a server must not start from it: {error}"), next)
         }
-    };
-    let _ = writeln!(out, "verdict     {verdict}");
-    if let Some(next) = next {
-        let _ = writeln!(out, "next        {next}");
     }
-    if corruption.as_ref().is_some_and(StorageError::must_join_again) {
-        for line in without_other_servers(directory, &inspection, can_start) {
-            let _ = writeln!(out, "{line}");
-        }
-    }
-    for line in earlier.iter().flat_map(corruption_report) {
-        let _ = writeln!(out, "{line}");
-    }
-    let _ = out.flush();
-
-    if let Some(process) = in_use {
-        let process = process.map_or(String::new(), |id| format!(" (pid {id})"));
-        print_error(&format_args!(
-            "a server{process} is using the directory: writes in progress may look torn or \
-             corrupted"
-        ));
-    }
-    let is_sound = corruption.is_none() && earlier.is_none();
-    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns the message of an error without the advice to join the cluster again.
+/// Returns the message of an error without the advice to join the cluster again. That advice begins
+/// with the sentence that contains the words "must join".
 pub(super) fn diagnosis(error: &StorageError) -> String {
     let message = error.to_string();
     let Some((before, _)) = message.split_once("must join") else { return message };
     before.rsplit_once(". ").map_or(before, |(sentences, _)| sentences).to_owned()
 }
 
-/// Describes the corruption in a directory that has lost data, and says what to do if no other
-/// server has a copy.
-fn without_other_servers(
-    directory: &Path,
-    inspection: &Inspection,
-    can_start: bool,
-) -> Vec<String> {
+/// Returns the report's lines for a directory that has lost data. The line `if alone` says what to
+/// do if no other server has a copy, and the remaining lines describe the corruption.
+fn advice_if_alone(directory: &Path, inspection: &Inspection, can_start: bool) -> Vec<String> {
     // Only starting the server shows whether the lost data can be repaired, so advise that first.
-    let unless_archived = |remedy: &str| {
+    let try_starting_first = |remedy: &str| {
         if can_start {
             format!(
                 "start the server, which corrects flipped bits and repairs data from an archive. \
@@ -165,7 +184,7 @@ fn without_other_servers(
     let corruption = match inspect_corruption(&DataPath::real(directory), inspection) {
         Ok(corruption) => corruption,
         Err(error) => {
-            let remedy = unless_archived(
+            let remedy = try_starting_first(
                 "create a new cluster, and run `jangada archive restore` or restore a backup",
             );
             let why = diagnosis(&error);
@@ -180,12 +199,13 @@ fn without_other_servers(
         + corruption.missing_uploads
         + corruption.missing_parts
         + corruption.staged;
-    let lacks_more = missing_items > 0 || corruption.lost_entries > 0 || corruption.may_lack_keys;
+    let needs_salvage =
+        missing_items > 0 || corruption.lost_entries > 0 || corruption.may_lack_keys;
     let remedy = match corruption_remedy(&corruption) {
-        Some(remedy) if can_start && !lacks_more => {
+        Some(remedy) if can_start && !needs_salvage => {
             format!("{remedy}. If it does not start, use `jangada salvage`")
         }
-        _ => unless_archived(salvage),
+        _ => try_starting_first(salvage),
     };
     [format!("if alone    {remedy}")].into_iter().chain(corruption_report(&corruption)).collect()
 }

@@ -135,27 +135,39 @@ pub(crate) struct Failure {
 /// Runs the command. Exits with 0 on success, 1 on failure, and 2 if the arguments or a scenario
 /// are invalid.
 pub(crate) fn main() -> ExitCode {
+    // `jangada lock` starts this binary a second time, as a watchdog
+    // process. The watchdog has no ordinary command line.
     if let Some(code) = watchdog::run_if_asked() {
         return code;
     }
-    let program = variables::ignore_empty(help::with_groups(token::with_any_name(command())));
+
+    // Parse the arguments. An empty environment variable counts as unset, and an error about a
+    // variable's value names the variable instead of its flag.
+    let program = token::with_any_name(command());
+    let program = help::with_groups(program);
+    let program = variables::ignore_empty(program);
     let matches = program
         .try_get_matches()
         .unwrap_or_else(|error| variables::name_in_error(&command(), error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
-    // Reject the prompt's options before a command. Clap's `args_conflicts_with_subcommands` cannot
-    // do this, because it would reject `--log`, too.
+    // The top-level options configure the interactive console, so reject `jangada --servers 3
+    // status` and the like. Such an option was given if the parsed options differ from their
+    // defaults. Clap's `args_conflicts_with_subcommands` cannot do this, because it would reject
+    // `--log`, too.
     if cli.command.is_some() && cli.console != Cli::parse_from(["jangada"]).console {
         let complaint = "only `--log` may come before a command, because the other options there \
              are for the prompt; put a command's options after its name";
         Cli::command().error(ErrorKind::ArgumentConflict, complaint).exit();
     }
+
+    let is_server = matches!(cli.command, Some(Command::Serve(_)));
     #[expect(unsafe_code, reason = "the allocator's options are not thread safe")]
     // SAFETY: so far, only the arguments were parsed, and no thread was started.
     unsafe {
-        jangada_allocator::configure(matches!(cli.command, Some(Command::Serve(_))));
+        jangada_allocator::configure(is_server);
     }
+
     run(cli).unwrap_or_else(|Failure { code, why }| {
         print_error(&why);
         ExitCode::from(code)
@@ -164,7 +176,8 @@ pub(crate) fn main() -> ExitCode {
 
 /// Returns the definition of the command line, with the examples of all commands.
 fn command() -> clap::Command {
-    // The prompt also accepts the flag with which the client commands name their servers.
+    // The client commands name their servers with `--endpoints`. Let the interactive console accept
+    // that flag too, as an alias of `--connect`.
     let with_endpoints =
         |prompt: clap::Command| prompt.mut_arg("connect", |arg| arg.visible_alias("endpoints"));
     let program = with_endpoints(Cli::command()).mut_subcommand("console", with_endpoints);
@@ -175,7 +188,7 @@ fn command() -> clap::Command {
 /// overrides.
 fn init_logging(command: Option<&Command>, filter: Option<String>) {
     let default_filter = match command {
-        // A server starts logging itself, after it has read the filter from its settings.
+        // A server sets up its own logger, after it has read the filter from its settings.
         Some(Command::Serve(_)) => None,
         // These commands crash servers on purpose, so broken connections are not worth a warning.
         Some(Command::Run(_) | Command::Console(_) | Command::Cluster(_)) | None => {
@@ -189,36 +202,42 @@ fn init_logging(command: Option<&Command>, filter: Option<String>) {
         Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
         _ => Some("warn"),
     };
-    if let Some(default_filter) = default_filter {
-        // Other programs read this variable, too: a value that is invalid here may be meant for
-        // them.
-        let variable = || std::env::var("RUST_LOG").ok().filter(|text| log_filter(text).is_ok());
-        let log = filter.or_else(variable);
-        let mut logger = env_logger::Builder::new();
-        // Unless a log is asked for, the client's warnings look like the command's other messages.
-        if log.is_none() && matches!(command, Some(Command::Remote(_) | Command::Token(_))) {
-            logger.format(|line, record| {
-                let warning = record.args().to_string();
-                writeln!(line, "jangada: warning: {}", escape_control(&warning))
-            });
-        }
-        logger.parse_filters(log.as_deref().unwrap_or(default_filter)).init();
+    let Some(default_filter) = default_filter else { return };
+
+    // Ignore an invalid `RUST_LOG`. Other programs read that variable too, so the value may be
+    // meant for them.
+    let from_environment =
+        || std::env::var("RUST_LOG").ok().filter(|text| log_filter(text).is_ok());
+    let requested_filter = filter.or_else(from_environment);
+
+    // The client library logs its warnings. Unless the user has requested a log, format them like
+    // the command's other messages.
+    let mut logger = env_logger::Builder::new();
+    let is_client = matches!(command, Some(Command::Remote(_) | Command::Token(_)));
+    if is_client && requested_filter.is_none() {
+        logger.format(|line, record| {
+            let warning = record.args().to_string();
+            writeln!(line, "jangada: warning: {}", escape_control(&warning))
+        });
     }
+    logger.parse_filters(requested_filter.as_deref().unwrap_or(default_filter)).init();
 }
 
+/// Sets up the panic hook and logging, and runs the parsed command.
 fn run(cli: Cli) -> Outcome {
+    // Fail if `JANGADA_BUG` asks for a deliberate bug, but this build cannot enable any.
     if let Some(complaint) = jangada::museum::unavailable() {
         return Err(invalid(complaint));
     }
 
     // A server with a deliberate bug may fail an assertion, which its run reports as a violation.
     // Print such a panic only if `JANGADA_BUG` is set.
-    let report = std::panic::take_hook();
+    let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let has_deliberate_bug =
             jangada_museum::Bug::ALL.iter().copied().any(jangada_museum::internal::is_on);
         if !has_deliberate_bug || std::env::var_os("JANGADA_BUG").is_some() {
-            report(panic);
+            print_panic(panic);
         }
     }));
 
@@ -274,17 +293,17 @@ fn stopwatch() -> impl Fn() -> std::time::Duration {
     move || began.elapsed()
 }
 
-/// The error of a command that was given something invalid.
+/// Returns the failure for an invalid argument or input, with exit code 2.
 fn invalid(why: impl Display) -> Failure {
     Failure { code: 2, why: why.to_string() }
 }
 
-/// The error of a command that was given a file that it cannot use.
+/// Returns the failure for a file that the command cannot use, with exit code 2.
 fn invalid_file(path: &Path, error: impl Display) -> Failure {
     invalid(format!("{}: {error}", jangada_text::name(path)))
 }
 
-/// The error of a command that failed for another reason.
+/// Returns the failure for any other error, with exit code 1.
 fn failed(why: impl Display) -> Failure {
     Failure { code: 1, why: why.to_string() }
 }

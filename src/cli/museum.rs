@@ -4,6 +4,10 @@
 //!
 //! Most bugs are searched for in the simulation of the engine. A bug in HTTP, S3 or the tools needs
 //! the simulation of the whole server, which runs a *plan* instead of a scenario.
+//!
+//! For each bug, the command tries seeds until a run violates a property, and checks that the same
+//! run passes without the bug. It then *shrinks* the run, which means removing steps for as long as
+//! the violation remains.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -59,11 +63,11 @@ pub(crate) struct Arguments {
 /// The result of the search for one bug.
 struct Finding {
     bug: Bug,
-    /// The number of seeds that were run, including the one that exposed it.
+    /// The number of seeds that were run, including the one that exposed the bug.
     seeds: u64,
     /// The wall-clock time that those seeds took.
     wall: Duration,
-    /// `None` if no seed exposed it.
+    /// How the bug was exposed; `None` if no seed exposed it.
     caught: Option<Caught>,
 }
 
@@ -79,6 +83,7 @@ struct Caught {
 
 /// Searches for the bugs. Exits with 1 if one was not found.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
+    // By default, leave out the bugs that only a dedicated test can find.
     let is_simulated = |bug: &Bug| bug.needs_whole_server() || bug.info().breaks != FOUND_BY_TEST;
     let bugs = match arguments.bugs.as_slice() {
         [] => Bug::ALL.iter().copied().filter(is_simulated).collect(),
@@ -115,19 +120,23 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 
 /// Searches for the bugs on several threads. Which bug is enabled is a thread-local setting.
 fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<Vec<Finding>> {
-    let next = AtomicUsize::new(0);
-    let known = arguments.known.as_ref().map_or(Ok(String::new()), fs::read_to_string)?;
+    let next_index = AtomicUsize::new(0);
+    let known_table = match &arguments.known {
+        Some(path) => fs::read_to_string(path)?,
+        None => String::new(),
+    };
 
     std::thread::scope(|scope| {
         // Each worker takes the next bug from the list until none is left.
         let (sender, results) = mpsc::channel();
         for _ in 0..jobs {
             let sender = sender.clone();
-            let next = &next;
-            let known = &known;
+            let next_index = &next_index;
+            let known_table = &known_table;
             let work = move || {
-                while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if sender.send(look_for(*bug, known_seed(known, *bug), arguments)).is_err() {
+                while let Some(bug) = bugs.get(next_index.fetch_add(1, Ordering::Relaxed)) {
+                    let finding = look_for(*bug, known_seed(known_table, *bug), arguments);
+                    if sender.send(finding).is_err() {
                         return;
                     }
                 }
@@ -135,6 +144,7 @@ fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<
             let thread = std::thread::Builder::new().name("museum".to_owned());
             thread.stack_size(STACK_BYTES).spawn_scoped(scope, work)?;
         }
+        // Drop the original sender, so that the loop below ends when all workers have finished.
         drop(sender);
 
         // Print the findings as they arrive, but return them sorted by bug.
@@ -154,6 +164,7 @@ fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<
 fn known_seed(table: &str, bug: Bug) -> Option<u64> {
     let start = format!("| `{bug}` |");
     let row = table.lines().find(|line| line.starts_with(&start))?;
+    // A row ends with `| seeds | seconds | orders |`, and the text after the last `|` is empty.
     let seeds: u64 = row.rsplit('|').nth(3)?.trim().parse().ok()?;
     seeds.checked_sub(1)
 }
@@ -163,16 +174,18 @@ fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<F
     if bug.needs_whole_server() {
         return Ok(look_in_whole_server(bug, known, arguments));
     }
+
     museum::switch_on(bug);
-    let took = stopwatch();
-    for (seed, seeds) in known.into_iter().chain(0..arguments.seeds).zip(1..) {
+    let elapsed = stopwatch();
+    for (seed, seeds_tried) in known.into_iter().chain(0..arguments.seeds).zip(1..) {
         let world = World::expand(seed, WorldOptions::default());
         if let Some(violation) = sim::run(&world)?.violation
-            && is_its_fault(bug, &world)?
+            && is_caused_by(bug, &world)?
         {
-            let wall = took();
+            let wall = elapsed();
             let mut passes_without_bug = |scenario: &Scenario| {
-                without(bug, || sim::run_scenario(scenario)).map(|violation| violation.is_none())
+                run_without(bug, || sim::run_scenario(scenario))
+                    .map(|violation| violation.is_none())
             };
             let shrunk =
                 sim::shrink(&world, &violation, arguments.runs, Some(&mut passes_without_bug))?;
@@ -181,19 +194,19 @@ fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<F
                 orders: shrunk.orders,
                 replay: shrunk.scenario.to_string(),
             };
-            return Ok(Finding { bug, seeds, wall, caught: Some(caught) });
+            return Ok(Finding { bug, seeds: seeds_tried, wall, caught: Some(caught) });
         }
     }
-    Ok(Finding { bug, seeds: arguments.seeds, wall: took(), caught: None })
+    Ok(Finding { bug, seeds: arguments.seeds, wall: elapsed(), caught: None })
 }
 
 /// Does the same as `look_for`, in the simulation of the whole server.
 fn look_in_whole_server(bug: Bug, known: Option<u64>, arguments: &Arguments) -> Finding {
     // The bug of this thread's previous search may still be enabled.
     museum::switch_off();
-    let took = stopwatch();
-    let most = arguments.seeds.min(MAX_WHOLE_SEEDS);
-    for (seed, seeds) in known.into_iter().chain(0..most).zip(1..) {
+    let elapsed = stopwatch();
+    let max_seeds = arguments.seeds.min(MAX_WHOLE_SEEDS);
+    for (seed, seeds_tried) in known.into_iter().chain(0..max_seeds).zip(1..) {
         let mut plan = Plan::new(seed);
         plan.bug = Some(bug);
         let Some(violation) = plan.run().violation else { continue };
@@ -201,7 +214,8 @@ fn look_in_whole_server(bug: Bug, known: Option<u64>, arguments: &Arguments) -> 
             print_error(&format!("seed {seed} also fails without the bug: {other}"));
             continue;
         }
-        let wall = took();
+
+        let wall = elapsed();
         if arguments.runs > 0 {
             plan = plan.shrink(&violation);
         }
@@ -210,22 +224,23 @@ fn look_in_whole_server(bug: Bug, known: Option<u64>, arguments: &Arguments) -> 
             orders: plan.step_count(),
             replay: format!("{}\n", plan.command()),
         };
-        return Finding { bug, seeds, wall, caught: Some(caught) };
+        return Finding { bug, seeds: seeds_tried, wall, caught: Some(caught) };
     }
-    Finding { bug, seeds: most, wall: took(), caught: None }
+    Finding { bug, seeds: max_seeds, wall: elapsed(), caught: None }
 }
 
-/// Whether the bug is the cause of a violation, which means that the world passes without the bug.
-fn is_its_fault(bug: Bug, world: &World) -> io::Result<bool> {
-    let violation = without(bug, || sim::run(world))?;
+/// Returns whether `bug` has caused the violation in `world`, by running that world again without
+/// the bug. Prints a message if it still fails.
+fn is_caused_by(bug: Bug, world: &World) -> io::Result<bool> {
+    let violation = run_without(bug, || sim::run(world))?;
     if let Some(violation) = &violation {
         print_error(&format!("seed {} also fails without the bug: {violation}", world.seed));
     }
     Ok(violation.is_none())
 }
 
-/// Runs something with the bug disabled, and returns the violation, if any.
-fn without(
+/// Runs a simulation with `bug` temporarily disabled, and returns its violation, if any.
+fn run_without(
     bug: Bug,
     run: impl FnOnce() -> io::Result<sim::Outcome>,
 ) -> io::Result<Option<sim::Violation>> {
@@ -235,6 +250,7 @@ fn without(
     outcome.map(|outcome| outcome.violation)
 }
 
+/// Formats a finding as one line for the terminal.
 fn line(finding: &Finding) -> String {
     let Finding { bug, seeds, wall, caught } = finding;
     let unit = if bug.needs_whole_server() { "steps" } else { "orders" };
@@ -286,6 +302,7 @@ fn rows(findings: &[&Finding], unit: &str) -> String {
             wall.as_secs_f64(),
         );
     }
+
     let caught: Vec<_> = findings.iter().filter_map(|finding| finding.caught.as_ref()).collect();
     let mut orders: Vec<_> = caught.iter().map(|caught| caught.orders).collect();
     orders.sort_unstable();
@@ -326,6 +343,8 @@ the activities in the shortest plan that shows it.
 |---|---|---|---|---|---:|---:|---:|
 ";
 
+/// Writes a file into `folder` for each caught bug, with the scenario or the command that
+/// reproduces it.
 fn write_scenarios(findings: &[Finding], folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     for Finding { bug, caught, .. } in findings {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 /// A request for a point is answered after this long, even if the point is not stored yet.
 const MAX_WAIT: Duration = Duration::from_secs(2);
-/// The most reported objects that can be queued for the next round.
+/// The limit on the size of `State::corrupted`. Further reports of corrupted objects are dropped.
 const MAX_CORRUPTED: usize = 10_000;
 
 /// A handle to the state of an archiver.
@@ -23,19 +23,21 @@ pub struct Progress(pub(super) Arc<watch::Sender<State>>);
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The term in which the server leads, if it does.
+    /// The current term if this server is the leader, and `None` otherwise.
     pub(super) leads: Option<u64>,
-    /// When the archive last had all changes. On a follower, this is when the object store last
-    /// responded.
+    /// The last time at which the archive was up to date, from which its lag is measured. On a
+    /// follower, this is when the object store last responded.
     pub(super) current_at: Option<Instant>,
     pub(super) status: ArchiveStatus,
     /// The error of a follower's last attempt to read the archive, if that attempt failed.
     pub(super) follower_error: Option<String>,
     /// The error of the initial check of the object store, until that check passes.
     pub(super) check_error: Option<String>,
-    /// The problem that a read-back has found in earlier restore points.
+    /// A problem with earlier restore points, which the leader found when it read samples of the
+    /// archive back from the object store.
     pub(super) read_back_warning: Option<String>,
-    /// The error of the search for chunks to repair the server's disk, while that search fails.
+    /// A server searches the archive for intact copies of chunks that are corrupted on its disk.
+    /// This is the error of that search, for as long as the search fails.
     pub(super) repair_warning: Option<String>,
     /// A warning about the archive's location, which does not keep the archive from working.
     pub(super) location_warning: Option<String>,
@@ -43,9 +45,11 @@ pub(super) struct State {
     pub(super) is_own_store: bool,
     /// The objects that an operator has reported as corrupted, until a round deals with them.
     pub(super) corrupted: BTreeSet<String>,
-    /// The numbers of the last round that was asked for, that has begun, and that has ended.
+    /// The number of the last round that a client has requested.
     pub(super) asked: u64,
+    /// The number of the last round that has begun.
     pub(super) begun: u64,
+    /// The number of the last round that has ended.
     pub(super) ended: u64,
 }
 
@@ -82,13 +86,15 @@ impl Progress {
         self.0.borrow().status()
     }
 
-    /// Says why this server cannot read the archive, if it is a follower and cannot.
+    /// Returns the error if this server is a follower whose last read of the archive has failed.
     pub fn follower_error(&self) -> Option<String> {
         self.0.borrow().follower_error.clone()
     }
 
-    /// Records why the store has failed its first check, or that it has passed. The check creates the
-    /// archive, so until then a leader reports this error, and not that the archive is gone.
+    /// Records the error of the initial check of the object store, or `None` if the check passed.
+    ///
+    /// That check also creates the archive. A leader that finds no archive while the check is
+    /// failing reports this error, instead of claiming that the archive has disappeared.
     pub fn report_check(&self, error: Option<String>) {
         self.0.send_modify(|state| state.check_error = error);
     }
@@ -104,6 +110,7 @@ impl Progress {
         self.0.send_modify(|state| state.repair_warning = warning);
     }
 
+    /// Sets or clears `read_back_warning`. Logs the warning only if there was none before.
     pub(super) fn report_read_back(&self, warning: Option<String>) {
         self.0.send_modify(|state| {
             if let Some(new) = &warning
@@ -119,12 +126,12 @@ impl Progress {
     /// Makes the next requested round upload the chunks of these objects again.
     pub fn resend(&self, objects: Vec<String>) {
         self.0.send_modify(|state| {
-            let room = MAX_CORRUPTED.saturating_sub(state.corrupted.len());
-            state.corrupted.extend(objects.into_iter().take(room));
+            let free_slots = MAX_CORRUPTED.saturating_sub(state.corrupted.len());
+            state.corrupted.extend(objects.into_iter().take(free_slots));
         });
     }
 
-    /// Whether a round has been requested, but has not begun yet.
+    /// Returns whether a round has been requested, but has not begun yet.
     pub(super) fn is_asked(&self) -> bool {
         let state = self.0.borrow();
         state.asked > state.begun
@@ -135,23 +142,30 @@ impl Progress {
     /// not the leader.
     pub async fn ask(&self, ticket: Option<&str>, wait: Option<Duration>) -> Option<PointProgress> {
         let term = self.0.borrow().leads?;
-        let known = ticket.and_then(|it| it.strip_prefix(&format!("{term}."))?.parse().ok());
-        // Without a ticket of this term, wait for the next round to begin.
-        let mut round = known.unwrap_or(u64::MAX);
+
+        // Request the round that the ticket names. Without a ticket of this term, request the next
+        // round that will begin.
+        let ticket_round = ticket.and_then(|it| it.strip_prefix(&format!("{term}."))?.parse().ok());
+        let mut round = ticket_round.unwrap_or(u64::MAX);
         self.0.send_modify(|state| {
             round = round.min(state.begun + 1);
             state.asked = state.asked.max(round);
         });
+
+        // Wait until that round has ended, or this server has lost its leadership.
         let _ = timeout(
             wait.unwrap_or(MAX_WAIT).min(MAX_WAIT),
             self.0.subscribe().wait_for(|it| it.ended >= round || it.leads.is_none()),
         )
         .await;
+
+        // If the round has not ended yet, give the client a ticket with which to keep waiting.
         let state = self.0.borrow();
         let ticket = (state.ended < round).then(|| format!("{term}.{round}"));
         Some(PointProgress { ticket, status: state.status()? })
     }
 
+    /// Applies `change` to the status that this server reports.
     pub(super) fn report(&self, change: impl FnOnce(&mut ArchiveStatus)) {
         self.0.send_modify(|state| change(&mut state.status));
     }

@@ -1,8 +1,10 @@
 //! Retention: decides which restore points to keep, by rules such as `all for 1d, 1h for 7d`.
 //!
 //! Each part of a rule is a *tier*, with a *step* and a *span*. The tier `1h for 7d` keeps the
-//! state of every full hour for seven days. All times are milliseconds of the series' elapsed time,
-//! not wall-clock dates.
+//! state of every full hour for seven days.
+//!
+//! All times are in milliseconds of the series' *elapsed time*, which is the total time for which
+//! leaders have maintained the series. They are not wall-clock dates.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -12,7 +14,9 @@ use jangada_text::{duration, months_or_minutes, trim};
 
 use crate::format::catalogue::PointRecord;
 
+/// Separates the step of a tier from its span.
 const FOR: &str = " for ";
+/// One hour in milliseconds.
 const HOUR: u64 = 3_600_000;
 
 /// How far back states can be restored, and in which steps.
@@ -29,20 +33,23 @@ struct Tier {
 impl FromStr for Retention {
     type Err = String;
 
-    /// Reads `2M` as minutes; see [`Retention::readings`].
+    /// Parses a rule, and takes the ambiguous unit in `2M` to mean minutes. [`Retention::readings`]
+    /// also considers months.
     fn from_str(text: &str) -> Result<Self, String> {
         Self::parse(text, false)
     }
 }
 
-/// Parses a step or a span. A month counts as 31 days, and a year as 366.
+/// Parses a step or a span into milliseconds. A month counts as 31 days, and a year as 366.
+/// `is_m_a_month` decides whether `2M` means two months or two minutes.
 fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
     let text = &match months_or_minutes(text) {
         Some(number) if is_m_a_month => format!("{number} months"),
         _ => text.to_lowercase(),
     };
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
-    let days = |each| duration(&format!("{number}d")).map(|it| it.saturating_mul(each));
+    let days =
+        |days_per_unit| duration(&format!("{number}d")).map(|it| it.saturating_mul(days_per_unit));
     let time = match (trim(number), trim(unit)) {
         ("", "all") => duration("1ms"),
         ("", "hourly") => duration("1h"),
@@ -57,37 +64,54 @@ fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
 }
 
 impl Retention {
-    /// Returns the valid interpretations of a rule in which `M` may stand for months or minutes.
-    /// Those that keep more come first. Spans in months may need too many points, so they are also
-    /// offered with longer steps.
+    /// Returns the valid interpretations of a rule, in which the unit `M` may stand for months or
+    /// minutes. The interpretations that keep more restore points come first, and the caller takes
+    /// the first that does not keep too many.
+    ///
+    /// For example, `all for 2M` would keep a huge number of points if it meant two months. So the
+    /// result also has variants of that interpretation with longer steps, such as one point per
+    /// hour.
     pub fn readings(text: &str) -> Vec<Self> {
-        let minutes = Self::parse(text, false).ok();
-        let months = Self::parse(text, true).ok();
-        let Some(months) = months.filter(|it| Some(it) != minutes.as_ref()) else {
-            return Vec::from_iter(minutes);
+        let as_minutes = Self::parse(text, false).ok();
+        let as_months = Self::parse(text, true).ok();
+        let Some(as_months) = as_months.filter(|it| Some(it) != as_minutes.as_ref()) else {
+            // The rule is unambiguous or invalid.
+            return Vec::from_iter(as_minutes);
         };
 
-        // The reading as months, with steps of at least an hour, and of at least a day.
-        let coarser = [HOUR, 24 * HOUR].map(|least| {
-            let widen = |&Tier { step, span }| Tier { step: step.max(least.min(span)), span };
-            Self(months.0.iter().map(widen).collect())
+        // Derive two coarser rules from `as_months`: one with steps of at least an hour, and one
+        // with steps of at least a day.
+        let coarser = [HOUR, 24 * HOUR].map(|min_step| {
+            let widen = |&Tier { step, span }| Tier { step: step.max(min_step.min(span)), span };
+            Self(as_months.0.iter().map(widen).collect())
         });
-        // Each of those, combined with the tiers of the reading as minutes.
-        let both =
-            coarser.iter().filter_map(|it| Some(Self([&it.0[..], &minutes.as_ref()?.0].concat())));
-        [months].into_iter().chain(both).chain(minutes.clone()).chain(coarser.clone()).collect()
+
+        // Add the tiers of `as_minutes` to each coarser rule, so that recent points keep the
+        // original steps.
+        let combined = coarser.iter().filter_map(|coarse| {
+            let fine = as_minutes.as_ref()?;
+            Some(Self([&coarse.0[..], &fine.0[..]].concat()))
+        });
+
+        let mut readings = vec![as_months];
+        readings.extend(combined);
+        if let Some(as_minutes) = as_minutes {
+            readings.push(as_minutes);
+        }
+        readings.extend(coarser);
+        readings
     }
 
     /// Parses a rule. `has_spans_in_months` decides what `M` means in a span. In a step, `M` always
-    /// stands for minutes, because that keeps more.
+    /// stands for minutes, because a shorter step keeps more points.
     fn parse(text: &str, has_spans_in_months: bool) -> Result<Self, String> {
         let text = jangada_text::plain_blanks(text);
         let mut tiers = Vec::new();
         for tier in text.split(',').map(trim) {
-            let middle = tier.to_ascii_lowercase().find(FOR);
-            let middle = middle.ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
-            let step = millis(&tier[..middle], false)?.max(1);
-            let span = millis(&tier[middle + FOR.len()..], has_spans_in_months)?;
+            let separator = tier.to_ascii_lowercase().find(FOR);
+            let separator = separator.ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
+            let step = millis(&tier[..separator], false)?.max(1);
+            let span = millis(&tier[separator + FOR.len()..], has_spans_in_months)?;
             if span == 0 {
                 return Err(format!("`{tier}` keeps nothing: give a time above zero"));
             } else if step > span {
@@ -100,13 +124,13 @@ impl Retention {
         Ok(Self(tiers))
     }
 
-    /// Returns about how many points are kept if there is one in each `interval`.
+    /// Estimates how many restore points the rule keeps if the leader takes one every `interval`.
     pub fn most_points(&self, interval: Duration) -> u64 {
         let points = self.0.iter().map(|it| it.span / it.step.max(interval.as_millis() as u64));
         points.fold(1, u64::saturating_add)
     }
 
-    /// Returns the number of parts of the rule.
+    /// Returns the number of tiers of the rule.
     pub(crate) fn parts(&self) -> usize {
         self.0.len()
     }
@@ -116,15 +140,19 @@ impl Retention {
         self.0.iter().map(|it| it.span).max().unwrap_or(0)
     }
 
-    /// Returns the steps and spans of the rule in a canonical order, so that equal rules yield
-    /// equal numbers.
+    /// Returns the steps and spans of the rule, sorted and without duplicate tiers. Servers hash
+    /// these numbers to find out whether they have the same rule.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
         BTreeSet::from_iter(self.0.iter().map(|it| [it.step, it.span])).into_iter().flatten()
     }
 
-    /// Whether the state that has been current `since` that time reaches its first multiple of some
-    /// tier's step between `recorded` and `now`. If so, the leader must publish the elapsed time,
-    /// because the next leader knows only the recorded time.
+    /// Returns whether the last restore point, which was taken at the time `since`, reaches its
+    /// first multiple of some tier's step between `recorded` and `now`. `recorded` is the elapsed
+    /// time in the last published catalogue.
+    ///
+    /// For example, under `1h for 7d`, a point from 0:50 becomes worth keeping at 1:00, if it is
+    /// still the last one. The leader must then publish the elapsed time. Otherwise the next leader
+    /// would resume the clock at `recorded`, and might prune the point.
     pub(crate) fn meets_first_step(&self, since: u64, recorded: u64, now: u64) -> bool {
         self.0.iter().any(|Tier { step, .. }| {
             since / step == recorded / step && recorded / step < now / step
@@ -134,14 +162,15 @@ impl Retention {
     /// Removes the points that are no longer wanted. A point covers the whole time until the next
     /// point, so the state before a mistake is kept no matter how long it had been unchanged.
     pub(crate) fn prune(&self, points: &mut Vec<PointRecord>, now: u64) {
+        // The time that a point covers ends when the next point is taken.
         let mut ends = Vec::from_iter(points.iter().skip(1).map(|it| it.elapsed)).into_iter();
         points.retain(|point| {
             // The last point has no end, and is always kept.
             let Some(end) = ends.next() else { return true };
             self.0.iter().any(|&Tier { step, span }| {
                 // Keep the point if it covers a multiple of the step that is still within the span.
-                let moment = end - end % step;
-                moment >= point.elapsed && now.saturating_sub(moment) <= span
+                let last_multiple = end - end % step;
+                last_multiple >= point.elapsed && now.saturating_sub(last_multiple) <= span
             })
         });
     }

@@ -1,6 +1,16 @@
 //! Splits a sequence of chunks into *blobs* at content-defined boundaries (`FastCDC`), and records
 //! which slices of those blobs make up each chunk. Equal data yields equal blobs, wherever the
 //! chunk boundaries lie.
+//!
+//! The archive stores blobs instead of the chunks of large files, so that it can deduplicate a file
+//! that was uploaded again with different chunk boundaries. A chunk's list of slices is its
+//! *splice*:
+//!
+//! - The input may be the chunks A (bytes 0..60) and B (60..100).
+//! - The blobs may then be X (bytes 0..40) and Y (40..100).
+//! - A's splice is all of X and the first 20 bytes of Y. B's splice is the rest of Y.
+//!
+//! The caller feeds chunks to `Splicer::push`, and takes the finished blobs from `Splicer::next`.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,10 +23,11 @@ use crate::format::splice::{Slice, Splice};
 
 /// Buffers the bytes that have not been cut into blobs yet.
 pub(super) struct Splicer {
+    /// The archive's key, which is needed to compute the ID of a blob.
     key: Key,
     /// The average size of a blob. A blob has at most four times this size, and at least half of it
     /// unless it is the last.
-    usual: usize,
+    average_size: usize,
     buffer: Vec<u8>,
     /// Where the next blob begins in the buffer.
     start: usize,
@@ -26,7 +37,7 @@ pub(super) struct Splicer {
     slices: Vec<Slice>,
 }
 
-/// A blob that some chunk needs.
+/// A finished blob, of which at least one chunk needs a slice.
 pub(super) struct Cut<'a> {
     pub(super) id: ChunkId,
     pub(super) bytes: &'a [u8],
@@ -35,10 +46,10 @@ pub(super) struct Cut<'a> {
 }
 
 impl Splicer {
-    pub(super) fn new(key: Key, usual: usize) -> Self {
+    pub(super) fn new(key: Key, average_size: usize) -> Self {
         Self {
             key,
-            usual,
+            average_size,
             buffer: Vec::new(),
             start: 0,
             chunks: VecDeque::new(),
@@ -46,12 +57,13 @@ impl Splicer {
         }
     }
 
-    /// Returns the size of the largest blob. A smaller content is not worth splicing.
+    /// Returns the maximum size of a blob. A file that is smaller than this is not worth splicing.
     pub(super) fn largest(&self) -> usize {
-        4 * self.usual
+        4 * self.average_size
     }
 
-    /// Adds the next chunk. Without an ID, the bytes only help to find the ends of blobs.
+    /// Appends the next chunk to the input. If `id` is `None`, the bytes need no splice, for
+    /// example because they are already archived. They then only affect where the blobs are cut.
     pub(super) fn push(&mut self, id: Option<ChunkId>, bytes: &[u8]) {
         // Drop the consumed bytes once they make up half of the buffer.
         if self.start >= self.buffer.len() - self.start {
@@ -68,38 +80,41 @@ impl Splicer {
     pub(super) fn next(&mut self, has_ended: bool) -> Option<Cut<'_>> {
         let largest = self.largest();
         let mut spliced = Vec::new();
-        let mut id = None;
+        let mut blob_id = None;
         loop {
             // Find the end of the next blob by content-defined chunking.
             let rest = &self.buffer[self.start..];
             if rest.len() < largest && !has_ended {
                 return None;
             }
-            let length = FastCDC::new(rest, self.usual / 2, self.usual, largest).next()?.length;
+            let smallest = self.average_size / 2;
+            let length = FastCDC::new(rest, smallest, self.average_size, largest).next()?.length;
 
-            // Assign the blob's bytes to the chunks that it overlaps, as slices.
+            // Assign the blob's bytes to the chunks that it overlaps, as slices. `start` and `end`
+            // are offsets in the blob.
             let mut start = 0;
             while start < length
-                && let Some((chunk, left)) = self.chunks.front_mut()
+                && let Some((chunk, unassigned)) = self.chunks.front_mut()
             {
-                let end = length.min(start + *left);
-                *left -= end - start;
+                let end = length.min(start + *unassigned);
+                *unassigned -= end - start;
                 if let Some(chunk) = *chunk {
-                    let blob = *id.get_or_insert_with(|| self.key.blob_id(&rest[..length]));
+                    let blob = *blob_id.get_or_insert_with(|| self.key.blob_id(&rest[..length]));
                     self.slices.push(Slice { blob, start: start as u32, end: end as u32 });
-                    if *left == 0 {
+                    if *unassigned == 0 {
                         spliced.push((chunk, self.slices.drain(..).collect()));
                     }
                 }
-                if *left == 0 {
+                if *unassigned == 0 {
                     self.chunks.pop_front();
                 }
                 start = end;
             }
 
-            // Skip a blob that no chunk with an ID needs.
+            // Return the blob if a chunk with an ID overlaps it. Otherwise nothing refers to the
+            // blob, so skip it and cut the next one.
             self.start += length;
-            if let Some(id) = id {
+            if let Some(id) = blob_id {
                 return Some(Cut {
                     id,
                     bytes: &self.buffer[self.start - length..][..length],

@@ -1,9 +1,10 @@
 //! Finds the series that a new leader continues.
 //!
 //! Starting a new series is always safe, and only costs a full upload, so a leader does that
-//! whenever it is in doubt. The name of a series is random, so that it cannot collide with a series
-//! that the object store does not list yet. The name also contains a fingerprint of the cluster's
-//! identity. Only a cluster that runs on copies of this cluster's disks has the same identity.
+//! whenever the existing series is corrupted or a clone may have written to it. The name of a
+//! series is random, so that it cannot collide with a series that the object store does not list
+//! yet. The name also contains a fingerprint of the cluster's identity. Only a *clone*, which runs
+//! on copies of this cluster's disks, has the same identity.
 //!
 //! Before a leader continues a series, it stores a *claim*: an object that tells such a clone to
 //! stop writing to the series.
@@ -25,7 +26,9 @@ use crate::store::is_store_error;
 /// wait is long because retention no longer applies to an abandoned series.
 const WAITING_INTERVALS: u32 = 30;
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+/// The content of a claim object.
 const CLAIM: &str = "claim\n";
+/// The reason that is logged when a leader leaves a series because of a clone.
 pub(super) const RIVAL: &str =
     "a copy of this cluster may have written to the same series of restore points";
 
@@ -34,35 +37,39 @@ pub(super) fn wait_for_catalogues(archiver: &Archiver) -> Duration {
     LONGEST_WAIT.min(archiver.plan.interval * WAITING_INTERVALS)
 }
 
-/// Returns the name of the series, and its latest catalogue unless the series is new. `has_led` is
-/// how long this server has been the leader.
+/// Chooses the series to which the leader of `term` writes. Returns its name, and its latest
+/// catalogue unless the series is new.
 pub(super) async fn find(
     archiver: &Archiver,
     term: u64,
-    has_led: Duration,
+    time_as_leader: Duration,
 ) -> Result<(String, Option<Catalogue>)> {
     let archive = &archiver.archive;
     let identity = (archiver.identity)();
-    let mut own = archive.all_series().await?;
-    let first = Version { term, sequence: 1 };
-    let mut trusts_any = false;
+    let first_of_term = Version { term, sequence: 1 };
+
+    // List this cluster's series, each with the versions of its catalogues.
+    let mut own_series = archive.all_series().await?;
+    let mut trusts_any_series = false;
     if is_on(Bug::RestoredClusterKeepsSeries) {
-        trusts_any = true;
+        trusts_any_series = true;
     }
-    own.retain(|name, _| trusts_any || archive.is_series_of(name, &identity));
+    own_series.retain(|name, _| trusts_any_series || archive.is_series_of(name, &identity));
 
     // Try to continue this cluster's series that has the latest catalogue of an earlier term.
-    let lasts = own.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
+    let last_versions =
+        own_series.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
     let mut reason = RIVAL.to_owned();
-    let latest_of_earlier_term = lasts.filter(|(last, _)| *last < first).max();
-    if let Some((known, name)) = latest_of_earlier_term {
-        let mut version = archive.latest(name, term - 1, known).await?;
+    let latest_of_earlier_term = last_versions.filter(|(last, _)| *last < first_of_term).max();
+    if let Some((last_listed, name)) = latest_of_earlier_term {
+        // The listing may be stale, so probe for later catalogues.
+        let mut version = archive.latest(name, term - 1, last_listed).await?;
         let mut is_claimed = false;
         loop {
             // Wait a while for an unreadable catalogue, but give up the series if it is corrupted.
             let catalogue = match archive.catalogue_at(name, version).await {
                 Err(Error::Damaged(fault)) => {
-                    if has_led < wait_for_catalogues(archiver)
+                    if time_as_leader < wait_for_catalogues(archiver)
                         && archive.is_unreadable(&version.name_in(name)).await
                     {
                         return Err(Error::Unavailable(fault));
@@ -72,7 +79,9 @@ pub(super) async fn find(
                 }
                 catalogue => catalogue?,
             };
-            if is_doubtful(archiver, first, name, &catalogue, &own).await? && !trusts_any {
+            let suspects_clone =
+                may_be_from_clone(archiver, first_of_term, name, &catalogue, &own_series).await?;
+            if suspects_clone && !trusts_any_series {
                 break;
             }
 
@@ -85,8 +94,9 @@ pub(super) async fn find(
             }
             is_claimed = true;
 
-            // Store a claim and search again. If this cluster is a clone, the original confirms
-            // points until it sees the claim.
+            // Store a claim, and search for the latest catalogue again. If this cluster is a clone,
+            // the original cluster keeps publishing restore points until it sees the claim, and
+            // this leader's catalogue must not drop them.
             archive.bucket.put(&Version::claim(term).name_in(name), CLAIM.into()).await?;
             let before = version;
             version = archive.latest(name, term - 1, before).await?;
@@ -97,7 +107,7 @@ pub(super) async fn find(
     }
 
     // Otherwise start a new series.
-    if !own.is_empty() {
+    if !own_series.is_empty() {
         // Confirm leadership first. If this server still leads, a later catalogue cannot come from
         // a successor.
         archiver.confirm(term).await?;
@@ -111,51 +121,59 @@ pub(super) async fn find(
     Ok((archive.series_name(&random[..SHORT_DIGITS], &identity), None))
 }
 
-/// Whether a clone of this cluster may have written `catalogue`. `first` is the version of this
-/// leader's first catalogue, and `own` lists all series with the cluster's identity.
-async fn is_doubtful(
+/// Returns whether a clone of this cluster may have written `catalogue`, which is the latest of the
+/// series `name`. `first_of_term` is the version that this leader's first catalogue will have, and
+/// `own_series` lists all series with the cluster's identity.
+async fn may_be_from_clone(
     archiver: &Archiver,
-    first: Version,
+    first_of_term: Version,
     name: &str,
     catalogue: &Catalogue,
-    own: &BTreeMap<String, BTreeSet<Version>>,
+    own_series: &BTreeMap<String, BTreeSet<Version>>,
 ) -> Result<bool> {
     let archive = &archiver.archive;
 
     // Only this leader may write catalogues in its term.
-    let mut is_doubtful = archive.has(&first.name_in(name)).await?;
+    let mut suspects_clone = archive.has(&first_of_term.name_in(name)).await?;
 
     // If two series were written at the same time, either may be the clone's.
     let began = catalogue.points.first().map_or(u64::MAX, |it| it.time);
-    for (other, listed) in own.iter().filter(|(other, _)| *other != name) {
-        match archive.listed_catalogue(other, listed).await {
-            Err(Error::Damaged(_)) => {}
-            other => is_doubtful |= other?.points.last().is_some_and(|it| it.time > began),
-        }
+    for (other_name, listed) in own_series.iter().filter(|(other_name, _)| *other_name != name) {
+        let other_catalogue = match archive.listed_catalogue(other_name, listed).await {
+            Err(Error::Damaged(_)) => continue,
+            found => found?,
+        };
+        suspects_clone |= other_catalogue.points.last().is_some_and(|point| point.time > began);
     }
 
     // A point from beyond this cluster's log must come from a clone.
-    let index = archiver.confirm(first.term).await?;
-    Ok(is_doubtful || catalogue.points.last().is_some_and(|it| it.index > index.0))
+    let own_index = archiver.confirm(first_of_term.term).await?;
+    let is_ahead_of_log = catalogue.points.last().is_some_and(|point| point.index > own_index.0);
+    Ok(suspects_clone || is_ahead_of_log)
 }
 
-/// Returns this cluster's last point according to a listing, for status reports only. Returns
-/// `None` if the latest catalogue is still the `known` one, and otherwise updates `known`.
+/// Returns this cluster's last restore point, for the status that a follower keeps. This trusts a
+/// listing, which may be stale, so the result is fit for nothing else.
+///
+/// `known` is the version of the catalogue that the previous call has read, and is updated. Returns
+/// `None` if that catalogue is still the latest, or if there is no intact point.
 pub(super) async fn last_point(
     archiver: &Archiver,
     known: &mut Option<Version>,
 ) -> Result<Option<ArchivePoint>> {
     let archive = &archiver.archive;
     let identity = (archiver.identity)();
-    let all = archive.all_series().await?;
-    let own = all.iter().filter(|(name, _)| archive.is_series_of(name, &identity));
-    let latest = own.filter_map(|(name, listed)| Some((*listed.last()?, name))).max();
+    let all_series = archive.all_series().await?;
+    let own_series = all_series.iter().filter(|(name, _)| archive.is_series_of(name, &identity));
+    let latest = own_series.filter_map(|(name, listed)| Some((*listed.last()?, name))).max();
     let Some((version, name)) = latest else { return Ok(None) };
     if *known == Some(version) {
         return Ok(None);
     }
+
     let catalogue = match archive.catalogue_at(name, version).await {
-        // The store works, and corruption is for the leader and `archive verify` to report.
+        // The store is reachable, but the catalogue is corrupted. A follower does not report that,
+        // because the leader and `archive verify` do.
         Err(Error::Damaged(fault)) if !is_store_error(&fault) => return Ok(None),
         catalogue => catalogue?,
     };

@@ -1,8 +1,13 @@
 //! Prunes old restore points, and deletes the objects that nothing needs any more.
 //!
-//! An hourly *survey* compares the stored packs with the catalogue. The *sweep* after each round
-//! compacts packs, and deletes packs and old catalogues. A pack is *open* while new points may use
-//! it, and *closed* afterwards.
+//! The leader works in rounds, each of which may add a restore point. It calls these methods:
+//!
+//! - `survey` compares the stored packs with the catalogue, once an hour and on request.
+//! - `prune` removes the points that the retention rule no longer keeps, in each round.
+//! - `sweep` compacts packs, and deletes unneeded packs and old catalogues, after each round.
+//!
+//! A pack is *open* while new points may use it, and *closed* afterwards. Each pack consists of two
+//! objects: the pack itself, and a *metadata copy* for the case that the pack becomes unreadable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +34,8 @@ const SPARE_CATALOGUES: u64 = 8;
 const MAX_DELETED: usize = 1000;
 /// A round stops deleting packs, or catalogues, after this many failures.
 const MAX_FAILED_DELETES: usize = 16;
-/// Servers that have just started need this long to report their settings to each other.
+/// A new leader waits this long before it warns that the servers' retention settings differ.
+/// Servers that have just started need the time to report their settings to each other.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
 
 const DISAGREEMENT: &str = "nothing is deleted from the archive, because no majority of the servers \
@@ -41,11 +47,12 @@ const DISAGREEMENT: &str = "nothing is deleted from the archive, because no majo
 #[derive(Default)]
 struct Failures {
     count: usize,
+    /// The first failure that deserves a warning.
     first: Option<Error>,
 }
 
 impl Failures {
-    /// Records a failure, and returns whether to go on.
+    /// Records a failure, and returns whether the caller should try to delete more objects.
     fn note(&mut self, error: Error) -> bool {
         // A write-once bucket is expected to refuse deletions until its own retention period has
         // passed.
@@ -62,7 +69,8 @@ impl Series<'_> {
         self.surveyed.is_none_or(|it| it.elapsed() >= SURVEY_INTERVAL)
     }
 
-    /// Compares the stored objects with the catalogue, if that is due or `is_asked` for.
+    /// Compares the stored packs with the catalogue, to find lost packs and leftover ones. Does
+    /// nothing unless a survey is due, or `is_asked` says that a client has requested this round.
     pub(super) async fn survey(&mut self, is_asked: bool) -> Result {
         let is_due = self.is_survey_due();
         if !is_due && !is_asked {
@@ -71,23 +79,27 @@ impl Series<'_> {
 
         // Check the packs that are open or needed. A listing may be out of date, so a pack counts
         // as missing or truncated only after a direct request.
-        let listed = self.list("packs").await?;
-        let copied = self.list("metadata").await?;
+        let listed_packs = self.list("packs").await?;
+        let listed_copies = self.list("metadata").await?;
         let archive = &self.archiver.archive;
         let name = &self.name;
         let mut lost = Vec::new();
         let mut truncated = Vec::new();
         let mut uncopied = Vec::new();
         let Catalogue { points, packs, .. } = &self.catalogue;
-        for (&pack, _) in packs.iter().filter(|(_, it)| it.end.is_none() || it.serves_any(points)) {
-            if !listed.contains_key(&pack) && !archive.has(&pack.name_in(name)).await? {
+        for (&pack, lifetime) in packs {
+            let is_open = lifetime.end.is_none();
+            if !is_open && !lifetime.serves_any(points) {
+                continue;
+            }
+            if !listed_packs.contains_key(&pack) && !archive.has(&pack.name_in(name)).await? {
                 lost.push(pack);
             } else if let Some(size) = self.inventory.object_size(pack)
-                && listed.get(&pack).is_some_and(|it| *it < size)
+                && listed_packs.get(&pack).is_some_and(|listed_size| *listed_size < size)
                 && archive.is_truncated(&pack.name_in(name), size).await
             {
                 truncated.push(pack);
-            } else if !copied.contains_key(&pack) {
+            } else if !listed_copies.contains_key(&pack) {
                 uncopied.push(pack);
             }
         }
@@ -117,7 +129,8 @@ impl Series<'_> {
 
         // Schedule unknown packs for deletion. They are left over from failed uploads, unless a
         // later leader has written them.
-        for pack in listed.keys().chain(copied.keys()).filter(|it| it.term <= self.version.term) {
+        let stored_packs = listed_packs.keys().chain(listed_copies.keys());
+        for pack in stored_packs.filter(|it| it.term <= self.version.term) {
             self.catalogue.packs.entry(*pack).or_insert(Lifetime::OVER);
         }
 
@@ -130,8 +143,8 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Returns another series of this cluster, if this series is already old enough to cover the
-    /// whole retention rule.
+    /// Returns the name of another series of this cluster that the operator could delete. That
+    /// requires this series to be older than the longest span of the retention rule.
     async fn find_obsolete_series(&self) -> Result<Option<String>> {
         if self.elapsed() < self.archiver.plan.retention.longest_span() {
             return Ok(None);
@@ -142,13 +155,14 @@ impl Series<'_> {
         Ok(all.find(|name| *name != self.name && archive.is_series_of(name, &identity)))
     }
 
-    /// Lists the packs, or their metadata copies, with their sizes.
+    /// Lists this series' objects in `folder`, which is `packs` or `metadata`, with their sizes.
     async fn list(&self, folder: &str) -> Result<BTreeMap<PackId, u64>> {
         let listed = self.archiver.archive.bucket.list(&format!("{folder}/{}", self.name)).await?;
         Ok(listed.iter().filter_map(|(name, size)| Some((PackId::parse(name)?, *size))).collect())
     }
 
-    /// Ends the warning about missing packs whose chunks are all in other packs by now.
+    /// Stops warning about a missing pack once all of its chunks have been uploaded again in other
+    /// packs. The pack's metadata copy tells which chunks it had.
     pub(super) async fn forget_resent_packs(&mut self) {
         while let Some(&pack) = self.missing.last()
             && let Ok((index, _)) = self.archiver.archive.index_or_copy(&self.name, pack).await
@@ -165,16 +179,21 @@ impl Series<'_> {
     pub(super) async fn prune(&mut self) {
         let members = self.archiver.members().await;
         self.is_retention_agreed = members.is_some_and(|it| self.archiver.is_retention_agreed(&it));
+
         let now = self.elapsed();
         let rule = &self.archiver.plan.retention;
         let Catalogue { points, elapsed: recorded, checksum, .. } = &mut self.catalogue;
         let before = points.len();
-        // Without a checksum, the last point lacks something that an earlier one may have.
+        // The catalogue has no checksum if the last point lacks some data, because of a lost pack
+        // or a corrupted file. Prune nothing then, because an earlier point may still have that
+        // data.
         if self.is_retention_agreed && checksum.is_some() {
             rule.prune(points, now);
         }
         let retired = before - points.len();
-        // In a steady state, a round retires at most one point for each part of the rule.
+
+        // Normally a round prunes at most one point for each tier of the rule, such as `1h for 7d`.
+        // Log at a higher level if it prunes more.
         let level = if retired > rule.parts() { log::Level::Info } else { log::Level::Debug };
         if retired > 0 {
             // No finding: the operator has asked for this with `archive-keep`.
@@ -184,24 +203,37 @@ impl Series<'_> {
                  `archive-keep`"
             );
         }
-        self.compaction.may_have_garbage |= retired > 0;
-        self.is_dirty |= retired > 0
-            || points.last().is_some_and(|it| rule.meets_first_step(it.elapsed, *recorded, now));
+
+        if retired > 0 {
+            self.compaction.may_have_garbage = true;
+            self.is_dirty = true;
+        } else if let Some(last) = points.last()
+            && rule.meets_first_step(last.elapsed, *recorded, now)
+        {
+            // The last point has just become the state of a full step, such as a full hour. Publish
+            // the elapsed time, so that the next leader also retains the point for that step.
+            self.is_dirty = true;
+        }
     }
 
-    /// Compacts packs while `may_work` returns true, deletes the objects that confirmed catalogues
-    /// have not needed for long enough, and reports any trouble.
+    /// Compacts packs while `may_work` returns true. Then deletes outdated catalogues and the packs
+    /// that have been unneeded for the grace period, and updates the warning in the archive's
+    /// status.
     pub(super) async fn sweep(&mut self, may_work: impl Fn() -> bool) {
         if self.is_abandoned || !self.is_taken_over {
             return;
         }
+
+        // Compaction requires a published catalogue, and may itself abandon the series.
         let compacted = if self.is_dirty { Ok(()) } else { self.compact(may_work).await };
         if self.is_abandoned {
             return;
         }
-        let packs = self.delete_packs().await;
-        let catalogues = self.delete_catalogues().await;
-        self.report_trouble(packs.or(catalogues).or(compacted.err()).map(|it| it.to_string()));
+
+        let pack_error = self.delete_packs().await;
+        let catalogue_error = self.delete_catalogues().await;
+        let first_error = pack_error.or(catalogue_error).or(compacted.err());
+        self.report_trouble(first_error.map(|error| error.to_string()));
     }
 
     /// Sets the warning in the archive's status. A `failure` takes precedence over all other
@@ -210,7 +242,7 @@ impl Series<'_> {
         let Catalogue { points, packs, .. } = &self.catalogue;
         let is_needed = |pack: &&PackId| packs.get(pack).is_some_and(|it| it.serves_any(points));
         let missing = Vec::from_iter(self.missing.iter().filter(is_needed));
-        let lost = missing.first().map(|first| match missing.len() {
+        let missing_packs = missing.first().map(|first| match missing.len() {
             1 => format!("{} is missing from the archive", first.name_in(&self.name)),
             count => format!(
                 "{count} packs are missing from the archive, such as {}",
@@ -219,17 +251,17 @@ impl Series<'_> {
         });
 
         // The status has only one warning, so take the first of these that applies.
-        let is_disputed = !self.is_retention_agreed && self.time_open() >= SETTLING_TIME;
+        let do_settings_differ = !self.is_retention_agreed && self.time_open() >= SETTLING_TIME;
         let obstacle = self.compaction.obstacle.as_ref();
         let warning = failure
-            .or(is_disputed.then(|| DISAGREEMENT.to_owned()))
-            .or(lost.map(|it| {
-                format!("{it}, so earlier restore points may lack files until they expire")
+            .or(do_settings_differ.then(|| DISAGREEMENT.to_owned()))
+            .or(missing_packs.map(|problem| {
+                format!("{problem}, so earlier restore points may lack files until they expire")
             }))
-            .or(obstacle.map(|it| format!("deleted data may stay in the archive, because {it}")))
-            .or(self.obsolete_series.as_ref().map(|it| {
+            .or(obstacle.map(|why| format!("deleted data may stay in the archive, because {why}")))
+            .or(self.obsolete_series.as_ref().map(|series| {
                 format!(
-                    "retention does not apply to the archive's other series {it}: if you no \
+                    "retention does not apply to the archive's other series {series}: if you no \
                      longer need its restore points, delete it from the object store"
                 )
             }));
@@ -254,21 +286,23 @@ impl Series<'_> {
             grace = 0;
         }
 
-        // The grace period of a closed pack begins when a confirmed catalogue no longer needs it.
+        // The grace period of a closed pack begins when a published catalogue no longer needs it.
+        // The delay lets a restore that is still reading a pruned point finish.
         let Catalogue { points, packs, .. } = &mut self.catalogue;
         let mut due = Vec::new();
-        for (pack, life) in packs.iter_mut().filter(|(_, life)| life.end.is_some()) {
-            if !self.is_dirty && !life.serves_any(points) {
-                life.unneeded_since.get_or_insert(now);
+        for (pack, lifetime) in packs.iter_mut().filter(|(_, lifetime)| lifetime.end.is_some()) {
+            if !self.is_dirty && !lifetime.serves_any(points) {
+                lifetime.unneeded_since.get_or_insert(now);
             }
-            let is_due = life.unneeded_since.is_some_and(|since| u128::from(now - since) >= grace);
+            let is_due =
+                lifetime.unneeded_since.is_some_and(|since| u128::from(now - since) >= grace);
             if is_due && self.is_retention_agreed {
                 due.push(*pack);
             }
         }
 
-        // The catalogue forgets a pack only after both of its objects are deleted, so a failed
-        // deletion is retried.
+        // The catalogue forgets a pack only after the pack and its metadata copy are deleted, so a
+        // failed deletion is retried.
         let bucket = &self.archiver.archive.bucket;
         let name = &self.name;
         let delete = |pack: PackId| async move {
@@ -293,15 +327,21 @@ impl Series<'_> {
         failures.first
     }
 
-    /// Deletes the outdated catalogues, except for those that a reader's search for the latest one
-    /// probes. Returns the first failure that deserves a warning.
+    /// Deletes outdated catalogues. Returns the first failure that deserves a warning.
+    ///
+    /// A reader finds the latest catalogue of a term by a binary search over the sequence numbers.
+    /// The catalogues of this term that such a search probes are therefore kept.
     async fn delete_catalogues(&mut self) -> Option<Error> {
         if self.is_dirty {
             return None;
         }
+
+        // Reduce `listed` to the catalogues to delete: those of earlier terms, and those that no
+        // search needs in order to find `oldest_spare` or a later catalogue.
         let Version { term, sequence } = self.version;
-        let oldest = sequence.checked_sub(SPARE_CATALOGUES)?;
-        self.listed.retain(|version| version.term < term || !version.leads_to(oldest));
+        let oldest_spare = sequence.checked_sub(SPARE_CATALOGUES)?;
+        self.listed.retain(|version| version.term < term || !version.leads_to(oldest_spare));
+
         let mut failures = Failures::default();
         for version in Vec::from_iter(self.listed.iter().copied()) {
             let deleted = self.archiver.archive.bucket.delete(&version.name_in(&self.name)).await;

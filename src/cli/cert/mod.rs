@@ -76,35 +76,37 @@ struct Days {
     days: u32,
 }
 
-/// Makes or shows certificates. Exits with 0 on success, 1 on failure.
+/// Runs a subcommand of `jangada cert`, and prints the message that it returns. Exits with 0 on
+/// success, 1 on failure.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
-    let done = match &arguments.what {
-        CertCommand::Ca { dir, cluster } => make_authority(dir, *cluster),
+    let message = match &arguments.what {
+        CertCommand::Ca { dir, cluster } => create_authority(dir, *cluster),
         CertCommand::Server { id, dir, hosts, days } => {
-            make(dir, &Role::Server(ServerId(*id)), hosts, days)
+            issue(dir, &Role::Server(ServerId(*id)), hosts, days)
         }
         CertCommand::Client { name, dir, days } => {
-            make(dir, &Role::Client(name.clone()), &[], days)
+            issue(dir, &Role::Client(name.clone()), &[], days)
         }
         CertCommand::Renew(renew) => renew.run(),
         CertCommand::Rotate(rotate) => rotate.run(),
         CertCommand::Show { file } => CertificateInfo::of_file(file)
-            .map(|all| all.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n\n"))
+            .map(|infos| infos.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n\n"))
             .map_err(|error| error.to_string()),
     };
-    print(format_args!("{}\n", done.map_err(failed)?));
+    print(format_args!("{}\n", message.map_err(failed)?));
     Ok(ExitCode::SUCCESS)
 }
 
 /// Returns the directory that holds the CA: `dir`, or its subdirectory `authority`, which `cluster
 /// create` uses.
 fn ca_directory(dir: &Path) -> PathBuf {
-    let inner = dir.join("authority");
-    let has_ca = |it: &Path| it.join("ca.pem").exists();
-    if has_ca(&inner) && !has_ca(dir) { inner } else { dir.to_owned() }
+    let subdirectory = dir.join("authority");
+    let has_ca = |path: &Path| path.join("ca.pem").exists();
+    if has_ca(&subdirectory) && !has_ca(dir) { subdirectory } else { dir.to_owned() }
 }
 
-fn make_authority(dir: &Path, cluster: Option<Uuid>) -> Result<String, String> {
+/// Creates the CA, and returns a message that says where it is.
+fn create_authority(dir: &Path, cluster: Option<Uuid>) -> Result<String, String> {
     let dir = &ca_directory(dir);
     let authority = Authority::create(dir, cluster.unwrap_or_else(Uuid::new_v4));
     let authority = authority.map_err(|error| error.to_string())?;
@@ -116,10 +118,10 @@ fn make_authority(dir: &Path, cluster: Option<Uuid>) -> Result<String, String> {
 }
 
 /// Issues a certificate, and returns a message with the paths of its files.
-fn make(dir: &Path, role: &Role, hosts: &[String], days: &Days) -> Result<String, String> {
-    let made = Authority::open(&ca_directory(dir))
+fn issue(dir: &Path, role: &Role, hosts: &[String], days: &Days) -> Result<String, String> {
+    let files = Authority::open(&ca_directory(dir))
         .and_then(|authority| authority.issue(role, hosts, Validity(days.days)))
         .map_err(|error: CertError| error.to_string())?;
-    let IdentityFiles { certificate, key } = made;
+    let IdentityFiles { certificate, key } = files;
     Ok(format!("{role}: {} and {}", certificate.display(), key.display()))
 }

@@ -1,4 +1,9 @@
 //! `jangada cert renew` and `cert rotate` replace certificates, and say where to copy them.
+//!
+//! The files are written by `Holdings`, which represents a CA's directory together with all
+//! certificates that were found for it. This module adds the arguments and the messages. Before a
+//! step of a rotation, it also asks the running servers whether they have loaded the previous
+//! step's files.
 
 use std::path::{Path, PathBuf};
 
@@ -13,8 +18,8 @@ use crate::cli::bootstrap::{directory, file};
 use crate::cli::cluster::{client_of, quote_path};
 use crate::cli::print_error;
 
-/// The TLS state that a server has loaded: its ID, the CAs that it trusts, and the CA that has
-/// signed its certificate.
+/// The TLS state that a server has loaded: its ID, the fingerprints of the CAs that it trusts, and
+/// the fingerprint of the CA that has signed its certificate.
 type Loaded = (ServerId, Vec<String>, Option<String>);
 
 #[derive(Args)]
@@ -67,6 +72,7 @@ struct Common {
 }
 
 impl Renew {
+    /// Renews the certificates, and returns the message to print.
     pub(super) fn run(&self) -> Result<String, String> {
         let mut holdings = Holdings::open(&self.common.dir)?;
         let days = self.common.days.days;
@@ -78,13 +84,18 @@ impl Renew {
 }
 
 impl Rotate {
+    /// Performs one step of the rotation, and returns the message to print.
     pub(super) fn run(&self) -> Result<String, String> {
         let Common { dir, days } = &self.common;
         let mut holdings = Holdings::open(dir)?;
-        let cluster = holdings.home.join("..");
-        let servers = || self.ask_servers(&cluster);
+
+        // `cluster create` puts the CA's directory, `home`, directly inside the cluster's
+        // directory.
+        let cluster_dir = holdings.home.join("..");
+        let servers = || self.ask_servers(&cluster_dir);
+
         let command = |step| format!("run `jangada cert rotate {step} --dir {}`", quote_path(dir));
-        let (written, then) = match self.step {
+        let (written, afterwards) = match self.step {
             Step::Begin => (holdings.begin()?, command("switch")),
             Step::Switch => (holdings.switch(Validity(days.days), servers)?, command("finish")),
             Step::Finish => (
@@ -93,22 +104,31 @@ impl Rotate {
             ),
         };
         let instructions = instructions(&holdings, &written);
-        Ok(format!("{instructions}\nOnce all servers and clients have their files, {then}."))
+        Ok(format!("{instructions}\nOnce all servers and clients have their files, {afterwards}."))
     }
 
-    /// Asks each server which TLS files it has loaded. Returns an empty list unless `cluster` is a
-    /// directory from `cluster create`, because only that records where the servers are.
-    fn ask_servers(&self, cluster: &Path) -> Result<Vec<Loaded>, String> {
-        if !cluster.join("client/endpoints").is_file() {
+    /// Asks each server which TLS files it has loaded. Returns an empty list unless `cluster_dir`
+    /// is a directory from `cluster create`, because only that records where the servers are.
+    fn ask_servers(&self, cluster_dir: &Path) -> Result<Vec<Loaded>, String> {
+        if !cluster_dir.join("client/endpoints").is_file() {
             return Ok(Vec::new());
         }
-        let ask = async {
-            Ok::<_, String>(client_of(cluster, self.token_file.as_deref(), None)?.checkups().await)
+
+        // A server's checkup is its report for `jangada doctor`, which includes its TLS state.
+        let fetch_checkups = async {
+            let client = client_of(cluster_dir, self.token_file.as_deref(), None)?;
+            Ok::<_, String>(client.checkups().await)
         };
         let mut answers = Vec::new();
-        for (endpoint, checkup) in jangada::client::run(ask)? {
+        for (endpoint, checkup) in jangada::client::run(fetch_checkups)? {
             match checkup {
-                Ok(it) => answers.push((ServerId(it.status.id), it.authorities, it.issuer)),
+                Ok(checkup) => {
+                    answers.push((
+                        ServerId(checkup.status.id),
+                        checkup.authorities,
+                        checkup.issuer,
+                    ));
+                }
                 Err(error) if self.force => print_error(&format!(
                     "warning: cannot check that {endpoint} has loaded the files of the previous \
                      step: {error}"
@@ -131,8 +151,8 @@ impl Rotate {
 fn instructions(holdings: &Holdings, written: &[PathBuf]) -> String {
     let line = |path: &PathBuf| {
         let host = advertised_host(path).or_else(|| holdings.host_of(path).cloned());
-        let host = host.map(|host| format!("    # for {host}"));
-        format!("\n  {}{}", quote_path(path), host.unwrap_or_default())
+        let comment = host.map(|host| format!("    # for {host}"));
+        format!("\n  {}{}", quote_path(path), comment.unwrap_or_default())
     };
     format!(
         "Copy these files to where they are used; running servers load them automatically:{}",
@@ -140,13 +160,19 @@ fn instructions(holdings: &Holdings, written: &[PathBuf]) -> String {
     )
 }
 
-/// Returns the advertised host from the configuration file `N/N.toml` next to `file`. The
-/// certificate is less reliable, because a server that has moved keeps its old address there.
+/// Returns the host of the server whose directory contains `file`. For `2/server2.pem`, that is the
+/// host of the setting `advertise` in `2/2.toml`.
+///
+/// The host names in the certificate are less reliable, because a server that has moved keeps its
+/// old address there.
 fn advertised_host(file: &Path) -> Option<String> {
     let directory = file.parent()?;
     let path = directory.join(directory.file_name()?).with_extension("toml");
     let settings = jangada_text::read(&path, 1 << 20).ok()?;
-    let address = settings.lines().find_map(|it| it.strip_prefix("advertise = \""))?;
-    let (host, _port) = address.split('"').next()?.rsplit_once(':')?;
+
+    // Find the line `advertise = "HOST:PORT"`.
+    let rest_of_line = settings.lines().find_map(|line| line.strip_prefix("advertise = \""))?;
+    let address = rest_of_line.split('"').next()?;
+    let (host, _port) = address.rsplit_once(':')?;
     Some(host.trim_matches(['[', ']']).to_owned())
 }

@@ -1,4 +1,7 @@
 //! Parses the `HOST[:PORT]` argument for a server, and derives the server's addresses from it.
+//!
+//! `PORT` is the server's HTTP port. Its other ports lie at fixed offsets: a server with the HTTP
+//! port 3001 has the native port 4001, and the S3 port 3501.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -7,40 +10,47 @@ use jangada_net::internal::is_host;
 
 use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result};
 
-/// The ID, host and HTTP port of a server.
+/// Where a server runs: its ID, host and HTTP port. Despite the name, this is not a state machine.
 #[derive(PartialEq, Eq, Debug)]
 pub(in crate::cli) struct Machine {
     pub(super) id: ServerId,
-    /// A name, or an address without brackets.
+    /// A host name, or an IP address without the brackets of IPv6.
     pub(super) host: String,
+    /// The HTTP port.
     pub(super) http: u16,
 }
 
 impl Machine {
-    /// Parses `HOST` or `HOST:PORT` for the server with the ID `number`. The default port is `base
-    /// + number`. An IPv6 address needs brackets only before a port.
+    /// Parses `HOST` or `HOST:PORT` for the server with the ID `number`. The default port is the
+    /// sum of `base` and `number`. An IPv6 address needs brackets only before a port.
     pub(super) fn parse(text: &str, number: u16, base: u16) -> Result<Self> {
+        // Split off the port. In a bare IPv6 address such as `fd00::1`, no colon introduces a port.
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
             _ => (text, None),
         };
-        let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let host = inner.filter(|it| it.parse::<Ipv6Addr>().is_ok()).unwrap_or(host);
+
+        // Remove the brackets around an IPv6 address.
+        let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let host = in_brackets.filter(|it| it.parse::<Ipv6Addr>().is_ok()).unwrap_or(host);
         let address = host.parse::<IpAddr>().ok();
+        let is_wildcard = address.is_some_and(|it| it.is_unspecified());
+
         let http = match port {
             Some(port) => port.parse().ok(),
             None => Some(base + number),
         };
-        // The native port must fit, too.
-        let most = u16::MAX - PEER_PORT_OFFSET;
-        match http.filter(|port| (1..=most).contains(port)) {
-            Some(http) if is_host(host) && !address.is_some_and(|it| it.is_unspecified()) => {
+        // The native port lies above the HTTP port, and must also be a valid port number.
+        let max_port = u16::MAX - PEER_PORT_OFFSET;
+        match http.filter(|port| (1..=max_port).contains(port)) {
+            Some(http) if is_host(host) && !is_wildcard => {
+                // Normalize the host, so that different spellings of it compare equal.
                 let host = address.map_or_else(|| host.to_ascii_lowercase(), |it| it.to_string());
                 Ok(Self { id: ServerId(number.into()), host, http })
             }
             _ => Err(format!(
                 "`{text}` is not a valid host: write a name or address, as in `db1.example.org`, \
-                 `10.0.0.1:3001` or `[fd00::1]:3001`, with a port up to {most}"
+                 `10.0.0.1:3001` or `[fd00::1]:3001`, with a port up to {max_port}"
             )),
         }
     }
@@ -71,9 +81,11 @@ impl Machine {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
-    /// Returns the host on which the server listens. Unless the server is on a loopback address,
-    /// that is the wildcard address: the advertised address may be a router's, and many systems
-    /// resolve their own name to a loopback address.
+    /// Returns the host to which the server binds its sockets. That is the wildcard address, unless
+    /// `host` is a loopback address.
+    ///
+    /// Binding to `host` itself could go wrong: it may be the address of a router in front of the
+    /// server, and many systems resolve their own name to a loopback address.
     pub(super) fn listening_host(&self) -> &str {
         match self.host.parse::<IpAddr>() {
             Ok(address) if address.is_loopback() => &self.host,

@@ -37,19 +37,21 @@ pub(super) struct Arguments {
     archive_key: Option<PathBuf>,
 }
 
-/// An archive, and the files with which servers use it.
+/// The URL of an archive, and the key and credentials files that a server needs for it.
 pub(super) struct Setup {
     pub(super) url: String,
     /// The name and the content of each file. A file has the same name as the setting that refers
     /// to it.
     pub(super) files: Vec<(&'static str, String)>,
-    /// The path of `s3-secret` next to the key, if the key comes from an earlier cluster.
+    /// If the key comes from an earlier cluster, the path next to the key at which that cluster's
+    /// `s3-secret` would be saved. The file may not exist.
     saved_secret: Option<PathBuf>,
 }
 
 impl Arguments {
-    /// Prepares the archive of a cluster on other hosts. An unreachable object store is only a
-    /// warning, because those hosts may be able to reach it.
+    /// Prepares the archive for `cluster create`, whose servers run on other hosts. Returns `None`
+    /// if no archive was requested. An unreachable object store is only a warning, because those
+    /// hosts may be able to reach it.
     pub(super) fn for_machines(&self) -> Result<Option<Setup>> {
         let Some(url) = self.archive.as_ref().filter(|it| *it != "off") else { return Ok(None) };
         let (setup, opened) = Setup::prepare(url, self.given_key())?;
@@ -79,32 +81,35 @@ impl Arguments {
         let Some(url) = self.archive.as_deref().map(jangada_text::trim) else { return Ok(()) };
 
         // Never replace the cluster's key: its restore points cannot be read without it.
-        let own = Some(dir.join(ARCHIVE_KEY)).filter(|it| it.exists());
-        if let Some(own) = &own
-            && let Some(given) = &self.archive_key
-            && read(own)? != read(given)?
+        let existing_key = Some(dir.join(ARCHIVE_KEY)).filter(|path| path.exists());
+        if let Some(existing_key) = &existing_key
+            && let Some(given_key) = &self.archive_key
+            && read(existing_key)? != read(given_key)?
         {
             return Err(format!(
                 "the cluster already uses another key for its archive, in {}: omit \
                  --archive-key, or move that file away first and keep it, since its restore \
                  points cannot be read without it",
-                own.display()
+                existing_key.display()
             ));
         }
 
         // Nothing is left to do if every server already uses this archive.
-        let has_it = |server| {
-            read_settings(server).is_ok_and(|it| it.archive.is_some_and(|it| it.url == url))
+        let uses_this_archive = |server| {
+            read_settings(server)
+                .is_ok_and(|config| config.archive.is_some_and(|archive| archive.url == url))
         };
-        let existing = Folder::open(dir, shape);
-        if own.is_some() && existing.as_ref().is_ok_and(|it| it.servers.iter().all(has_it)) {
+        let existing_cluster = Folder::open(dir, shape);
+        if existing_key.is_some()
+            && existing_cluster.as_ref().is_ok_and(|it| it.servers.iter().all(uses_this_archive))
+        {
             return Ok(());
         }
 
         // Check access to the object store before anything is written.
         let mut files = Vec::new();
         if url != "off" {
-            let (setup, opened) = Setup::prepare(url, own.or_else(|| self.given_key()))?;
+            let (setup, opened) = Setup::prepare(url, existing_key.or_else(|| self.given_key()))?;
             jangada::client::run(opened.archive.check(Uuid::new_v4()))
                 .map_err(|it| it.to_string())?;
             let points = jangada::client::run(opened.archive.points());
@@ -117,7 +122,8 @@ impl Arguments {
             files = setup.files;
         }
 
-        // The access keys of the archived cluster work only with its secret.
+        // The S3 access keys in an existing archive work only with the `s3-secret` of the cluster
+        // that wrote it. So take over that file, if it lies next to the archive's key.
         let secret = self.archive_key.as_ref().map(|key| key.with_file_name(layout::S3_SECRET));
         match secret {
             Some(secret) if secret.exists() => files.push((layout::S3_SECRET, read(&secret)?)),
@@ -130,9 +136,10 @@ impl Arguments {
             _ => {}
         }
 
-        // Bootstrap the cluster if necessary, and save the secrets that it does not have yet.
+        // Bootstrap the cluster if necessary, and save the secrets that it does not have yet. S3 is
+        // turned on later, because doing so here would generate a new `s3-secret`.
         let folder = Folder::open_or_bootstrap(dir, Shape { s3: false, ..shape }, program)?;
-        let _alone = lock(dir)?;
+        let _setup_lock = lock(dir)?;
         for (name, text) in files.iter().filter(|(name, _)| !dir.join(name).exists()) {
             replace(&dir.join(name), text)?;
             if *name == ARCHIVE_KEY {
@@ -144,29 +151,29 @@ impl Arguments {
         let [url, key] = [url, &dir.join(ARCHIVE_KEY).to_string_lossy()].map(toml_string);
         for server in &folder.servers {
             let path = server.config();
-            let is_ours = |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim());
-            let before = fs::read_to_string(&path).map_err(at(&path))?;
-            let others = before
+            let is_replaced = |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim());
+            let old_text = fs::read_to_string(&path).map_err(at(&path))?;
+            let other_lines: String = old_text
                 .split_inclusive('\n')
-                .filter(|line| !line.split('=').next().is_some_and(is_ours));
-            replace(
-                &path,
-                &format!("archive = {url}\n{ARCHIVE_KEY} = {key}\n{}", String::from_iter(others)),
-            )?;
+                .filter(|line| !line.split('=').next().is_some_and(is_replaced))
+                .collect();
+            replace(&path, &format!("archive = {url}\n{ARCHIVE_KEY} = {key}\n{other_lines}"))?;
         }
         Ok(())
     }
 
     /// Returns the key file from `--archive-key`, or else from `JANGADA_ARCHIVE_KEY`.
     fn given_key(&self) -> Option<PathBuf> {
-        let of_variable = std::env::var_os("JANGADA_ARCHIVE_KEY").filter(|it| !it.is_empty());
-        self.archive_key.clone().or(of_variable.map(PathBuf::from))
+        let from_environment = std::env::var_os("JANGADA_ARCHIVE_KEY").filter(|it| !it.is_empty());
+        self.archive_key.clone().or(from_environment.map(PathBuf::from))
     }
 }
 
 impl Setup {
     /// Reads the key and the credentials as a server would. Generates a key if none is given.
     fn prepare(url: &str, key: Option<PathBuf>) -> Result<(Self, OpenArchive)> {
+        // The archive can only be opened with a key file, so a new key goes into a temporary
+        // directory.
         let draft = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
 
         let saved_secret = key.as_ref().map(|key| key.with_file_name(layout::S3_SECRET));
@@ -180,13 +187,14 @@ impl Setup {
         let opened = settings.open(&Environment::system(), true).map_err(|it| it.to_string())?;
 
         // Warn if a credentials file overrides different values in the environment.
-        let exported = Credentials::from_variables(|name| std::env::var(name).ok())
+        let from_environment = Credentials::from_variables(|name| std::env::var(name).ok())
             .relative_to(Path::new(""))
             .to_string();
-        let used = opened.credentials.to_string();
-        let has_variables =
-            ["AWS_ACCESS_KEY_ID", "AWS_ENDPOINT_URL"].iter().any(|it| exported.contains(it));
-        if has_variables && !used.is_empty() && exported != used {
+        let in_use = opened.credentials.to_string();
+        let has_variables = ["AWS_ACCESS_KEY_ID", "AWS_ENDPOINT_URL"]
+            .iter()
+            .any(|it| from_environment.contains(it));
+        if has_variables && !in_use.is_empty() && from_environment != in_use {
             let file = settings
                 .credentials
                 .unwrap_or_else(|| settings.key.with_file_name(Credentials::FILE));
@@ -197,12 +205,16 @@ impl Setup {
             ));
         }
 
-        let mut files = vec![(ARCHIVE_KEY, read(&settings.key)?), (Credentials::FILE, used)];
+        let mut files = vec![(ARCHIVE_KEY, read(&settings.key)?), (Credentials::FILE, in_use)];
         files.retain(|(_, text)| !text.is_empty());
         Ok((Self { url: url.to_owned(), files, saved_secret }, opened))
     }
 
-    /// Returns the `s3-secret` of the archived cluster, whose access keys work only with that secret.
+    /// Returns the `s3-secret` of the archived cluster, whose access keys work only with that
+    /// secret.
+    ///
+    /// Returns `None` unless that secret was saved and the new cluster `serves_s3`. Prints a
+    /// warning if only one of the two is the case.
     pub(super) fn saved_s3_secret(&self, serves_s3: bool) -> Result<Option<String>> {
         let Some(path) = &self.saved_secret else { return Ok(None) };
         let why = match (path.exists(), serves_s3) {

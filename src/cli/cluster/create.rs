@@ -8,9 +8,10 @@
 //! | `authority` | the operator, to issue certificates | `ca.pem`, `ca.key` |
 //! | `archive` | the operator, to restore | `archive-url`, `archive-key`, `archive-credentials`, `s3-secret` |
 //!
-//! No data directory is written, because any later copy of it would look like a new cluster.
-//! Instead, the setting `founders` makes a server ask the other initial members whether the cluster
-//! has already been bootstrapped.
+//! The command writes no data directories. If it did, and the operator later copied one to a host
+//! again, that server would believe that the cluster is new. Instead, the setting `founders` makes
+//! a server without data ask the other initial members whether the cluster has already been
+//! bootstrapped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,12 +54,16 @@ pub(super) struct Arguments {
 }
 
 /// Parses the lists of hosts, and numbers the servers from 1. Fails if two servers would share an
-/// address.
-fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
-    let addresses = |it: &Machine| {
-        let of_s3 = s3.then(|| it.address(&it.host, S3_PORT_OFFSET));
-        Vec::from_iter(it.addresses().into_iter().chain(of_s3))
+/// address. A server's default HTTP port is `base_port` plus its ID.
+fn machines(lists: &[String], base_port: u16, has_s3_port: bool) -> Result<Vec<Machine>> {
+    let addresses = |machine: &Machine| {
+        let mut addresses = Vec::from(machine.addresses());
+        if has_s3_port {
+            addresses.push(machine.address(&machine.host, S3_PORT_OFFSET));
+        }
+        addresses
     };
+
     let hosts: Vec<_> = lists.iter().flat_map(|list| jangada_text::list(list)).collect();
     if !(1..=ServerId::MAX_NUMBER).contains(&(hosts.len() as u64)) {
         return Err(format!(
@@ -66,9 +71,10 @@ fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
             ServerId::MAX_NUMBER
         ));
     }
+
     let mut machines: Vec<Machine> = Vec::new();
     for (number, host) in (1..).zip(hosts) {
-        let machine = Machine::parse(host, number, base)?;
+        let machine = Machine::parse(host, number, base_port)?;
         for address in addresses(&machine) {
             if let Some(other) = machines.iter().find(|it| addresses(it).contains(&address)) {
                 return Err(format!(
@@ -84,15 +90,19 @@ fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
 
 /// A cluster that is being created.
 struct Plan<'a> {
+    /// The additional host names for every server's certificate.
     more_hosts: &'a [String],
     cluster: Uuid,
+    /// The ID, host and port of each server.
     machines: Vec<Machine>,
     insecure: bool,
     s3: bool,
     archive: Option<archive::Setup>,
+    /// With `--from`, the existing standalone server that becomes the cluster's first server.
     standalone: Option<Standalone>,
 }
 
+/// Runs `jangada cluster create`: writes the cluster's files into `dir`, and prints the next steps.
 pub(super) fn run(
     arguments: &Arguments,
     dir: &Path,
@@ -108,10 +118,13 @@ pub(super) fn run(
     }
 
     // Plan the cluster. A standalone server keeps its UUID and its S3 port.
-    let base = shape.port.unwrap_or(DEFAULT_PORT);
-    let machines = machines(&arguments.hosts, base, shape.s3 || arguments.from.is_some())?;
-    let standalone =
-        arguments.from.as_deref().map(|data| Standalone::read(data, machines.len())).transpose()?;
+    let base_port = shape.port.unwrap_or(DEFAULT_PORT);
+    let may_serve_s3 = shape.s3 || arguments.from.is_some();
+    let machines = machines(&arguments.hosts, base_port, may_serve_s3)?;
+    let standalone = match &arguments.from {
+        Some(data) => Some(Standalone::read(data, machines.len())?),
+        None => None,
+    };
     let s3 = shape.s3 || standalone.as_ref().is_some_and(Standalone::serves_s3);
     if shape.insecure && standalone.as_ref().is_some_and(Standalone::is_secured) {
         return Err(
@@ -139,13 +152,15 @@ pub(super) fn run(
 
     // Tell the operator what to do next, and what to watch out for.
     say(plan.instructions(dir));
-    let s3 = plan.machines[0].address(&plan.machines[0].host, S3_PORT_OFFSET);
-    for change in plan.standalone.iter().flat_map(|it| it.changes(&s3)) {
-        print_error(&format!("warning: {change}"));
+    if let Some(standalone) = &plan.standalone {
+        let first = &plan.machines[0];
+        let s3_address = first.address(&first.host, S3_PORT_OFFSET);
+        for change in standalone.changes(&s3_address) {
+            print_error(&format!("warning: {change}"));
+        }
     }
-    warn_of(layout_warnings(&Vec::from_iter(
-        plan.machines.iter().map(|it| (it.id.0, it.host.as_str())),
-    )));
+    let hosts_by_id = Vec::from_iter(plan.machines.iter().map(|it| (it.id.0, it.host.as_str())));
+    warn_of(layout_warnings(&hosts_by_id));
     Ok(())
 }
 
@@ -160,21 +175,17 @@ impl Plan<'_> {
     /// Writes all files of the cluster into `dir`.
     fn write(&self, dir: &Path) -> Result {
         let scheme = if self.insecure { "http" } else { "https" };
-        let endpoints = |name, scheme, offset| {
+        let write_endpoints = |name, scheme, offset| {
             let url = |it: &Machine| format!("{scheme}://{}", it.address(&it.host, offset));
             write(&dir.join(CLIENT), name, &(joined(self.machines.iter().map(url), ",") + "\n"))
         };
-        endpoints(ENDPOINTS, scheme, 0)?;
+        write_endpoints(ENDPOINTS, scheme, 0)?;
 
         // Each server gets the archive's files, and the operator keeps a copy for restores.
         if let Some(archive) = &self.archive {
             write(&dir.join(layout::ARCHIVE_FOLDER), archive::URL, &format!("{}\n", archive.url))?;
-            for folder in self
-                .machines
-                .iter()
-                .map(|it| dir.join(it.folder()))
-                .chain([dir.join(layout::ARCHIVE_FOLDER)])
-            {
+            let server_folders = self.machines.iter().map(|it| dir.join(it.folder()));
+            for folder in server_folders.chain([dir.join(layout::ARCHIVE_FOLDER)]) {
                 for (name, text) in &archive.files {
                     write(&folder, name, text)?;
                 }
@@ -192,7 +203,7 @@ impl Plan<'_> {
         if self.s3 {
             let is_plain = self.standalone.as_ref().is_some_and(Standalone::serves_plain_s3);
             let scheme = if is_plain { "http" } else { scheme };
-            endpoints(S3_ENDPOINTS, scheme, S3_PORT_OFFSET)?;
+            write_endpoints(S3_ENDPOINTS, scheme, S3_PORT_OFFSET)?;
             let secret = secret.unwrap_or_else(layout::generate_s3_secret);
             for machine in &self.machines {
                 write(&dir.join(machine.folder()), layout::S3_SECRET, &secret)?;
@@ -213,21 +224,21 @@ impl Plan<'_> {
 
     /// Creates the CA, the tokens and the servers' certificates.
     fn write_secrets(&self, dir: &Path) -> Result {
-        let home = dir.join(AUTHORITY);
-        let client = dir.join(CLIENT);
-        let authority = Authority::create(&home, self.cluster).map_err(|it| it.to_string())?;
+        let ca_dir = dir.join(AUTHORITY);
+        let client_dir = dir.join(CLIENT);
+        let authority = Authority::create(&ca_dir, self.cluster).map_err(|it| it.to_string())?;
 
         // Add tokens for administration and metrics to those of the standalone server, if any.
         let old_tokens = self.standalone.as_ref().and_then(|it| it.tokens.as_deref());
         if let Some(text) = old_tokens {
-            write(&home, TOKENS, text)?;
+            write(&ca_dir, TOKENS, text)?;
         }
         for (name, roles) in [("admin", "read,write,admin"), ("metrics", "metrics")] {
             // A standalone server may already have tokens with these names, so add a suffix.
             let suffix = old_tokens.map(|_| format!("-{}", &self.cluster.to_string()[..8]));
-            let unique = format!("{name}{}", suffix.unwrap_or_default());
-            let token = token::generate(&unique, roles, &home.join(TOKENS))?;
-            write(&client, &format!("{name}.token"), &format!("{token}\n"))?;
+            let token_name = format!("{name}{}", suffix.unwrap_or_default());
+            let token = token::generate(&token_name, roles, &ca_dir.join(TOKENS))?;
+            write(&client_dir, &format!("{name}.token"), &format!("{token}\n"))?;
         }
 
         // Clients get the CA's certificate. Each server also gets the token file, and a certificate
@@ -236,17 +247,20 @@ impl Plan<'_> {
             let name = from.file_name().unwrap_or_default().to_string_lossy();
             write(folder, &name, &fs::read_to_string(from).map_err(at(from))?)
         };
-        copy(&home.join(CA), &client)?;
+        copy(&ca_dir.join(CA), &client_dir)?;
         for machine in &self.machines {
             let hosts = [std::slice::from_ref(&machine.host), self.more_hosts].concat();
-            let own = authority.issue(&Role::Server(machine.id), &hosts, Validity::default());
-            let own = own.map_err(|it| it.to_string())?;
+            let issued = authority.issue(&Role::Server(machine.id), &hosts, Validity::default());
+            let issued = issued.map_err(|it| it.to_string())?;
             let folder = dir.join(machine.folder());
-            for file in [&home.join(CA), &home.join(TOKENS), &own.certificate, &own.key] {
+            for file in [&ca_dir.join(CA), &ca_dir.join(TOKENS), &issued.certificate, &issued.key] {
                 copy(file, &folder)?;
             }
-            // Remove the originals, which would block the renewal of the certificate.
-            [own.certificate, own.key].iter().try_for_each(fs::remove_file).map_err(at(&home))?;
+            // Remove the originals from the CA's directory, where they would block the renewal of
+            // the certificate.
+            for original in [issued.certificate, issued.key] {
+                fs::remove_file(original).map_err(at(&ca_dir))?;
+            }
         }
         Ok(())
     }
@@ -257,11 +271,15 @@ impl Plan<'_> {
         let cluster = self.cluster;
         let [advertise_http, advertise] = machine.addresses();
         let [http, listen] = machine.addresses_at(machine.listening_host());
-        let peer = |it: &Machine| toml_string(&format!("{}={}", it.id.0, it.addresses()[1]));
+        let peer = |server: &Machine| {
+            let [_, native_address] = server.addresses();
+            toml_string(&format!("{}={native_address}", server.id.0))
+        };
         let peers = joined(self.machines.iter().map(peer), ", ");
 
-        // A single server has no peer to ask whether it has lost its disk, so it gets no
-        // `founders`.
+        // With `founders`, a server without data asks its peers whether the cluster already exists.
+        // A single server has no peer to ask, and after the loss of its disk it would bootstrap an
+        // empty cluster. So it does not get that setting.
         let founders = match self.machines.len() {
             1 => String::new(),
             count => format!("founders = [{}]  # never change this\n", joined(1..=count, ", ")),
@@ -278,8 +296,10 @@ impl Plan<'_> {
         } else {
             String::new()
         };
-        let kept = self.standalone.as_ref().map(|it| it.kept_settings(self.archive.is_some()));
-        let kept = kept.unwrap_or_default();
+        let from_standalone = match &self.standalone {
+            Some(standalone) => standalone.kept_settings(self.archive.is_some()),
+            None => String::new(),
+        };
         let archive = self.archive.as_ref().map(archive::Setup::settings).unwrap_or_default();
 
         format!(
@@ -294,7 +314,7 @@ impl Plan<'_> {
              advertise-http = \"{advertise_http}\"\n\
              peers = [{peers}]\n\
              {security}\n\
-             {s3}{kept}{archive}"
+             {s3}{from_standalone}{archive}"
         )
     }
 
@@ -312,8 +332,8 @@ impl Plan<'_> {
             )
         });
         if self.archive.is_some() {
-            lines
-                .push(archive::advice(&dir.join(layout::ARCHIVE_FOLDER).join(layout::ARCHIVE_KEY)));
+            let key = dir.join(layout::ARCHIVE_FOLDER).join(layout::ARCHIVE_KEY);
+            lines.push(archive::advice(&key));
         }
 
         // A standalone server already has its data and its host, so it only needs a restart.
@@ -332,8 +352,9 @@ impl Plan<'_> {
             return lines.join("\n");
         }
 
-        if let [alone] = &self.machines[..] {
-            let folder = alone.folder();
+        // A single server does not bootstrap by itself, so it needs `jangada init` first.
+        if let [only_server] = &self.machines[..] {
+            let folder = only_server.folder();
             let cluster = self.cluster;
             lines.extend([
                 "\nA single server cannot tell a new cluster from a lost disk. Run this once, \
@@ -382,17 +403,23 @@ pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, S
     let Some(folder) = folders.find(|it| it.join(ENDPOINTS).is_file()) else { return Ok(None) };
     let urls = |name| read_urls(&folder.join(name));
     let mut variables = vec![("JANGADA_ENDPOINTS", urls(ENDPOINTS)?.join(","))];
+
+    // These variables name a file in the client directory, and are set only if that file exists.
     let mut files = vec![("JANGADA_CACERT", CA), ("JANGADA_TOKEN_FILE", "admin.token")];
     if folder.join(S3_ENDPOINTS).is_file() {
         variables.extend(s3::addresses(&urls(S3_ENDPOINTS)?));
         files.push(("AWS_CA_BUNDLE", CA));
     }
-    let [url, key] = [archive::URL, layout::ARCHIVE_KEY]
-        .map(|it| folder.with_file_name(layout::ARCHIVE_FOLDER).join(it));
-    if url.is_file() {
-        variables.push(("JANGADA_ARCHIVE", archive::read(&url)?.trim_end().to_owned()));
-        variables.push(("JANGADA_ARCHIVE_KEY", key.display().to_string()));
+
+    // On the operator's host, the directory `archive` lies next to the client directory.
+    let archive_dir = folder.with_file_name(layout::ARCHIVE_FOLDER);
+    let url_file = archive_dir.join(archive::URL);
+    let key_file = archive_dir.join(layout::ARCHIVE_KEY);
+    if url_file.is_file() {
+        variables.push(("JANGADA_ARCHIVE", archive::read(&url_file)?.trim_end().to_owned()));
+        variables.push(("JANGADA_ARCHIVE_KEY", key_file.display().to_string()));
     }
+
     for (variable, name) in files {
         let path = folder.join(name);
         if path.is_file() {
@@ -402,6 +429,7 @@ pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, S
     Ok(Some(variables))
 }
 
+/// Reads a file with a comma-separated list of URLs.
 pub(super) fn read_urls(path: &Path) -> Result<Vec<String>> {
     let text = jangada_text::read(path, MAX_ENDPOINTS_BYTES);
     let text = text.map_err(|error| format!("{}: {error}", path.display()))?;

@@ -33,11 +33,15 @@ use super::{
     DEFAULT_PORT, PEER_PORT_OFFSET, Result, S3_PORT_OFFSET, at, joined, layout, quote_path, say,
 };
 
+/// How often a command checks whether a local server has started or stopped.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The file that `jangada cluster up` keeps locked while it runs.
 pub(super) const UP: &str = "up";
 
+/// The file with the cluster's UUID. It exists only once the bootstrap is complete.
 const FOUNDED: &str = "cluster";
+/// The name that the UUID file has during the bootstrap.
 const FOUNDING: &str = "founding";
 const TLS: &str = "tls";
 const DEFAULT_SERVERS: u16 = 5;
@@ -45,11 +49,13 @@ const DEFAULT_SERVERS: u16 = 5;
 /// The cluster's properties as given on the command line. They must match an existing cluster.
 #[derive(Clone, Copy)]
 pub(super) struct Shape {
+    /// The number of servers.
     pub(super) servers: Option<u16>,
+    /// The base port: a server's HTTP port is this number plus its ID.
     pub(super) port: Option<u16>,
     pub(super) insecure: bool,
-    /// Whether it serves S3. Unlike the other fields, this can be turned on for an existing
-    /// cluster.
+    /// Whether the cluster serves S3. Unlike the other fields, this can be turned on for an
+    /// existing cluster.
     pub(super) s3: bool,
 }
 
@@ -73,17 +79,20 @@ pub(super) struct Folder {
 }
 
 impl Folder {
+    /// Returns whether `path` contains a local cluster whose bootstrap is complete.
     pub(super) fn exists(path: &Path) -> bool {
         path.join(FOUNDED).is_file()
     }
 
+    /// Opens an existing local cluster. Fails if `shape` contradicts it.
     pub(super) fn open(path: &Path, shape: Shape) -> Result<Self> {
         if !Self::exists(path) {
             return Err(no_local_cluster(path));
         }
-        let all =
+
+        let candidates =
             (1..=ServerId::MAX_NUMBER).map(|number| ServerFolder::new(path, ServerId(number)));
-        let servers: Vec<_> = all.filter(|server| server.data().is_dir()).collect();
+        let servers: Vec<_> = candidates.filter(|server| server.data().is_dir()).collect();
         if servers.is_empty() {
             let path = path.display();
             return Err(format!(
@@ -92,6 +101,7 @@ impl Folder {
                  choose another --dir"
             ));
         }
+
         let folder = Self { path: path.to_owned(), servers };
         match folder.contradiction(shape) {
             None => Ok(folder),
@@ -107,14 +117,15 @@ impl Folder {
     pub(super) fn open_or_bootstrap(path: &Path, shape: Shape, program: &Path) -> Result<Self> {
         if !Self::exists(path) {
             fs::create_dir_all(path).map_err(at(path))?;
-            let _alone = lock(path)?;
+            let _setup_lock = lock(path)?;
+            // Another process may have bootstrapped the cluster while this one waited for the lock.
             if !Self::exists(path) {
                 bootstrap(path, shape, program)?;
             }
         }
         let folder = Self::open(path, shape)?;
         if shape.s3 {
-            let _alone = lock(path)?;
+            let _setup_lock = lock(path)?;
             turn_on_s3(path, &folder.servers)?;
         }
         Ok(folder)
@@ -128,11 +139,19 @@ impl Folder {
             let plural = if count == 1 { "" } else { "s" };
             return Some(("--servers", format!("has {count} server{plural}")));
         }
+
+        // Compare the other flags with the settings of the first server.
         let Settings { id, http, tls, .. } = read_settings(self.servers.first()?).ok()?.settings;
-        if shape.port.is_some_and(|port| !http.ends_with(&format!(":{}", u64::from(port) + id.0))) {
-            return Some(("--port", format!("has {id} at {http}")));
+        if let Some(base_port) = shape.port {
+            let expected_port = u64::from(base_port) + id.0;
+            if !http.ends_with(&format!(":{expected_port}")) {
+                return Some(("--port", format!("has {id} at {http}")));
+            }
         }
-        (shape.insecure && tls.is_some()).then(|| ("--insecure", "has certificates".to_owned()))
+        if shape.insecure && tls.is_some() {
+            return Some(("--insecure", "has certificates".to_owned()));
+        }
+        None
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -143,6 +162,9 @@ impl Folder {
     /// its data directory.
     pub(super) fn server(&self, number: &str) -> Result<&ServerFolder> {
         let ids: Vec<_> = self.servers.iter().map(ServerFolder::id).collect();
+
+        // `self.servers` has only the servers with a data directory. So a server that has a
+        // configuration file, but is not among them, has lost its data.
         if let [id] = server_ids(number).unwrap_or_default()[..]
             && let server = ServerFolder::new(&self.path, id)
             && server.config().is_file()
@@ -169,16 +191,18 @@ impl Folder {
             .map(|it| (it.settings.tls, it.s3, it.archive))
             .unwrap_or_default();
 
-        // Pass the archive as flags, because the shell may have the variables of another cluster's
-        // archive, which would override the file.
+        // Always pass the archive's settings as flags. The shell may have `JANGADA_ARCHIVE` set for
+        // another cluster. Such a variable overrides the file, but a flag overrides the variable.
         if let Some(ArchiveSettings { url, key, .. }) = archive {
-            let own = Some(self.path.join(layout::ARCHIVE_KEY))
-                .filter(|it| key.ends_with(layout::ARCHIVE_KEY) && it.exists());
-            paths.extend([("archive", url.into()), (layout::ARCHIVE_KEY, own.unwrap_or(key))]);
+            let local_key = self.path.join(layout::ARCHIVE_KEY);
+            let uses_local_key = key.ends_with(layout::ARCHIVE_KEY) && local_key.exists();
+            let key = if uses_local_key { local_key } else { key };
+            paths.extend([("archive", url.into()), (layout::ARCHIVE_KEY, key)]);
         } else if std::env::var_os("JANGADA_ARCHIVE").is_some() {
             paths.push(("archive", "off".into()));
         }
 
+        // Override the other paths only if they still end in the names that this command gave them.
         let secret = self.path.join(layout::S3_SECRET);
         if s3.is_some_and(|s3| s3.secret.ends_with(layout::S3_SECRET)) && secret.exists() {
             paths.push(("s3-secret", secret));
@@ -189,14 +213,15 @@ impl Folder {
         paths.into_iter().map(|(name, path)| (name, path.display().to_string())).collect()
     }
 
-    /// The settings with which a server runs in this process.
+    /// Returns the settings for running a server in this process. They combine `flags`, the
+    /// environment and the server's configuration file.
     pub(super) fn config(&self, server: &ServerFolder) -> Result<Config> {
         let variable = |name: &str| std::env::var(name).ok();
         let layers = Layers::new(&self.flags(server), variable, Some(&server.config()));
         layers.and_then(|layers| layers.config()).map_err(|error| error.to_string())
     }
 
-    /// The URLs of all servers, with commas between them.
+    /// Returns the HTTP URLs of all servers, separated by commas.
     pub(super) fn endpoints(&self) -> Result<String> {
         Ok(self.servers.iter().map(url).collect::<Result<Vec<_>>>()?.join(","))
     }
@@ -237,6 +262,8 @@ pub(super) fn url(server: &ServerFolder) -> Result<String> {
 /// A variable such as `JANGADA_S3` overrides the file. So the address that the server printed at
 /// its start takes precedence, unless the file has changed since.
 pub(super) fn url_at(server: &ServerFolder, port: &str, configured: &str) -> String {
+    // At its start, a server prints one line of JSON with its addresses to its standard output,
+    // which is saved in the file `server.out()`.
     let announced = || {
         let modified = |path| fs::metadata(path).and_then(|it| it.modified()).ok();
         let line: Value = serde_json::from_slice(&fs::read(server.out()).ok()?).ok()?;
@@ -244,12 +271,13 @@ pub(super) fn url_at(server: &ServerFolder, port: &str, configured: &str) -> Str
         if address.ip().is_unspecified() {
             address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        (modified(server.out()) >= modified(server.config())).then(|| address.to_string())
+        let is_up_to_date = modified(server.out()) >= modified(server.config());
+        is_up_to_date.then(|| address.to_string())
     };
     format!("http://{}", announced().as_deref().unwrap_or(configured))
 }
 
-/// The settings in the file of a server.
+/// Reads a server's configuration file, and ignores flags and environment variables.
 pub(super) fn read_settings(server: &ServerFolder) -> Result<Config> {
     let layers = Layers::new(&BTreeMap::new(), |_| None, Some(&server.config()));
     layers.and_then(|layers| layers.config()).map_err(|error| error.to_string())
@@ -262,6 +290,8 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     file.lock().map(|()| file).map_err(at(path))
 }
 
+/// Creates the files of a new local cluster in `path`. `program` is the jangada binary that creates
+/// the data directories. The caller must hold the setup lock.
 fn bootstrap(path: &Path, shape: Shape, program: &Path) -> Result {
     remove_unfinished_bootstrap(path)?;
 
@@ -301,12 +331,10 @@ fn bootstrap(path: &Path, shape: Shape, program: &Path) -> Result {
             .map_err(at(program))?;
         let [http, listen] = addresses(number);
         let config = server.config();
-        let more = format!("cluster = \"{cluster}\"\n{security}\n");
-        let written = server.configure(&listen, &http, &peers, &more);
-        written
-            .and_then(|()| sync(&config))
-            .and_then(|()| sync(server.path()))
-            .map_err(at(&config))?;
+        let more_settings = format!("cluster = \"{cluster}\"\n{security}\n");
+        server.configure(&listen, &http, &peers, &more_settings).map_err(at(&config))?;
+        sync(&config).map_err(at(&config))?;
+        sync(server.path()).map_err(at(&config))?;
     }
     if shape.s3 {
         turn_on_s3(path, &shape.numbers().map(server).collect::<Vec<_>>())?;
@@ -314,8 +342,9 @@ fn bootstrap(path: &Path, shape: Shape, program: &Path) -> Result {
 
     // Mark the bootstrap as complete, durably. If a power failure undid the rename, the next start
     // would mistake the data for an unfinished bootstrap.
-    let renamed = sync(&founding).and_then(|()| fs::rename(&founding, path.join(FOUNDED)));
-    renamed.and_then(|()| sync(path)).map_err(at(path))?;
+    sync(&founding).map_err(at(path))?;
+    fs::rename(&founding, path.join(FOUNDED)).map_err(at(path))?;
+    sync(path).map_err(at(path))?;
     say(format_args!("bootstrapped cluster {cluster} with servers {voters} in {}", path.display()));
     Ok(())
 }
@@ -324,8 +353,10 @@ fn bootstrap(path: &Path, shape: Shape, program: &Path) -> Result {
 /// ever run. Fails if such files exist without an interrupted bootstrap.
 fn remove_unfinished_bootstrap(path: &Path) -> Result {
     let was_interrupted = path.join(FOUNDING).exists();
-    let parts = (1..=9).map(|number| number.to_string()).chain([TLS.to_owned()]);
-    for part in parts.map(|name| path.join(name)).filter(|part| part.exists()) {
+
+    // A bootstrap creates a directory for each of up to 9 servers, and one for the certificates.
+    let names = (1..=9).map(|number| number.to_string()).chain([TLS.to_owned()]);
+    for leftover in names.map(|name| path.join(name)).filter(|it| it.exists()) {
         if !was_interrupted {
             return Err(format!(
                 "cannot create a local cluster, because {} has other files in it; name another \
@@ -333,11 +364,12 @@ fn remove_unfinished_bootstrap(path: &Path) -> Result {
                 path.display()
             ));
         }
-        fs::remove_dir_all(&part).map_err(at(&part))?;
+        fs::remove_dir_all(&leftover).map_err(at(&leftover))?;
     }
     Ok(())
 }
 
+/// Fails if `port` cannot be bound on 127.0.0.1.
 pub(super) fn ensure_free(port: u16) -> Result {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(drop).map_err(|error| {
         format!(
@@ -352,12 +384,14 @@ pub(super) fn ensure_free(port: u16) -> Result {
 fn certify(tls: &Path, cluster: Uuid, shape: Shape) -> std::result::Result<(), CertError> {
     let authority = Authority::create(tls, cluster)?;
     authority.issue(&Role::Client("console".to_owned()), &[], Validity::default())?;
-    shape.numbers().try_for_each(|number| {
+    for number in shape.numbers() {
         let role = Role::Server(ServerId(number.into()));
-        authority.issue(&role, &["127.0.0.1".to_owned()], Validity::default()).map(drop)
-    })
+        authority.issue(&role, &["127.0.0.1".to_owned()], Validity::default())?;
+    }
+    Ok(())
 }
 
+/// Flushes a file or a directory to the disk.
 fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
@@ -365,22 +399,25 @@ fn sync(path: &Path) -> io::Result<()> {
 /// Adds an S3 port to each of these servers that has none yet. It takes effect at the server's next
 /// start.
 pub(super) fn turn_on_s3(dir: &Path, servers: &[ServerFolder]) -> Result {
-    let mut lacking = Vec::new();
+    // Choose and check all ports before any file is changed.
+    let mut new_ports = Vec::new();
     for server in servers {
         let config = read_settings(server)?;
         if config.s3.is_none() {
-            lacking.push((server, port_beside(&config.settings.http)?));
+            new_ports.push((server, s3_port_for(&config.settings.http)?));
         }
     }
-    for (_, port) in &lacking {
+    for (_, port) in &new_ports {
         ensure_free(*port)?;
     }
+
     let secret = dir.join(S3_SECRET);
-    if !lacking.is_empty() && !secret.exists() {
+    if !new_ports.is_empty() && !secret.exists() {
         replace(&secret, &generate_s3_secret())?;
     }
+
     let secret = toml_string(&secret.to_string_lossy());
-    for (server, port) in lacking {
+    for (server, port) in new_ports {
         let path = server.config();
         let before = fs::read_to_string(&path).map_err(at(&path))?;
         // The new settings go first, because the file may end with a TOML table.
@@ -390,7 +427,7 @@ pub(super) fn turn_on_s3(dir: &Path, servers: &[ServerFolder]) -> Result {
 }
 
 /// Returns the S3 port that belongs to an HTTP address.
-fn port_beside(http: &str) -> Result<u16> {
+fn s3_port_for(http: &str) -> Result<u16> {
     let port = http.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let port = port.and_then(|port| port.checked_add(S3_PORT_OFFSET));
     port.ok_or_else(|| {

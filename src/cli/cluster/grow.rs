@@ -1,6 +1,14 @@
 //! `jangada cluster add` and `cluster replace` add a host to a cluster that was set up with
 //! `cluster create`. Their only state is the server directories and the cluster's membership, so
 //! they can safely be run again after an interruption.
+//!
+//! Both commands take these steps:
+//!
+//! 1. Write a directory for the new server, with settings that are copied from an existing server.
+//! 2. Wait for the operator to copy that directory to the new host, and to start the server.
+//! 3. Make the new server a voter. `replace` removes the old server in the same membership change.
+//! 4. Update the clients' lists of endpoints, and *retire* the directory of each server that has
+//!    left, by renaming it to `N.replaced`.
 
 use std::fs::{self, File, TryLockError};
 use std::net::{IpAddr, ToSocketAddrs};
@@ -24,6 +32,8 @@ use super::{Result, S3_PORT_OFFSET, at, joined, quote_path, say};
 use crate::cli::bootstrap::{file, parse_server_id};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The name under which the cluster records that this command is in progress, so that `jangada
+/// doctor` can report an interrupted run.
 const PROCEDURE: &str = "addition-of-a-server";
 const BY_HAND: &str =
     "If the cluster was set up in another way, use `jangada join` and `jangada member add`";
@@ -49,7 +59,8 @@ impl Arguments {
         Self { host: new.address(&new.host, 0), id: Some(new.id), wait, token_file: None }
     }
 
-    /// Makes the server on the new host a voter, in place of `old` if that is given.
+    /// Makes the server on the new host a voter. For `cluster replace`, `old` is the ID of the
+    /// server to remove.
     pub(super) async fn run(&self, dir: &Path, shape: Shape, old: Option<u64>) -> Result {
         if shape.servers.is_some() || shape.port.is_some() || shape.insecure || shape.s3 {
             return Err(
@@ -59,6 +70,7 @@ impl Arguments {
             );
         }
 
+        // Read the directories of the existing servers.
         let folders = Template::all(dir)?;
         let token_file = self.token_file.as_deref();
         let client = client_of(dir, token_file, folders.last().map(|it| &it.machine))?;
@@ -72,21 +84,8 @@ impl Arguments {
             );
         }
 
-        // Check the cluster before anything is written: it needs a leader and servers that are
-        // recent enough, and the token needs the role `admin`.
-        let status = client.status().await.map_err(|it| it.to_string())?;
-        if status.leader.is_none() {
-            return Err(
-                "the cluster has no leader, so its members cannot change: see `jangada doctor`"
-                    .to_owned(),
-            );
-        }
-        client.checkup().await.map_err(|it| it.to_string())?;
-        if let Err(error) = client.tokens().await
-            && error.code() == "forbidden"
-        {
-            return Err(error.to_string());
-        }
+        // Check the cluster before anything is written.
+        let status = check_cluster(&client).await?;
 
         // Write the new server's directory, and wait until that server runs and votes.
         let new = self.prepare(dir, &folders, &status, old)?;
@@ -104,31 +103,31 @@ impl Arguments {
         self.wait_for_vote(&client, &new, old).await?;
 
         // Point clients at the new server, and retire the directories of servers that have left.
-        let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
+        let endpoints = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
         let has_left = |machine: &&Machine| {
             let is_replaced = Some(machine.id.0) == old;
             let was_removed_earlier = machine.id != new.id
-                && is_among(machine, &announced)
+                && is_among(machine, &endpoints)
                 && membership(&status, machine.id.0).is_none();
             is_replaced || was_removed_earlier
         };
         let former: Vec<_> = folders.iter().map(|it| &it.machine).filter(has_left).collect();
         update_endpoints(dir, &new, &former)?;
-        // The first client may only know a server that has just been removed.
-        let remaining = client_of(dir, token_file, None)?;
-        // A repeated command finds the old server's directory already retired, and so does not
-        // raise a dismissed finding again.
-        if let Some(old) = old.filter(|old| former.iter().any(|it| it.id.0 == *old)) {
-            warn_of(record_exposure(&remaining, old).await);
+
+        // Create a client from the updated endpoints. The previous client may know only a server
+        // that has just been removed.
+        let updated_client = client_of(dir, token_file, None)?;
+
+        // The replaced server still has the cluster's secrets, so make `jangada doctor` report
+        // that. Skip this if an earlier run has already retired the server's directory, because the
+        // operator may have dismissed the finding since.
+        if let Some(old) = old
+            && former.iter().any(|machine| machine.id.0 == old)
+        {
+            warn_of(record_exposure(&updated_client, old).await);
         }
         for machine in former {
-            let from = dir.join(machine.folder());
-            let to = retired(dir, machine.id.0);
-            fs::rename(&from, &to).map_err(at(dir))?;
-            let [from, to] = [&from, &to].map(|it| quote_path(it));
-            say(format_args!(
-                "moved {from} to {to}; a server that still runs from the old path will exit"
-            ));
+            retire_directory(dir, machine)?;
         }
 
         say(format_args!(
@@ -144,15 +143,16 @@ impl Arguments {
         }
 
         // Finish the procedure, and warn of the problems that remain.
-        Procedure::new(&remaining, PROCEDURE).finish().await;
-        let findings = remaining.diagnose().await.unwrap_or_default();
+        Procedure::new(&updated_client, PROCEDURE).finish().await;
+        let findings = updated_client.diagnose().await.unwrap_or_default();
         // These findings are expected just after a membership change.
         let expected = ["not_ready", "not_member", "changing", "secrets_exposed"];
         warn_of(findings.into_iter().filter(|it| !expected.contains(&it.code)));
         Ok(())
     }
 
-    /// Returns the new server. Writes its directory, unless an earlier run has done so.
+    /// Chooses the new server's ID and address, and returns them. Writes the server's directory,
+    /// unless an interrupted run has done so. `old` is the ID of the server to replace, if any.
     fn prepare(
         &self,
         dir: &Path,
@@ -169,49 +169,62 @@ impl Arguments {
                 status.cluster
             )
         })?;
-        let base = template.machine.base_port();
-        let numbered = |id: u64| Machine::parse(&self.host, id as u16, base);
+        let base_port = template.machine.base_port();
+        let new_server_with_id = |id: u64| Machine::parse(&self.host, id as u16, base_port);
 
-        // A replacement is still due while the old server is a voter or is joining.
-        let old_is_due = old.is_some_and(|old| {
+        // The old server has yet to be removed while it is a voter or is joining.
+        let is_removal_pending = old.is_some_and(|old| {
             matches!(membership(status, old), Some(Membership::Voter | Membership::Joining))
         });
-        if old_is_due {
+        if is_removal_pending {
             Client::check_replacement(status, old).map_err(|it| it.to_string())?;
         }
 
         // Resume an interrupted run if it has left a directory for this host.
-        let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
-        let is_of_earlier_run = |it: &&Template| {
-            let id = it.machine.id;
-            // An earlier run is complete once its server is in the clients' endpoints. That server
-            // may have died or left since.
-            let is_over = is_among(&it.machine, &announced)
-                && !status.members.iter().any(|member| member.id == id.0 && member.connected);
-            let is_founder = jangada_text::list(&it.founders()).any(|it| it.parse() == Ok(id.0));
-            !is_founder
-                && !is_over
-                && Some(id.0) != old
-                && self.id.is_none_or(|wanted| wanted == id)
-                && numbered(id.0).as_ref() == Ok(&it.machine)
+        let endpoints = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
+        let is_of_earlier_run = |folder: &&Template| {
+            let id = folder.machine.id;
+
+            // A run adds its server to the clients' endpoints only after that server has become a
+            // voter. If such a server is not connected, it has died or left since, and the operator
+            // wants a new server on the same host.
+            let is_connected =
+                status.members.iter().any(|member| member.id == id.0 && member.connected);
+            let was_added_but_is_gone = is_among(&folder.machine, &endpoints) && !is_connected;
+
+            let is_founder =
+                jangada_text::list(&folder.founders()).any(|it| it.parse() == Ok(id.0));
+            let is_being_replaced = Some(id.0) == old;
+            if is_founder || was_added_but_is_gone || is_being_replaced {
+                return false;
+            }
+
+            // The directory must be the one that these arguments would produce.
+            self.id.is_none_or(|wanted| wanted == id)
+                && new_server_with_id(id.0).as_ref() == Ok(&folder.machine)
         };
-        let earlier = folders.iter().rfind(is_of_earlier_run).map(|it| it.machine.id.0);
+        let earlier_id = folders.iter().rfind(is_of_earlier_run).map(|it| it.machine.id.0);
         let is_used = |id: &u64| {
             membership(status, *id).is_some()
                 || dir.join(id.to_string()).exists()
                 || retired(dir, *id).exists()
         };
-        if let Some(id) = earlier {
-            // A replacement can be resumed in two states: the new server is not a member yet and
-            // the old one is still due, or the new server is a member and the old one is no longer
-            // due.
+        if let Some(id) = earlier_id {
+            // One membership change adds the new server and removes the old one. So an interrupted
+            // replacement has done either both or neither.
             let is_member = membership(status, id).is_some();
-            if old.is_none_or(|old| is_member != old_is_due && is_used(&old)) {
-                return numbered(id);
+            let has_done_both = is_member && !is_removal_pending;
+            let has_done_neither = !is_member && is_removal_pending;
+            let can_resume = match old {
+                Some(old) => (has_done_both || has_done_neither) && is_used(&old),
+                None => true,
+            };
+            if can_resume {
+                return new_server_with_id(id);
             }
         }
         if let Some(old) = old
-            && !old_is_due
+            && !is_removal_pending
         {
             return Err(format!(
                 "S{old} is not a voter, so it cannot be replaced; see `jangada member list`"
@@ -220,7 +233,7 @@ impl Arguments {
 
         // Otherwise choose an ID that no server has had. The default follows the highest used ID.
         let next = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
-        let new = numbered(self.id.map_or(next, |id| id.0))?;
+        let new = new_server_with_id(self.id.map_or(next, |id| id.0))?;
         if is_used(&new.id.0) || new.id.0 > ServerId::MAX_NUMBER {
             return Err(format!(
                 "the server ID {} is not free, or is too large: use --id to choose an ID that no \
@@ -229,7 +242,7 @@ impl Arguments {
             ));
         }
 
-        self.check_place(&new, status, old)?;
+        self.check_host(&new, status, old)?;
         let peers =
             status.members.iter().filter_map(|it| Some(format!("{}={}", it.id, it.peer.as_ref()?)));
         template.write_sibling(dir, &new, joined(peers, ","))?;
@@ -238,9 +251,9 @@ impl Arguments {
 
     /// Refuses a host that cannot be resolved or reached, or that already has a server. An explicit
     /// port means that the operator intends to share the host.
-    fn check_place(&self, new: &Machine, status: &Status, old: Option<u64>) -> Result {
+    fn check_host(&self, new: &Machine, status: &Status, old: Option<u64>) -> Result {
         let host = &new.host;
-        let has_port = self.host.ends_with(&format!(":{}", new.http));
+        let has_explicit_port = self.host.ends_with(&format!(":{}", new.http));
         (host.as_str(), 0).to_socket_addrs().map_err(|error| {
             format!("cannot resolve the host `{host}`: {error}; check its spelling and DNS")
         })?;
@@ -249,21 +262,27 @@ impl Arguments {
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
         };
         let mut peers = status.members.iter().filter_map(|it| it.peer.as_deref());
-        if is_loopback(host) && !peers.any(|peer| is_loopback(host_of(peer))) {
+        let has_loopback_member = peers.any(|peer| is_loopback(host_of(peer)));
+        if is_loopback(host) && !has_loopback_member {
             return Err(format!(
                 "the other servers cannot reach the loopback address `{host}`: use the name or \
                  address by which they reach the new host"
             ));
         }
 
-        // A server that is being replaced may share its host with the new one, and its addresses
-        // too once it is disconnected.
-        for member in status.members.iter().filter(|it| Some(it.id) != old || it.connected) {
-            let mut addresses = member.http.iter().chain(&member.peer);
-            let may_share = has_port || Some(member.id) == old;
-            if addresses
-                .any(|it| new.addresses().contains(it) || (!may_share && host_of(it) == host))
-            {
+        // The new server may use the host of the server that it replaces. Once that server is
+        // disconnected, the new one may even use the same ports.
+        for member in &status.members {
+            let is_being_replaced = Some(member.id) == old;
+            if is_being_replaced && !member.connected {
+                continue;
+            }
+
+            let may_share_host = has_explicit_port || is_being_replaced;
+            let has_conflict = member.http.iter().chain(&member.peer).any(|address| {
+                new.addresses().contains(address) || (!may_share_host && host_of(address) == host)
+            });
+            if has_conflict {
                 return Err(format!(
                     "S{} is on {host} already: choose another host or port, or replace that server",
                     member.id
@@ -277,7 +296,7 @@ impl Arguments {
     /// waiting.
     async fn wait_for_vote(&self, client: &Client, new: &Machine, old: Option<u64>) -> Result {
         let began = Instant::now();
-        let mut said = String::new();
+        let mut last_reason = String::new();
         loop {
             let reason = match client.admit(new.id.0, old).await {
                 Ok(None) => return Ok(()),
@@ -295,24 +314,58 @@ impl Arguments {
                     new.folder()
                 ));
             }
-            if reason != said {
+            if reason != last_reason {
                 say(format_args!("waiting: {reason}"));
-                said = reason;
+                last_reason = reason;
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Returns a client that is configured from the files in `dir`. If they list only one endpoint, the
-/// client also gets that of the `newest` server, which may become the only member.
+/// Checks that a server can be added, and returns the cluster's status.
+async fn check_cluster(client: &Client) -> Result<Status> {
+    let status = client.status().await.map_err(|it| it.to_string())?;
+    if status.leader.is_none() {
+        return Err(
+            "the cluster has no leader, so its members cannot change: see `jangada doctor`"
+                .to_owned(),
+        );
+    }
+
+    // This request fails if the servers are too old for the command.
+    client.checkup().await.map_err(|it| it.to_string())?;
+
+    // Listing the tokens needs the role `admin`, and so does the membership change.
+    if let Err(error) = client.tokens().await
+        && error.code() == "forbidden"
+    {
+        return Err(error.to_string());
+    }
+    Ok(status)
+}
+
+/// Renames the directory of a former member to `N.replaced`, and tells the operator.
+fn retire_directory(dir: &Path, machine: &Machine) -> Result {
+    let from = dir.join(machine.folder());
+    let to = retired(dir, machine.id.0);
+    fs::rename(&from, &to).map_err(at(dir))?;
+    let [from, to] = [&from, &to].map(|it| quote_path(it));
+    say(format_args!("moved {from} to {to}; a server that still runs from the old path will exit"));
+    Ok(())
+}
+
+/// Returns a client that is configured from the files in `dir`.
+///
+/// If the files list only one endpoint, the client also gets the endpoint of the `newest` server.
+/// When a cluster's only server is replaced, the listed endpoint stops being a member.
 pub(in crate::cli) fn client_of(
     dir: &Path,
     token_file: Option<&Path>,
     newest: Option<&Machine>,
 ) -> Result<Client> {
     let existing = |name| Some(dir.join(CLIENT).join(name)).filter(|path| path.is_file());
-    let endpoints = existing(ENDPOINTS).ok_or_else(|| {
+    let endpoints_file = existing(ENDPOINTS).ok_or_else(|| {
         format!(
             "{} was not written by `jangada cluster create`: pass that command's directory with \
              --dir. {BY_HAND}",
@@ -320,7 +373,7 @@ pub(in crate::cli) fn client_of(
         )
     })?;
 
-    let mut urls = read_urls(&endpoints)?;
+    let mut urls = read_urls(&endpoints_file)?;
     if urls.len() == 1
         && let Some(newest) = newest
     {
@@ -333,9 +386,8 @@ pub(in crate::cli) fn client_of(
         .map(|url| url.parse().map_err(|why| format!("{why}")))
         .collect::<Result<_>>()?;
 
-    let token =
-        read_token(token_file.map(Path::to_owned).or_else(|| existing("admin.token")).as_deref())
-            .map_err(|it| it.to_string())?;
+    let token_file = token_file.map(Path::to_owned).or_else(|| existing("admin.token"));
+    let token = read_token(token_file.as_deref()).map_err(|it| it.to_string())?;
     Client::new(Options { endpoints, authority: existing(CA), token, ..Options::default() })
         .map_err(|it| it.to_string())
 }
@@ -344,7 +396,7 @@ fn membership(status: &Status, id: u64) -> Option<Membership> {
     status.members.iter().find(|member| member.id == id).map(|member| member.membership)
 }
 
-/// Whether one of the `urls` is the server's HTTP address.
+/// Returns whether one of the `urls` is the server's HTTP address.
 fn is_among(machine: &Machine, urls: &[String]) -> bool {
     urls.iter().any(|url| url.ends_with(&format!("//{}", machine.addresses()[0])))
 }
@@ -365,6 +417,8 @@ pub(super) fn update_endpoints(dir: &Path, new: &Machine, former: &[&Machine]) -
         let scheme = scheme_of(&urls);
         let url_of =
             |machine: &Machine| format!("{scheme}://{}", machine.address(&machine.host, offset));
+
+        // Also remove the new server's URL first, so that a repeated run does not list it twice.
         urls.retain(|url| former.iter().chain([&new]).all(|machine| *url != url_of(machine)));
         urls.push(url_of(new));
         replace(&path, &(urls.join(",") + "\n"))?;

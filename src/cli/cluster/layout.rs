@@ -13,7 +13,7 @@ use super::{Result, at};
 pub(super) const ARCHIVE_KEY: &str = "archive-key";
 
 /// The directory in which `cluster create` keeps the archive's URL, key and credentials. It is
-/// separate from `CLIENT`, because no client may be able to delete the archive.
+/// separate from `CLIENT`, because clients must not get credentials that can delete the archive.
 pub(super) const ARCHIVE_FOLDER: &str = "archive";
 
 /// The file with the secret that the servers share for S3.
@@ -36,16 +36,22 @@ pub(super) const ENDPOINTS: &str = "endpoints";
 /// The file with the servers' S3 URLs, separated by commas.
 pub(super) const S3_ENDPOINTS: &str = "s3-endpoints";
 
+/// The file with the CA's certificate.
 pub(super) const CA: &str = "ca.pem";
 
+/// The file that lists the tokens that the servers accept.
 pub(super) const TOKENS: &str = "tokens";
 
 /// Durably moves all entries of the temporary directory `draft` into `dir`. Fails without moving
 /// anything if one of the names is taken.
 pub(super) fn publish(draft: &Path, dir: &Path) -> Result {
-    let names = fs::read_dir(draft).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
-    let mut names: Vec<_> = names.map_err(at(draft))?;
+    let mut names = Vec::new();
+    for entry in fs::read_dir(draft).map_err(at(draft))? {
+        names.push(entry.map_err(at(draft))?.file_name());
+    }
     names.sort();
+
+    // Unlike `exists`, `symlink_metadata` also finds a dangling symbolic link.
     if let Some(taken) =
         names.iter().map(|it| dir.join(it)).find(|it| it.symlink_metadata().is_ok())
     {
@@ -54,14 +60,18 @@ pub(super) fn publish(draft: &Path, dir: &Path) -> Result {
             "{taken} exists, and is never overwritten: move it away, or write to another directory"
         ));
     }
-    let moved = names.iter().try_for_each(|name| {
-        File::open(draft.join(name))?.sync_all()?;
-        fs::rename(draft.join(name), dir.join(name))
-    });
-    moved.and_then(|()| File::open(dir)?.sync_all()).map_err(at(dir))
+
+    let move_all = || -> io::Result<()> {
+        for name in &names {
+            File::open(draft.join(name))?.sync_all()?;
+            fs::rename(draft.join(name), dir.join(name))?;
+        }
+        File::open(dir)?.sync_all()
+    };
+    move_all().map_err(at(dir))
 }
 
-/// Durably writes a file.
+/// Writes and fsyncs the file `name` in `folder`. Creates that directory if necessary.
 pub(super) fn write(folder: &Path, name: &str, text: &str) -> Result {
     let path = folder.join(name);
     let write = || -> io::Result<()> {

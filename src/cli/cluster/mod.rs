@@ -31,6 +31,7 @@ use super::variables::{exports, quote};
 use super::{Outcome, failed, print_result};
 
 const DEFAULT_DIR: &str = "cluster";
+/// The default base port. A server's HTTP port is the base port plus its ID.
 const DEFAULT_PORT: u16 = 3000;
 /// The offset from a server's HTTP port to its native port.
 const PEER_PORT_OFFSET: u16 = 1000;
@@ -48,7 +49,9 @@ pub(crate) struct Arguments {
     #[arg(long, global = true, default_value = DEFAULT_DIR, value_parser = directory())]
     dir: PathBuf,
     /// The number of servers in a new local cluster, up to 9 [default: 5]
-    // Under the name `servers`, clap would take it for the option of the prompt.
+    // The field is not named `servers`, because clap identifies an option by its field name. It
+    // would confuse this option with the top-level `--servers`, which sizes the interactive
+    // console's cluster.
     #[arg(long = "servers", global = true, help_heading = NEW, value_name = "N")]
     #[arg(value_parser = value_parser!(u16).range(1..=9))]
     count: Option<u16>,
@@ -129,6 +132,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 }
 
 impl Arguments {
+    /// Sets up the archive if that was requested, and runs the subcommand.
     fn run(&self) -> Result {
         let dir = absolute(&self.dir).map_err(at(&self.dir))?;
         if dir.to_str().is_none() {
@@ -143,7 +147,8 @@ impl Arguments {
             Shape { servers: self.count, port: self.port, insecure: self.insecure, s3: self.s3 };
         let open = || Folder::open(&dir, shape);
 
-        // Set up the archive first, because servers read their settings when they start.
+        // Set up the archive first, because servers read their settings when they start. A second
+        // `up` must fail before it changes the settings of the running cluster.
         if matches!(self.verb, Verb::Up) && self.archiving.archive.is_some() {
             processes::ensure_not_up(&dir)?;
         }
@@ -173,10 +178,11 @@ impl Arguments {
                 processes::start(&folder, folder.server(&server.number)?, &self.program()?)
             }
             Verb::Env => match create::client_variables(&dir)? {
+                // The directory was written by `cluster create`.
                 Some(variables) => print_exports(&variables),
                 None => {
-                    // Print the endpoints first: getting the S3 key may fail, and the commands that
-                    // fix that failure need the endpoints.
+                    // This is a local cluster. Print the endpoints first: getting the S3 key may
+                    // fail, and the commands that fix that failure need the endpoints.
                     let folder = open()?;
                     print_exports(&[("JANGADA_ENDPOINTS", folder.endpoints()?)])?;
                     print_exports(&archive::variables(&folder))?;
@@ -217,7 +223,8 @@ impl Arguments {
     }
 }
 
-/// Prints variables for a shell, byte for byte.
+/// Prints a shell's `export` line for each variable. The bytes are written unaltered, because the
+/// shell evaluates them.
 fn print_exports(variables: &[(&str, String)]) -> Result {
     let lines = exports(variables);
     print_result(lines.as_bytes())
@@ -226,13 +233,15 @@ fn print_exports(variables: &[(&str, String)]) -> Result {
 
 /// Returns the shell word that runs this program from any working directory.
 fn own_name() -> String {
-    let called = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "jangada".into()));
-    match called.components().count() {
-        1 => quote_path(&called),
-        _ => quote_path(&absolute(&called).unwrap_or(called)),
+    let invoked_as = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "jangada".into()));
+    match invoked_as.components().count() {
+        // The shell has found a bare name in `PATH`, which works in any directory.
+        1 => quote_path(&invoked_as),
+        _ => quote_path(&absolute(&invoked_as).unwrap_or(invoked_as)),
     }
 }
 
+/// Quotes a path for a shell, if necessary.
 pub(super) fn quote_path(path: &Path) -> String {
     quote(&path.to_string_lossy()).into_owned()
 }

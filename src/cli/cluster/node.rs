@@ -16,7 +16,7 @@ use super::{Result, say};
 /// How often to check whether the server has failed.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How many role changes may queue up while the terminal is blocked. Further ones are dropped.
-const MAX_WAITING: usize = 1024;
+const MAX_QUEUED_CHANGES: usize = 1024;
 
 /// Bootstraps the cluster unless another terminal has done so, and runs one of its servers.
 pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Result {
@@ -30,8 +30,8 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
 
     // Role changes reach the loop below through a channel, so printing never blocks the server.
     let mut narrator = Narrator { id: config.settings.id, last: None };
-    let (changed, mut changes) = mpsc::channel(MAX_WAITING);
-    let on_role = move |role, term, leader| _ = changed.try_send((role, term, leader));
+    let (change_sender, mut changes) = mpsc::channel(MAX_QUEUED_CHANGES);
+    let on_role = move |role, term, leader| _ = change_sender.try_send((role, term, leader));
 
     jangada::client::run(async {
         let catch = |kind| signal(kind).map_err(|error| format!("cannot handle signals: {error}"));
@@ -49,10 +49,12 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
                     }
                 }
                 // Ctrl+C simulates a crash: leadership is not transferred, and nothing is flushed.
+                // 130 is the conventional exit code after SIGINT.
                 _ = interrupt.recv() => std::process::exit(130),
                 _ = terminate.recv() => break,
                 () = tokio::time::sleep(POLL_INTERVAL) => {
-                    if server.handle().observe().await.is_none() {
+                    let has_ended = server.handle().observe().await.is_none();
+                    if has_ended {
                         break;
                     }
                 }
@@ -65,24 +67,30 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
 /// Turns a server's role changes into lines of text, and suppresses repeated lines.
 struct Narrator {
     id: ServerId,
+    /// The last line, and the role that it reported.
     last: Option<(RoleKind, String)>,
 }
 
 impl Narrator {
+    /// Returns the line to print for a role change, or `None` if there is nothing new to say.
     fn line(&mut self, role: RoleKind, term: Term, leader: Option<ServerId>) -> Option<String> {
-        let has_led = matches!(self.last, Some((RoleKind::Leader, _)));
+        let was_leader = matches!(self.last, Some((RoleKind::Leader, _)));
         let what = match (role, leader) {
             (RoleKind::Leader, _) => format!("leads in term {}", term.0),
-            // Without a majority, a server asks for votes twice a second, always for the same term.
+            // A pre-candidate has not raised its term yet. Without a majority, it asks for votes
+            // twice a second, always for the same term, so this line would repeat unless it is
+            // suppressed.
             (RoleKind::PreCandidate, _) => format!("campaigns for term {}", term.0 + 1),
             (RoleKind::Candidate, _) => format!("campaigns for term {}", term.0),
             (RoleKind::Follower, Some(leader)) => format!("follows {leader} in term {}", term.0),
-            (RoleKind::Follower, None) if has_led => "no longer leads".to_owned(),
+            (RoleKind::Follower, None) if was_leader => "no longer leads".to_owned(),
             (RoleKind::Follower, None) => return None,
         };
+
         let line = format!("{} {what}", self.id);
-        let before = self.last.replace((role, line.clone()));
-        before.is_none_or(|(_, before)| before != line).then_some(line)
+        let previous = self.last.replace((role, line.clone()));
+        let is_repeated = previous.is_some_and(|(_, previous_line)| previous_line == line);
+        if is_repeated { None } else { Some(line) }
     }
 }
 

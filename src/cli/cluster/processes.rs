@@ -2,6 +2,10 @@
 //!
 //! A server counts as running if any process holds the lock on its data directory. Unlike a PID
 //! file, that lock disappears after `kill -9` or a power failure.
+//!
+//! `jangada cluster up` keeps a lock on the file `up` in the cluster's directory, so that only one
+//! such command runs at a time. `jangada cluster down` stops the servers and deletes that file,
+//! which tells the waiting `up` command to exit.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -57,31 +61,37 @@ impl<'a> Process<'a> {
         self.own_pid().or_else(|| DataDir::holder(&self.server.data()))
     }
 
-    /// The file with the process ID. It is written for people and their scripts; nothing here reads
-    /// it.
+    /// Returns the path of the file with the process ID. It is written for people and their
+    /// scripts; nothing here reads it.
     fn pid_file(&self) -> PathBuf {
         self.server.path().join("pid")
     }
 
+    /// Spawns the server's process, unless the server is already running.
     fn start(&mut self, folder: &Folder, program: &Path) -> Result {
         if let Some(pid) = self.pid() {
             say(format_args!("{} is already running (pid {pid})", self.server.id()));
             return Ok(());
         }
+
         self.log_start = self.server.log().metadata().map_or(0, |log| log.len());
         let mut command = self.server.serve(program).map_err(at(self.server.path()))?;
         for (name, value) in folder.flags(self.server) {
             command.arg(format!("--{name}={value}"));
         }
-        // In its own process group, the server does not get the terminal's Ctrl+C.
+
+        // Give the server its own process group, so that it does not get the terminal's Ctrl+C.
         let child = ChildProcess::spawn(command.process_group(0)).map_err(at(program))?;
-        // The server outlives `jangada cluster start`.
+        // Detach the child, because the server must keep running after `jangada cluster start`
+        // exits.
         let child = self.child.insert(child.detached());
         let pid = child.id();
         let path = self.pid_file();
         fs::write(&path, format!("{pid}\n")).map_err(at(&path))
     }
 
+    /// Waits until the server has printed that it is serving, and shows its URLs. Does not wait for
+    /// a server that another command has started. Fails if the process exits or takes too long.
     async fn wait_until_serving(&mut self) -> Result {
         let id = self.server.id();
         let log = self.server.log();
@@ -114,20 +124,25 @@ impl<'a> Process<'a> {
 /// them.
 pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> Result {
     let folder = Folder::open_or_bootstrap(dir, shape, program)?;
-    let claim = claim(&dir.join(UP))?;
-    let is_claimed = || claim.metadata().is_ok_and(|file| file.nlink() > 0);
-    let mut all: Vec<_> = folder.servers.iter().map(Process::new).collect();
+    let up_file = lock_up_file(&dir.join(UP))?;
+    // An open file has no links once it has been deleted.
+    let up_file_exists = || up_file.metadata().is_ok_and(|file| file.nlink() > 0);
+    let mut processes: Vec<_> = folder.servers.iter().map(Process::new).collect();
 
     client::run(async {
-        let ended = end_signal().map_err(|error| format!("cannot handle signals: {error}"))?;
+        let signal_received =
+            end_signal().map_err(|error| format!("cannot handle signals: {error}"))?;
         let run = async {
-            all.iter_mut().try_for_each(|process| process.start(&folder, program))?;
-            for process in &mut all {
+            for process in &mut processes {
+                process.start(&folder, program)?;
+            }
+            for process in &mut processes {
                 process.wait_until_serving().await?;
             }
 
-            // Create the S3 key now, so that `env` has it even while servers are down. If that
-            // fails, the servers must still run: the fix may be to raise their feature level.
+            // Create the S3 access key now, so that `cluster env` can print it even while servers
+            // are down. Keep the servers running if that fails, because the user may have to raise
+            // their feature level to fix the failure.
             if let Err(why) = s3::variables(&folder).await {
                 print_error(&why);
             }
@@ -138,10 +153,10 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             say(format_args!("up; Ctrl+C ends it. In another terminal:{next_steps}"));
 
             // Wait until the file `up` is deleted.
-            while is_claimed() {
+            while up_file_exists() {
                 // This collects the exit status of servers that have ended, which would otherwise
                 // stay as zombies.
-                for process in &mut all {
+                for process in &mut processes {
                     _ = process.own_pid();
                 }
                 sleep(IDLE_INTERVAL).await;
@@ -151,17 +166,19 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
 
         let outcome = tokio::select! {
             outcome = run => outcome,
-            () = ended => {
+            () = signal_received => {
                 say("\nstopping all servers");
                 Ok(())
             }
         };
 
-        if is_claimed() {
-            stop(&folder, &mut all).await;
+        if up_file_exists() {
+            stop(&folder, &mut processes).await;
         } else {
-            // The folder may be gone, or belong to the next `up` already.
-            end(&mut all, Process::own_pid).await;
+            // The cluster's directory may have been deleted, or another `up` may be using it
+            // already. So touch no files, and stop only the processes that this command has
+            // started.
+            terminate_all(&mut processes, Process::own_pid).await;
         }
         outcome
     })
@@ -186,22 +203,24 @@ async fn missing_data(folder: &Folder) -> Option<String> {
 
 /// Locks the file `up`, and writes this process's ID into it. Fails if another process already runs
 /// the cluster.
-fn claim(path: &Path) -> Result<File> {
+fn lock_up_file(path: &Path) -> Result<File> {
     loop {
         let opened = OpenOptions::new().read(true).append(true).create(true).open(path);
         let mut file = opened.map_err(at(path))?;
         let locked = file.try_lock();
-        let owner = io::read_to_string((&file).take(16)).unwrap_or_default();
+        // 16 bytes are enough for any process ID.
+        let owner_pid = io::read_to_string((&file).take(16)).unwrap_or_default();
         match locked {
             Err(TryLockError::Error(error)) => return Err(at(path)(error)),
             // The previous `up` has removed the file since it was opened, so try again.
             Ok(()) if file.metadata().map_err(at(path))?.nlink() == 0 => {}
-            Ok(()) if !is_script(owner.trim()) => {
+            Ok(()) if !is_old_script(owner_pid.trim()) => {
                 let written =
                     file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
                 return written.map(|()| file).map_err(at(path));
             }
-            _ => return Err(format!("the cluster is already up, in process {}", owner.trim())),
+            // Another process holds the lock, or the old script runs the cluster without a lock.
+            _ => return Err(format!("the cluster is already up, in process {}", owner_pid.trim())),
         }
     }
 }
@@ -209,18 +228,20 @@ fn claim(path: &Path) -> Result<File> {
 /// Fails if another `up` runs the cluster in this folder.
 pub(super) fn ensure_not_up(dir: &Path) -> Result {
     let path = dir.join(UP);
-    if path.exists() { claim(&path).map(drop) } else { Ok(()) }
+    if path.exists() { lock_up_file(&path).map(drop) } else { Ok(()) }
 }
 
-/// Whether `pid` is an old version of `scripts/cluster`, which ran the cluster without locking the
-/// file `up`.
-fn is_script(pid: &str) -> bool {
-    let line =
-        pid.parse::<u32>().ok().and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
-    // After a reboot, the PID may be that of this very process. The current script passes
+/// Returns whether the process `pid` runs an old version of `scripts/cluster`, which ran the
+/// cluster without locking the file `up`.
+fn is_old_script(pid: &str) -> bool {
+    let Ok(pid) = pid.parse::<u32>() else { return false };
+    let Ok(command_line) = fs::read(format!("/proc/{pid}/cmdline")) else { return false };
+    let command_line = String::from_utf8_lossy(&command_line);
+
+    // A NUL byte ends each argument. After a reboot, the recorded PID may belong to this very
+    // process, whose command line can also mention the script. Only the current script passes
     // `--script`, which tells the two apart.
-    let line = String::from_utf8_lossy(line.as_deref().unwrap_or_default());
-    line.contains("scripts/cluster\0") && !line.contains("\0--script\0")
+    command_line.contains("scripts/cluster\0") && !command_line.contains("\0--script\0")
 }
 
 /// Installs handlers for the signals that end `up`. The returned future completes at the first such
@@ -228,6 +249,7 @@ fn is_script(pid: &str) -> bool {
 fn end_signal() -> io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+    // `nohup` starts a program with SIGHUP ignored. In that case, a hang-up must not end `up`.
     let under_nohup = ignore_hang_up();
     let mut hang_up = signal(SignalKind::hangup())?;
     Ok(async move {
@@ -246,46 +268,55 @@ fn ignore_hang_up() -> bool {
     unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) == libc::SIG_IGN }
 }
 
+/// Runs `jangada cluster down`, which stops all servers.
 pub(super) fn down(folder: &Folder) {
-    let mut all: Vec<_> = folder.servers.iter().map(Process::new).collect();
-    client::run(stop(folder, &mut all));
+    let mut processes: Vec<_> = folder.servers.iter().map(Process::new).collect();
+    client::run(stop(folder, &mut processes));
 }
 
 /// Stops all servers, and then deletes the PID files and the file `up`, which makes the command
 /// `up` exit.
-async fn stop(folder: &Folder, all: &mut [Process<'_>]) {
-    end(all, Process::pid).await;
-    for path in all.iter().map(Process::pid_file).chain([folder.path().join(UP)]) {
+async fn stop(folder: &Folder, processes: &mut [Process<'_>]) {
+    terminate_all(processes, Process::pid).await;
+    for path in processes.iter().map(Process::pid_file).chain([folder.path().join(UP)]) {
         // The file may not exist.
         let _ = fs::remove_file(path);
     }
 }
 
-/// Sends SIGTERM to the processes that `find` returns, and SIGKILL to those that take too long to
-/// exit.
-async fn end<'a>(all: &mut [Process<'a>], find: impl Fn(&mut Process<'a>) -> Option<u32>) {
-    // A signal fails if the process has just ended by itself.
-    for pid in all.iter_mut().filter_map(&find) {
+/// Sends SIGTERM to the `processes`, and SIGKILL to those that take too long to exit. `pid_of`
+/// returns the PID to signal, or `None` if there is nothing left to stop.
+async fn terminate_all<'a>(
+    processes: &mut [Process<'a>],
+    pid_of: impl Fn(&mut Process<'a>) -> Option<u32>,
+) {
+    // Ignore errors, because sending a signal fails if the process has just ended by itself.
+    for pid in processes.iter_mut().filter_map(&pid_of) {
         _ = send(pid, Signal::TERM);
     }
+
     let deadline = Instant::now() + STOP_TIMEOUT;
-    for process in all {
-        if let Some(pid) = wait_for_end(deadline, || find(process)).await {
+    for process in processes {
+        if let Some(pid) = wait_for_end(deadline, || pid_of(process)).await {
             print_error(&format!(
                 "{} did not stop in time after SIGTERM; killing it",
                 process.server.id()
             ));
             if send(pid, Signal::KILL).is_ok() {
-                wait_for_end(Instant::now() + STOP_TIMEOUT, || find(process)).await;
+                wait_for_end(Instant::now() + STOP_TIMEOUT, || pid_of(process)).await;
             }
         }
     }
 }
 
-/// Waits until no process is found. Returns the one that is left at the deadline.
-async fn wait_for_end(deadline: Instant, mut find: impl FnMut() -> Option<u32>) -> Option<u32> {
+/// Polls `running_pid` until it returns `None`, which means that the process has ended. Returns the
+/// PID if the process still runs at the deadline.
+async fn wait_for_end(
+    deadline: Instant,
+    mut running_pid: impl FnMut() -> Option<u32>,
+) -> Option<u32> {
     loop {
-        let pid = find()?;
+        let pid = running_pid()?;
         if Instant::now() >= deadline {
             return Some(pid);
         }
@@ -298,6 +329,7 @@ fn send(pid: u32, signal: Signal) -> io::Result<()> {
     Ok(kill_process(pid, signal)?)
 }
 
+/// Kills a server with SIGKILL, and waits until its process has ended.
 pub(super) fn kill(server: &ServerFolder) -> Result {
     let id = server.id();
     let mut process = Process::new(server);
@@ -305,8 +337,10 @@ pub(super) fn kill(server: &ServerFolder) -> Result {
         .pid()
         .ok_or_else(|| format!("{id} is not running; see `jangada cluster status`"))?;
     send(pid, Signal::KILL).map_err(|error| format!("cannot kill {id} (pid {pid}): {error}"))?;
-    let same = || process.pid().filter(|found| *found == pid);
-    if client::run(wait_for_end(Instant::now() + STOP_TIMEOUT, same)).is_some() {
+
+    // Wait only for the killed process, in case somebody restarts the server at once.
+    let killed_pid = || process.pid().filter(|found| *found == pid);
+    if client::run(wait_for_end(Instant::now() + STOP_TIMEOUT, killed_pid)).is_some() {
         return Err(format!(
             "{id} (pid {pid}) is still running after SIGKILL; check whether its disk is hanging"
         ));
@@ -315,15 +349,17 @@ pub(super) fn kill(server: &ServerFolder) -> Result {
     Ok(())
 }
 
+/// Starts one server in the background, and waits until it is serving.
 pub(super) fn start(folder: &Folder, server: &ServerFolder, program: &Path) -> Result {
     let mut process = Process::new(server);
     process.start(folder, program)?;
     client::run(process.wait_until_serving())
 }
 
+/// Prints one line for each server, with its PID and its Raft state.
 pub(super) fn status(folder: &Folder) {
     client::run(async {
-        // All servers are asked at once, so that the timeouts of those that hang do not add up.
+        // Ask all servers at once, so that the timeouts of unresponsive servers do not add up.
         let ask = |server: &ServerFolder| tokio::task::spawn_local(status_line(server.clone()));
         let lines: Vec<_> = folder.servers.iter().map(ask).collect();
         for line in lines {
@@ -341,6 +377,7 @@ async fn status_line(server: ServerFolder) -> String {
     }
 }
 
+/// Asks a server for its Raft state over HTTP, and formats the response.
 async fn state(server: &ServerFolder) -> std::result::Result<String, Box<dyn std::error::Error>> {
     let endpoints = vec![url(server)?.parse()?];
     let client = Client::new(Options { endpoints, timeout: STATUS_TIMEOUT, ..Options::default() })?;

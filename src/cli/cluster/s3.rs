@@ -16,6 +16,7 @@ use crate::cli::variables;
 
 /// The file with the first access key, as JSON.
 const KEY: &str = "s3-key.json";
+/// The name of that access key in the cluster.
 const KEY_NAME: &str = "cluster-env";
 /// How long to wait for servers that have just been started.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,8 +43,9 @@ pub(super) async fn variables(folder: &Folder) -> Result<Vec<(&'static str, Stri
     let urls = folder.servers.iter().filter_map(|server| url_of(server).transpose());
     let mut variables = addresses(&urls.collect::<Result<Vec<_>>>()?);
     if !variables.is_empty() {
-        // Insert the key after `AWS_ENDPOINT_URL`.
-        variables.splice(1..1, variables::s3_key_variables(&first_key(folder).await?));
+        // Insert the key's variables after `AWS_ENDPOINT_URL`.
+        let key = first_key(folder).await?;
+        variables.splice(1..1, variables::s3_key_variables(&key));
     }
     Ok(variables)
 }
@@ -51,7 +53,7 @@ pub(super) async fn variables(folder: &Folder) -> Result<Vec<(&'static str, Stri
 /// Returns the saved access key, or creates and saves one.
 async fn first_key(folder: &Folder) -> Result<AccessKey> {
     let path = folder.path().join(KEY);
-    let _alone = lock(folder.path())?;
+    let _setup_lock = lock(folder.path())?;
     if path.exists() {
         let text = fs::read(&path).map_err(at(&path))?;
         let unreadable = |why| {
@@ -68,16 +70,19 @@ async fn first_key(folder: &Folder) -> Result<AccessKey> {
     Ok(key)
 }
 
+/// Creates an access key with all permissions in the running cluster.
 async fn create_key(folder: &Folder) -> std::result::Result<AccessKey, Box<dyn std::error::Error>> {
     let mut endpoints = Vec::new();
     for server in &folder.servers {
         endpoints.push(url(server)?.parse()?);
     }
     let client = Client::new(Options { endpoints, timeout: TIMEOUT, ..Options::default() })?;
+
+    // List the existing keys.
     let deadline = Instant::now() + TIMEOUT;
-    let existing = loop {
+    let existing_keys = loop {
         match client.keys().await {
-            // The servers are being started.
+            // Retry while `cluster up` is running, because it may still be starting the servers.
             Err(Error::Unavailable(_))
                 if folder.path().join(UP).exists() && Instant::now() < deadline =>
             {
@@ -86,11 +91,14 @@ async fn create_key(folder: &Folder) -> std::result::Result<AccessKey, Box<dyn s
             keys => break keys?,
         }
     };
-    // Earlier keys of this name are revoked, because nobody has their secrets any more.
-    for lost in existing.iter().filter(|key| key.name == KEY_NAME) {
-        client.revoke_key(&lost.id).await?;
+
+    // Revoke earlier keys with this name. Their secrets are lost, because the file with the saved
+    // key does not exist.
+    for lost_key in existing_keys.iter().filter(|key| key.name == KEY_NAME) {
+        client.revoke_key(&lost_key.id).await?;
     }
-    let mut wanted = KeyRequest::new(KEY_NAME);
-    wanted.admin.push("*".to_owned());
-    Ok(client.create_key(&wanted).await?)
+
+    let mut request = KeyRequest::new(KEY_NAME);
+    request.admin.push("*".to_owned());
+    Ok(client.create_key(&request).await?)
 }

@@ -2,6 +2,9 @@
 //! one surviving server. The directory contains that server's settings and tokens, a new UUID and a
 //! new CA, so that `cluster add` and `cert renew` continue to work. With `--add`, the command also
 //! brings the cluster back to its size. It can be run again after an interruption.
+//!
+//! The command does not touch the survivor's data. It prints the `jangada salvage` command with
+//! which the operator does that, on the survivor's host.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,6 +44,7 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
+    /// Runs the command. `old` is the old cluster's directory, and `self.new` is the one to write.
     pub(super) async fn run(&self, old: &Path, shape: Shape) -> Result {
         let survivor = self.survivor;
         let folders = Template::all(old)?;
@@ -53,6 +57,7 @@ impl Arguments {
         })?;
         let newcomers = self.newcomers(old, template)?;
 
+        // Write the new cluster's directory, and tell the operator what to do with it.
         let cluster = match self.cluster_of_earlier_run(template) {
             Some(cluster) => cluster,
             None => self.write_directory(old, &folders, template)?,
@@ -63,6 +68,7 @@ impl Arguments {
             return Ok(());
         }
 
+        // Add the new servers one by one, as `cluster add` does.
         self.wait_for_survivor().await?;
         for new in &newcomers {
             grow::Arguments::for_prepared(new, self.wait).run(&self.new, shape, None).await?;
@@ -75,10 +81,10 @@ impl Arguments {
     fn newcomers(&self, old: &Path, survivor: &Template) -> Result<Vec<Machine>> {
         let is_used =
             |id: &u64| old.join(id.to_string()).exists() || grow::retired(old, *id).exists();
-        let first = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
+        let first_unused = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
 
         let mut newcomers = Vec::new();
-        for (id, host) in (first..).zip(&self.add) {
+        for (id, host) in (first_unused..).zip(&self.add) {
             if id > ServerId::MAX_NUMBER {
                 return Err("there are not enough unused server IDs: leave out --add".to_owned());
             }
@@ -89,21 +95,30 @@ impl Arguments {
     }
 
     /// Returns the UUID of the new cluster, if an earlier run has written its directory.
+    /// `old` is the survivor's directory in the old cluster.
     fn cluster_of_earlier_run(&self, old: &Template) -> Option<Uuid> {
         let folders = Template::all(&self.new).ok()?;
         let survivor = folders.iter().find(|it| it.machine == old.machine)?;
-        let cluster =
-            survivor.setting("cluster").filter(|it| Some(*it) != old.setting("cluster"))?;
+        let cluster = survivor.setting("cluster")?;
+        if Some(cluster) == old.setting("cluster") {
+            return None;
+        }
 
+        // This command removes `founders` from the survivor's settings, and writes a client
+        // directory.
         let is_salvaged = survivor.setting("founders").is_none() && self.new.join(CLIENT).is_dir();
         if !is_salvaged {
             return None;
         }
+
+        // The UUID must match `--cluster`, if that is given.
         let cluster: Uuid = cluster.parse().ok()?;
         self.cluster.is_none_or(|wanted| wanted == cluster).then_some(cluster)
     }
 
-    /// Writes the directory with the survivor alone, and returns the new cluster's UUID.
+    /// Writes the new cluster's directory, with the survivor as its only server, and returns the
+    /// new UUID. `folders` are the servers of the old cluster, and `template` is the survivor among
+    /// them.
     fn write_directory(
         &self,
         old: &Path,
@@ -123,8 +138,9 @@ impl Arguments {
         // Assemble the directory as a draft, so that a failure leaves no partial result.
         fs::create_dir_all(new).map_err(at(new))?;
         let draft = tempfile::tempdir_in(new).map_err(at(new))?;
-        let [home, client] = [AUTHORITY, CLIENT].map(|it| draft.path().join(it));
-        copy_folder(&old.join(CLIENT), &client)?;
+        let ca_dir = draft.path().join(AUTHORITY);
+        let client_dir = draft.path().join(CLIENT);
+        copy_folder(&old.join(CLIENT), &client_dir)?;
         if old.join(layout::ARCHIVE_FOLDER).is_dir() {
             copy_folder(
                 &old.join(layout::ARCHIVE_FOLDER),
@@ -134,12 +150,12 @@ impl Arguments {
 
         // The survivor becomes the only endpoint. With TLS, the new cluster gets a new CA but keeps
         // the survivor's tokens.
-        let lost: Vec<_> = folders.iter().map(|it| &it.machine).collect();
-        update_endpoints(draft.path(), &template.machine, &lost)?;
+        let old_servers: Vec<_> = folders.iter().map(|it| &it.machine).collect();
+        update_endpoints(draft.path(), &template.machine, &old_servers)?;
         if template.setting("tls").is_some() {
-            Authority::create(&home, cluster).map_err(|it| it.to_string())?;
-            copy_if_present(&home.join(CA), &client)?;
-            copy_if_present(&old.join(template.machine.folder()).join(TOKENS), &home)?;
+            Authority::create(&ca_dir, cluster).map_err(|it| it.to_string())?;
+            copy_if_present(&ca_dir.join(CA), &client_dir)?;
+            copy_if_present(&old.join(template.machine.folder()).join(TOKENS), &ca_dir)?;
         }
 
         template.write_survivor(draft.path(), cluster)?;
@@ -152,7 +168,8 @@ impl Arguments {
         let folders = Template::all(&self.new)?;
         let survivor = folders.iter().find(|it| it.machine.id == self.survivor);
         let survivor = survivor.expect("invariant: its directory was written");
-        let peers = format!("{}={}", self.survivor.0, survivor.machine.addresses()[1]);
+        let [_, native_address] = survivor.machine.addresses();
+        let peers = format!("{}={native_address}", self.survivor.0);
 
         for new in newcomers {
             if folders.iter().all(|it| it.machine != *new) {
@@ -162,6 +179,7 @@ impl Arguments {
         Ok(())
     }
 
+    /// Returns the commands that the operator must run on the survivor's host and on the new hosts.
     fn instructions(&self, survivor: &Template, cluster: Uuid, newcomers: &[Machine]) -> String {
         let id = self.survivor.0;
         let host = &survivor.machine.host;
@@ -176,6 +194,7 @@ impl Arguments {
              /var/lib/jangada/{id}):"
         )];
         if self.cluster.is_some() {
+            // `--cluster` means that the operator has already run `jangada salvage`.
             lines.push(format!("  mv {data} {aside}"));
             lines.push(format!(
                 "  mv SALVAGED {data}    # SALVAGED is the output of `jangada salvage`"
@@ -195,6 +214,7 @@ impl Arguments {
         lines.join("\n")
     }
 
+    /// Waits until the operator has started the survivor, and the new cluster has a leader.
     async fn wait_for_survivor(&self) -> Result {
         let client = grow::client_of(&self.new, None, None)?;
         let began = Instant::now();
@@ -217,6 +237,7 @@ impl Arguments {
     }
 }
 
+/// Copies the files in `from` to the directory `to`, and skips subdirectories.
 fn copy_folder(from: &Path, to: &Path) -> Result {
     let entries = fs::read_dir(from).map_err(at(from))?;
     for entry in entries {
@@ -225,6 +246,7 @@ fn copy_folder(from: &Path, to: &Path) -> Result {
     Ok(())
 }
 
+/// Copies a text file into `folder` under the same name. Does nothing if there is no such file.
 fn copy_if_present(file: &Path, folder: &Path) -> Result {
     let Some(name) = file.file_name() else { return Ok(()) };
     if !file.is_file() {

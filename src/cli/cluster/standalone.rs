@@ -1,6 +1,10 @@
 //! `jangada cluster create --from` makes a standalone server the first server of a cluster. This
 //! module reads what that server keeps: its data directory, its S3 secret, its tokens and its
 //! settings.
+//!
+//! A standalone server is one that was started with `jangada serve --standalone`. It has no
+//! configuration file from `cluster create`, but records its settings in its data directory at each
+//! start. The new configuration file copies those settings, except for the ones in the lists below.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,10 +18,12 @@ use uuid::Uuid;
 
 use super::{Result, at, joined, quote_path};
 
-/// The settings that are taken over in another form, or that only a standalone server has.
+/// The settings that are not copied as they are, because `cluster create` writes them in its own
+/// form, or because they apply only to a standalone server.
 const CONVERTED: [&str; 8] =
     ["id", "data", "cluster", "standalone", "portable", "s3-secret", "tokens", "s3"];
-/// The settings whose values the new cluster chooses.
+/// The settings for which the new cluster chooses its own values. The operator gets a warning if
+/// the standalone server has set any of them.
 const REPLACED: [&str; 13] = [
     "listen",
     "http",
@@ -49,8 +55,10 @@ pub(super) struct Standalone {
 }
 
 impl Standalone {
-    pub(super) fn read(data: &Path, hosts: usize) -> Result<Self> {
-        if hosts != 1 {
+    /// Reads the standalone server whose data directory is `data`. `host_count` is the number of
+    /// hosts on the command line, which must be 1.
+    pub(super) fn read(data: &Path, host_count: usize) -> Result<Self> {
+        if host_count != 1 {
             return Err(
                 "--from needs only the host of the standalone server: add the other hosts \
                  afterwards with `jangada cluster add`"
@@ -77,8 +85,9 @@ impl Standalone {
                 format!("{file}: {error}. If that file has moved, set `{name}` in {record}")
             })
         };
-        let secret = settings.get("s3-secret").map_or(data.join(STANDALONE_SECRET), PathBuf::from);
-        let s3_secret = read("s3-secret", &secret)?;
+        let secret_file =
+            settings.get("s3-secret").map_or(data.join(STANDALONE_SECRET), PathBuf::from);
+        let s3_secret = read("s3-secret", &secret_file)?;
         let tokens = settings.get("tokens").map(|file| read("tokens", Path::new(file)));
         let tokens = tokens.transpose()?;
 
@@ -86,6 +95,7 @@ impl Standalone {
         Ok(Self { data, cluster: found.identity.cluster, s3_secret, tokens, settings })
     }
 
+    /// Returns whether the server has an S3 port. A standalone server does, unless `s3` is `off`.
     pub(super) fn serves_s3(&self) -> bool {
         !self.settings.get("s3").is_some_and(|it| it.trim().eq_ignore_ascii_case("off"))
     }
@@ -98,42 +108,52 @@ impl Standalone {
     /// clients. An empty result means that the port uses the server's own certificate.
     fn s3_certificate(&self) -> Vec<(&'static str, &str)> {
         let setting = |name| self.settings.get(name).map(String::as_str);
-        match (setting("s3-cert"), setting("https-cert").zip(setting("https-key"))) {
-            (Some(certificate), _) => [("s3-cert", certificate)]
-                .into_iter()
-                .chain(setting("s3-key").map(|key| ("s3-key", key)))
-                .collect(),
-            (None, Some((certificate, key))) => vec![("s3-cert", certificate), ("s3-key", key)],
-            (None, None) if self.is_https() => Vec::new(),
-            (None, None) => vec![("s3-cert", "off")],
+
+        // Keep an explicit setting for the S3 port.
+        if let Some(certificate) = setting("s3-cert") {
+            return match setting("s3-key") {
+                Some(key) => vec![("s3-cert", certificate), ("s3-key", key)],
+                None => vec![("s3-cert", certificate)],
+            };
         }
+
+        // Otherwise the S3 port has had the same TLS as the HTTP port. The cluster replaces the
+        // settings of the HTTP port, so the S3 port needs its own.
+        if let (Some(certificate), Some(key)) = (setting("https-cert"), setting("https-key")) {
+            return vec![("s3-cert", certificate), ("s3-key", key)];
+        }
+        if self.is_https() { Vec::new() } else { vec![("s3-cert", "off")] }
     }
 
-    /// Whether the S3 port uses plain HTTP: it has no certificate of its own, and must not use that
-    /// of the HTTP port.
+    /// Returns whether the S3 port uses plain HTTP. It then keeps doing so in the new cluster, even
+    /// though the HTTP port gets a certificate.
     pub(super) fn serves_plain_s3(&self) -> bool {
         // A certificate comes with a key, so a single setting means `s3-cert = "off"`.
         matches!(self.s3_certificate()[..], [_])
     }
 
-    /// Whether the server has tokens or a certificate.
+    /// Returns whether the server has tokens or a certificate.
     pub(super) fn is_secured(&self) -> bool {
         let has_tls = ["tls", "tls-ca"].iter().any(|name| self.settings.contains_key(name));
         self.tokens.is_some() || has_tls || self.is_https() || !self.serves_plain_s3()
     }
 
-    /// Formats the settings that the server keeps.
+    /// Returns the lines of TOML that carry the server's settings over into its new configuration
+    /// file. If `has_new_archive` is set, the old archive settings are left out.
     pub(super) fn kept_settings(&self, has_new_archive: bool) -> String {
         let is_kept = |name: &&str| {
-            let archive = if has_new_archive { &ARCHIVE[..] } else { &[] };
-            ![&CONVERTED[..], &REPLACED, archive, &["s3-cert", "s3-key"]].concat().contains(name)
+            let is_left_out = CONVERTED.contains(name)
+                || REPLACED.contains(name)
+                || (has_new_archive && ARCHIVE.contains(name))
+                || ["s3-cert", "s3-key"].contains(name);
+            !is_left_out
         };
-        let kept = self.settings.iter().map(|(name, value)| (*name, value.as_str()));
+        let recorded = self.settings.iter().map(|(name, value)| (*name, value.as_str()));
         let data = self.data.to_string_lossy();
         let lines = [("data", &*data)]
             .into_iter()
             .chain(self.s3_certificate())
-            .chain(kept.filter(|(name, _)| is_kept(name)))
+            .chain(recorded.filter(|(name, _)| is_kept(name)))
             .map(|(name, value)| format!("{name} = {}\n", toml_string(value)));
         lines.collect()
     }
@@ -169,6 +189,8 @@ fn read_settings(data: &Path) -> Result<BTreeMap<&'static str, String>> {
             quote_path(&file)
         ));
     }
+
+    // Parse the file as a configuration file, and collect the settings that are set explicitly.
     let layers = Layers::new(&[("standalone", "false".to_owned())].into(), |_| None, Some(&file));
     let layers = layers.map_err(|it| it.to_string())?;
     let given = |name| Some((name, layers.given(name)?.to_owned()));

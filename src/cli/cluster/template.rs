@@ -1,5 +1,10 @@
 //! Reads the server directories written by `jangada cluster create`, and uses one of them as the
 //! template for a new server.
+//!
+//! `cluster add` and `cluster replace` call `write_sibling`, which writes the directory of an
+//! additional server. `cluster salvage` also calls `write_survivor`, which writes the directory of
+//! the same server for a new cluster. Both copy the template's settings and the files that those
+//! name, and issue a certificate.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,6 +30,7 @@ const OUTDATED: [&str; 3] = ["founders", "tls-cert", "tls-key"];
 
 /// The directory and the settings of an existing server.
 pub(super) struct Template {
+    /// The server's ID, host and HTTP port.
     pub(super) machine: Machine,
     folder: PathBuf,
     settings: Layers,
@@ -41,8 +47,10 @@ impl Template {
             .collect()
     }
 
+    /// Reads the configuration `file` of the server with the ID `number`.
     fn read(number: u16, file: &Path) -> Result<Self> {
-        // Without `portable`, paths stay as they are written.
+        // Override `portable`, which would resolve relative paths against the file's location. The
+        // paths must stay relative, because they are copied into the file of another server.
         let settings =
             Layers::new(&[("portable", "false".to_owned())].into(), |_| None, Some(file))
                 .map_err(|it| it.to_string())?;
@@ -60,6 +68,7 @@ impl Template {
         })
     }
 
+    /// Returns the value of a setting, if it is set explicitly.
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
         self.settings.given(name)
     }
@@ -70,20 +79,22 @@ impl Template {
         self.setting("founders").map_or_else(|| self.machine.id.0.to_string(), str::to_owned)
     }
 
-    /// Writes the directory of the `new` server, which joins these `peers`. The directory appears
-    /// completely or not at all.
+    /// Writes the directory of the `new` server, which finds the cluster through `peers`, a list
+    /// such as `1=db1:4001,2=db2:4002`. The directory appears completely or not at all.
     pub(super) fn write_sibling(&self, dir: &Path, new: &Machine, peers: String) -> Result {
         let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
         let folder = draft.path().join(new.folder());
-        let home = dir.join(AUTHORITY);
-        // A server that is not among the founders creates its data directory, and joins.
+        let ca_dir = dir.join(AUTHORITY);
+
+        // The new server needs no data directory. Its ID is not in the setting `founders`, so it
+        // creates that directory at its first start, and joins the cluster.
         let settings = self.settings_for(new, peers);
         write(&folder, &format!("{}.toml", new.id.0), &settings)?;
 
         // The operator's token file and the template's copy must agree.
-        let [master, copy] = [&home, &self.folder].map(|it| it.join(TOKENS));
-        if let (Ok(one), Ok(other)) = (fs::read(&master), fs::read(&copy))
-            && one != other
+        let [master, copy] = [&ca_dir, &self.folder].map(|it| it.join(TOKENS));
+        if let (Ok(master_tokens), Ok(copied_tokens)) = (fs::read(&master), fs::read(&copy))
+            && master_tokens != copied_tokens
         {
             return Err(format!(
                 "the token files {} and {} differ: update both to match the token file that the \
@@ -92,45 +103,53 @@ impl Template {
                 copy.display()
             ));
         }
+
         self.copy_files(&folder, true)?;
-        self.certify(&home, new, &folder).map_err(|it| it.to_string())?;
+        self.certify(&ca_dir, new, &folder).map_err(|it| it.to_string())?;
         publish(draft.path(), dir)
     }
 
     /// Writes this server's directory into `dir`, as the only member of the salvaged `cluster`.
     pub(super) fn write_survivor(&self, dir: &Path, cluster: Uuid) -> Result {
-        let own = &self.machine;
-        let folder = dir.join(self.machine.folder());
-        let peers = format!("{}={}", own.id.0, own.addresses()[1]);
-        let changed = [("peers", peers), ("cluster", cluster.to_string())];
-        write(
-            &folder,
-            &format!("{}.toml", own.id.0),
-            &self.settings_with(changed.into(), &OUTDATED),
-        )?;
+        let survivor = &self.machine;
+        let folder = dir.join(survivor.folder());
+        let [_, native_address] = survivor.addresses();
+        let peers = format!("{}={native_address}", survivor.id.0);
+        let overrides = [("peers", peers), ("cluster", cluster.to_string())];
+        let settings = self.settings_with(overrides.into(), &OUTDATED);
+        write(&folder, &format!("{}.toml", survivor.id.0), &settings)?;
+
         self.copy_files(&folder, false)?;
-        self.certify(&dir.join(AUTHORITY), own, &folder).map_err(|it| it.to_string())
+        self.certify(&dir.join(AUTHORITY), survivor, &folder).map_err(|it| it.to_string())
     }
 
-    /// Copies the files that the settings name and that lie in the server's own directory. If the
-    /// copy is for a server that `is_new`, warns about every other path.
-    fn copy_files(&self, to: &Path, is_new: bool) -> Result {
-        for name in
-            KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR"))).map(|key| key.name)
-        {
+    /// Copies the files that the settings name and that lie in the template's own directory into
+    /// the directory `to`.
+    ///
+    /// If `is_for_new_server` is set, also warns about the paths that the operator must provide on
+    /// the new host. The survivor of a salvage stays on its host, where those paths remain valid.
+    fn copy_files(&self, to: &Path, is_for_new_server: bool) -> Result {
+        let path_settings = KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR")));
+        for name in path_settings.map(|key| key.name) {
+            // `tls = "."` names the directory itself, whose TLS files `certify` writes.
             let Some(path) = self.setting(name).filter(|path| *path != ".") else { continue };
             let from = self.folder.join(path);
             let id = self.machine.id;
-            let is_beside = !path.trim_start_matches("./").contains('/');
+            let is_in_folder = !path.trim_start_matches("./").contains('/');
+            let is_per_server = PERSONAL.contains(&name);
+            if !is_for_new_server && (is_per_server || !is_in_folder) {
+                continue;
+            }
+
             match name {
-                _ if !is_new && (PERSONAL.contains(&name) || !is_beside) => {}
-                _ if PERSONAL.contains(&name) => print_error(&format!(
+                _ if is_per_server => print_error(&format!(
                     "warning: the setting `{name}` of {id} is not copied: set it for the new \
                      server if necessary"
                 )),
-                "audit-log" if is_beside => {}
+                // Each server writes its own audit log.
+                "audit-log" if is_in_folder => {}
                 "s3-cert" if path == "off" => {}
-                _ if is_beside && from.is_file() => {
+                _ if is_in_folder && from.is_file() => {
                     write(to, path, &fs::read_to_string(&from).map_err(at(&from))?)?;
                 }
                 _ => print_error(&format!(
@@ -146,45 +165,50 @@ impl Template {
     /// certificate inherits the template's additional names, such as that of a load balancer.
     fn certify(
         &self,
-        home: &Path,
+        ca_dir: &Path,
         new: &Machine,
         folder: &Path,
     ) -> std::result::Result<(), Box<dyn std::error::Error>> {
         if self.setting("tls").is_none() {
             return Ok(());
         }
-        if !home.is_dir() {
+        if !ca_dir.is_dir() {
             return Err(format!(
                 "the CA directory {} is missing: put it back, so that the server's \
                      certificate can be issued",
-                home.display()
+                ca_dir.display()
             )
             .into());
         }
 
-        let authority = Authority::open(home)?;
+        let authority = Authority::open(ca_dir)?;
 
+        // Take the names in the template's certificate, except for the template's own host and for
+        // its identity, `serverN.UUID.jangada`. The new server's host comes first, and appears only
+        // once.
         let id = self.machine.id.0;
-        let own = CertificateInfo::of_file(&self.folder.join(format!("server{id}.pem")))?;
-        let is_further = |host: &&String| {
+        let template_certificates =
+            CertificateInfo::of_file(&self.folder.join(format!("server{id}.pem")))?;
+        let is_additional = |host: &&String| {
             !host.ends_with(".jangada") && ![&self.machine.host, &new.host].contains(host)
         };
-        let further = own[0].names.iter().filter(is_further);
-        let hosts: Vec<_> = [&new.host].into_iter().chain(further).cloned().collect();
+        let additional = template_certificates[0].names.iter().filter(is_additional);
+        let hosts: Vec<_> = [&new.host].into_iter().chain(additional).cloned().collect();
 
-        // Refuse a CA that belongs to another cluster than the new server's settings name.
+        // The CA must belong to the cluster in the new server's configuration file, which the
+        // caller has already written.
         let written = Self::read(new.id.0 as u16, &folder.join(format!("{}.toml", new.id.0)))?;
         if written.setting("cluster") != Some(&authority.cluster().to_string()) {
             return Err(format!(
                 "the CA in {} belongs to another cluster: replace it with this cluster's CA",
-                home.display()
+                ca_dir.display()
             )
             .into());
         }
 
         let (certificate, key) =
             authority.certify(&Role::Server(new.id), &hosts, Validity::default(), None)?;
-        write(folder, CA, &fs::read_to_string(home.join(CA)).map_err(at(home))?)?;
+        write(folder, CA, &fs::read_to_string(ca_dir.join(CA)).map_err(at(ca_dir))?)?;
         write(folder, &format!("server{}.pem", new.id.0), &certificate)?;
         Ok(write(folder, &format!("server{}.key", new.id.0), &key)?)
     }
@@ -193,7 +217,7 @@ impl Template {
     fn settings_for(&self, new: &Machine, peers: String) -> String {
         let [advertise_http, advertise] = new.addresses();
         let [http, listen] = new.addresses_at(new.listening_host());
-        let mut own = BTreeMap::from([
+        let mut overrides = BTreeMap::from([
             ("id", new.id.0.to_string()),
             ("listen", listen),
             ("http", http),
@@ -203,23 +227,21 @@ impl Template {
             ("founders", self.founders()),
         ]);
         if self.setting("s3").is_some_and(|it| it != "off") {
-            own.insert("s3", new.address(new.listening_host(), S3_PORT_OFFSET));
+            overrides.insert("s3", new.address(new.listening_host(), S3_PORT_OFFSET));
         }
-        self.settings_with(own, &PERSONAL)
+        self.settings_with(overrides, &PERSONAL)
     }
 
-    /// Formats the template's settings as TOML, with the values in `own` overriding them, and
+    /// Formats the template's settings as TOML, with `overrides` taking precedence, and
     /// without the settings in `left_out`.
-    fn settings_with(&self, mut own: BTreeMap<&str, String>, left_out: &[&str]) -> String {
-        own.insert("portable", "true".to_owned());
+    fn settings_with(&self, mut overrides: BTreeMap<&str, String>, left_out: &[&str]) -> String {
+        overrides.insert("portable", "true".to_owned());
         let lines = KEYS.iter().filter(|key| !left_out.contains(&key.name)).filter_map(|key| {
-            let value = own.get(key.name).map(String::as_str).or_else(|| self.setting(key.name))?;
-            let is_bare = key.name == "id" || value.parse::<bool>().is_ok();
-            Some(format!(
-                "{} = {}\n",
-                key.name,
-                if is_bare { value.to_owned() } else { toml_string(value) }
-            ))
+            let value =
+                overrides.get(key.name).map(String::as_str).or_else(|| self.setting(key.name))?;
+            let is_unquoted = key.name == "id" || value.parse::<bool>().is_ok();
+            let toml_value = if is_unquoted { value.to_owned() } else { toml_string(value) };
+            Some(format!("{} = {}\n", key.name, toml_value))
         });
         format!("# `jangada serve --help` describes every setting.\n{}", String::from_iter(lines))
     }

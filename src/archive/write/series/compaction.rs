@@ -4,7 +4,11 @@
 //! From time to time, the leader searches the whole series for *garbage*: chunks that no retained
 //! restore point needs. It then rewrites each pack that contains garbage, in the pauses between
 //! restore points. The new pack serves the same restore points as the old one, which is deleted
-//! after the grace period.
+//! after the grace period (`archive-grace`).
+//!
+//! A pack's *metadata copy* is a second object with the pack's index, lists and blocks. Readers
+//! fall back to it if the pack is unreadable. A pack is *kept* while a retained restore point needs
+//! it.
 
 use std::time::Duration;
 
@@ -24,8 +28,11 @@ use crate::read::{Chunks, Garbage};
 /// would remove deleted data sooner, but rewrite more packs.
 const SEARCHES_PER_SPAN: u64 = 10;
 /// After a search, the leader waits for this multiple of the search's duration before the next one.
-const REST: u32 = 10;
-/// After this many rewritten packs, a catalogue records them.
+const PAUSE_FACTOR: u32 = 10;
+/// The limit on that pause between two searches: one day.
+const MAX_PAUSE: Duration = Duration::from_secs(86_400);
+/// Compaction publishes a catalogue each time it has processed this many packs, to save its
+/// progress.
 const CHECKPOINT_PACKS: usize = 16;
 
 /// The state of compaction, which a new leader does not inherit.
@@ -36,9 +43,9 @@ pub(crate) struct Compaction {
     /// The elapsed time of the series at the last search.
     searched_at: u64,
     /// The earliest time of the next search.
-    rests_until: Instant,
-    /// Whether new garbage may have arisen since the last search, because a point was pruned or has
-    /// failed.
+    paused_until: Instant,
+    /// Whether new garbage may have arisen since the last search, because a point was pruned or its
+    /// upload has failed.
     pub(crate) may_have_garbage: bool,
     /// The kept packs that have no metadata copy.
     pub(crate) uncopied: Vec<PackId>,
@@ -48,12 +55,12 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
-    /// Begins at this elapsed time of the series.
+    /// Creates the state of a new leader. `elapsed` is the series' elapsed time in milliseconds.
     pub(super) fn new(elapsed: u64) -> Self {
         Self {
             garbage: Garbage::default(),
             searched_at: elapsed,
-            rests_until: Instant::now(),
+            paused_until: Instant::now(),
             may_have_garbage: true,
             uncopied: Vec::new(),
             obstacle: None,
@@ -62,14 +69,17 @@ impl Compaction {
 }
 
 impl Series<'_> {
-    /// Processes at least one pending pack, and continues while `may_work` returns true. Missing
-    /// metadata copies come before rewrites. All points of the catalogue must be confirmed.
+    /// Writes the missing metadata copies, and then rewrites the packs that contain garbage.
+    /// Processes at least one pending pack, and continues while `may_work` returns true.
+    ///
+    /// The caller must have published all points of the catalogue.
     pub(crate) async fn compact(&mut self, may_work: impl Fn() -> bool) -> Result {
         if self.is_search_due() {
             self.search().await?;
         }
-        for step in 1_usize.. {
-            let (pack, done) = if let Some(&pack) = self.compaction.uncopied.last() {
+
+        for packs_processed in 1_usize.. {
+            let (pack, outcome) = if let Some(&pack) = self.compaction.uncopied.last() {
                 (pack, self.write_metadata_copy(pack).await)
             } else if let Some(&pack) = self.compaction.garbage.packs.first() {
                 (pack, self.rewrite(pack).await)
@@ -77,35 +87,45 @@ impl Series<'_> {
                 self.compaction.garbage = Garbage::default();
                 break;
             };
-            match done {
+            match outcome {
                 Err(Error::Damaged(fault)) => self.give_up_on(pack, fault),
-                done => done?,
+                outcome => outcome?,
             }
+
             // Remove the pack from the queue that it came from.
-            if self.compaction.uncopied.pop().is_none() {
+            if self.compaction.uncopied.is_empty() {
                 self.compaction.garbage.packs.remove(&pack);
+            } else {
+                self.compaction.uncopied.pop();
             }
+
             if !may_work() {
                 break;
             }
-            if step.is_multiple_of(CHECKPOINT_PACKS) {
+            if packs_processed.is_multiple_of(CHECKPOINT_PACKS) {
                 self.publish().await?;
             }
         }
         self.publish().await
     }
 
-    /// Searches happen at fixed points of the elapsed time, so changes of leader add none.
+    /// Returns whether to search for garbage now.
+    ///
+    /// The series' elapsed time is divided into fixed periods, with at most one search in each.
+    /// That clock continues from one leader to the next, so a change of leader causes no extra
+    /// search.
     fn is_search_due(&self) -> bool {
-        let Compaction { garbage, searched_at, rests_until, may_have_garbage, .. } =
+        let Compaction { garbage, searched_at, paused_until, may_have_garbage, .. } =
             &self.compaction;
         let period = (self.archiver.plan.retention.longest_span() / SEARCHES_PER_SPAN).max(1);
         *may_have_garbage
             && garbage.packs.is_empty()
             && searched_at / period < self.elapsed() / period
-            && *rests_until <= Instant::now()
+            && *paused_until <= Instant::now()
     }
 
+    /// Searches the whole series for garbage, and queues the packs that contain any. Corruption
+    /// that prevents the search is recorded as the `obstacle`, and is not an error.
     async fn search(&mut self) -> Result {
         let began = Instant::now();
         let elapsed = self.elapsed();
@@ -114,14 +134,16 @@ impl Series<'_> {
                 Err(Error::Damaged(fault)) => (Garbage::default(), Some(fault)),
                 found => (found?, None),
             };
-        // Remove the garbage from the inventory, so that a later point that needs such a chunk
-        // uploads it again.
+
+        // The inventory lists the stored chunks that a new point may reuse. Remove the garbage from
+        // it, so that a later point that needs such a chunk uploads it again.
         garbage.chunks.retain(|id| self.inventory.forget_unless_referenced(id));
-        let rest = began.elapsed().saturating_mul(REST).min(Duration::from_secs(86_400));
+
+        let pause = began.elapsed().saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
         self.compaction = Compaction {
             garbage,
             searched_at: elapsed,
-            rests_until: Instant::now() + rest,
+            paused_until: Instant::now() + pause,
             may_have_garbage: obstacle.is_some(),
             uncopied: std::mem::take(&mut self.compaction.uncopied),
             obstacle,
@@ -129,14 +151,17 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Returns the lifetime of a pack, unless no kept point needs the pack any more.
+    /// Returns a pack's lifetime, which is the range of points that need it. Returns `None` if none
+    /// of those points is retained any more.
     pub(super) fn lifetime_if_kept(&self, pack: PackId) -> Option<Lifetime> {
         self.catalogue.packs.get(&pack).copied().filter(|it| it.serves_any(&self.catalogue.points))
     }
 
-    /// Replaces a pack by one without its garbage.
+    /// Replaces the pack `old` by a new pack that has the same chunks except for the garbage.
     async fn rewrite(&mut self, old: PackId) -> Result {
-        let Some(life) = self.lifetime_if_kept(old) else { return Ok(()) };
+        let Some(lifetime) = self.lifetime_if_kept(old) else { return Ok(()) };
+
+        // Download the chunks that are still needed.
         let archive = &self.archiver.archive;
         let garbage = &self.compaction.garbage.chunks;
         let index = archive.pack_index(&old.name_in(&self.name)).await?;
@@ -144,21 +169,29 @@ impl Series<'_> {
         let kept = Vec::from_iter(kept);
         let chunks = Chunks::open(archive, &self.name, &[old]).await?;
         let fetched = chunks.fetch(kept.clone()).await?;
-        let mut open = OpenPack::default();
+
+        // Build the new pack. A spliced chunk is only an index entry that refers to slices of other
+        // chunks, so it needs no download.
+        let mut new_pack = OpenPack::default();
         for id in kept {
-            open.add(id, fetched.chunk(&id)?.clone());
+            new_pack.add(id, fetched.chunk(&id)?.clone());
         }
         drop(fetched);
         for (id, splice) in index.spliced.into_iter().filter(|(id, _)| !garbage.contains(id)) {
-            open.add_spliced(id, splice);
+            new_pack.add_spliced(id, splice);
         }
-        if !open.is_empty() {
+
+        // Upload the new pack, unless the old one held nothing but garbage.
+        if !new_pack.is_empty() {
             let new = self.new_pack_id();
-            let (index, put) = archive.put_pack(&self.name, new, (self.archiver.random)(), open);
+            let (index, put) =
+                archive.put_pack(&self.name, new, (self.archiver.random)(), new_pack);
             put.await?;
-            self.catalogue.packs.insert(new, life);
+            self.catalogue.packs.insert(new, lifetime);
             self.inventory.replace_pack(old, new, &index);
         }
+
+        // Mark the old pack as unneeded, so that it is deleted after the grace period.
         self.inventory.remove_pack(old);
         self.catalogue.packs.insert(old, Lifetime::OVER);
         self.is_dirty = true;
@@ -171,6 +204,9 @@ impl Series<'_> {
         if self.lifetime_if_kept(pack).is_none() {
             return Ok(());
         }
+
+        // Download the pack's front, which is its header and index, and all of its chunks except
+        // the blobs. Blobs hold the contents of large files, which the copy leaves out.
         let archive = &self.archiver.archive;
         let name = pack.name_in(&self.name);
         let front = archive.pack_front(&name).await?;
@@ -182,6 +218,7 @@ impl Series<'_> {
         for id in &ids {
             fetched.chunk(id)?;
         }
+
         let copy = MetadataCopy::new(&front, &fetched.found);
         archive.put_metadata_copy(&pack.copy_name_in(&self.name), &copy).await
     }
@@ -189,7 +226,9 @@ impl Series<'_> {
     /// Skips a corrupted pack. If later points could still use the pack, they upload its chunks
     /// again instead.
     fn give_up_on(&mut self, pack: PackId, fault: String) {
-        if self.lifetime_if_kept(pack).is_some_and(|it| it.end.is_none()) {
+        let is_usable_by_new_points =
+            self.lifetime_if_kept(pack).is_some_and(|lifetime| lifetime.end.is_none());
+        if is_usable_by_new_points {
             self.inventory.forget_references();
             self.note_lost(pack);
         }

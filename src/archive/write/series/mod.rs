@@ -4,6 +4,15 @@
 //! still the leader. A *rival* is a clone of the cluster that writes to the same series. A leader
 //! that suspects a rival, or a replaced object store, *abandons* the series, and opens the archive
 //! again.
+//!
+//! In each archiving round, the leader calls these methods of `Series`, among others:
+//!
+//! 1. `resume` checks that the last catalogue is still stored.
+//! 2. `take_over` reads the indexes of the existing packs, in the first round only.
+//! 3. `publish` stores the catalogue with the round's changes.
+//!
+//! Catalogues are encrypted. Each begins with a random *salt*, so reading just those few bytes is
+//! enough to recognize a catalogue that this leader has written.
 
 mod compaction;
 mod read_back;
@@ -44,11 +53,11 @@ pub(super) struct Series<'a> {
     pub(super) catalogue: Catalogue,
     /// Whether `catalogue` has changes that have not been published yet.
     pub(super) is_dirty: bool,
-    /// Whether the series has been [taken over](Self::take_over).
+    /// Whether [`take_over`](Self::take_over) has filled `inventory` from the existing packs.
     pub(super) is_taken_over: bool,
-    /// The version of this term's last catalogue.
+    /// The version of the last catalogue that this leader has stored, or has tried to store.
     pub(super) version: Version,
-    /// The encrypted bytes of that catalogue.
+    /// The encrypted bytes of the catalogue with that `version`; `None` before the first attempt.
     sealed: Option<Bytes>,
     /// Whether `sealed` is known to be stored.
     is_stored: bool,
@@ -57,12 +66,15 @@ pub(super) struct Series<'a> {
     witnesses: Vec<(String, Vec<u8>)>,
     /// Since when the store has failed to return the witnesses.
     unreadable_since: Option<Instant>,
-    /// The catalogues that were listed when the last one was confirmed.
+    /// The catalogues that the object store listed at the last `publish`. The sweep deletes the
+    /// outdated ones.
     pub(super) listed: BTreeSet<Version>,
+    /// The stored chunks that the next point may reuse, and the pack that holds each.
     pub(super) inventory: Inventory,
     pub(super) compaction: Compaction,
     read_backs: ReadBack,
     next_pack: PackId,
+    /// Measures for how long this server has been the leader.
     stopwatch: &'a Stopwatch,
     /// The reading of the stopwatch when the series was opened.
     opened_at: Duration,
@@ -77,10 +89,10 @@ pub(super) struct Series<'a> {
     pub(super) missing: Vec<PackId>,
     /// The log index up to which a custom state machine is known to be archived.
     pub(super) exported: Option<Index>,
-    /// Whether the machine has been exported in this round.
+    /// Whether the custom state machine has exported its state in the current archiving round.
     pub(super) has_exported: bool,
-    /// The name of another series of this cluster, once this series is old enough to cover the
-    /// whole retention rule.
+    /// The name of another series of this cluster, which the operator is advised to delete. It is
+    /// set only once this series is older than the longest span of the retention rule.
     pub(super) obsolete_series: Option<String>,
     /// Whether this leader must neither write to the series nor delete from it any more.
     pub(super) is_abandoned: bool,
@@ -133,11 +145,13 @@ impl<'a> Series<'a> {
         Ok(series)
     }
 
-    /// Reads the indexes of the packs that the next point may use.
+    /// Fills the inventory from the indexes of the packs that the next point may use, so that their
+    /// chunks are not uploaded again. Does nothing after it has succeeded once.
     pub(super) async fn take_over(&mut self) -> Result {
         if self.is_taken_over {
             return Ok(());
         }
+
         let archive = &self.archiver.archive;
         let name = self.name.clone();
         let read = async |pack: PackId| (pack, archive.pack_index(&pack.name_in(&name)).await);
@@ -179,6 +193,7 @@ impl<'a> Series<'a> {
     pub(super) async fn resume(&mut self, is_thorough: bool) -> Result {
         let sealed = match &self.sealed {
             Some(sealed) if self.is_stored => sealed.clone(),
+            // This leader has not stored a catalogue yet, or its last attempt has failed.
             _ => return self.publish().await,
         };
 
@@ -195,15 +210,17 @@ impl<'a> Series<'a> {
         // The object does not match. It may be missing, be corrupted, or have been written by a
         // rival.
         let is_corrupted = match archive.catalogue(&name).await {
-            // Only the first read has failed.
+            // A second read returns the expected bytes, so the mismatch was a temporary fault.
             Ok(Some(_)) if self.is_stored_as(&name, &sealed).await? => return Ok(()),
+            // The object is a valid catalogue, but this leader has not written it.
             Ok(Some(_)) => return self.abandon(RIVAL),
             Ok(None) => false,
             Err(Error::Damaged(_)) => true,
             Err(error) => return Err(error),
         };
 
-        // Store it again, and make a survey due, because other objects may be lost, too.
+        // Store the catalogue again. Other objects may be lost too, so also schedule a survey of
+        // the stored packs.
         self.is_stored = false;
         self.is_dirty = true;
         self.surveyed = None;
@@ -217,6 +234,7 @@ impl<'a> Series<'a> {
         }
     }
 
+    /// Returns whether the object `name` exists and has exactly the `expected` bytes.
     async fn is_stored_as(&self, name: &str, expected: &[u8]) -> Result<bool> {
         let found = self.archiver.archive.bucket.get(name, WHOLE).await?;
         Ok(found.is_some_and(|it| it == expected))
@@ -229,34 +247,46 @@ impl<'a> Series<'a> {
             Some(sealed) if !self.is_stored => sealed.clone(),
             _ => return Ok(()),
         };
-        if let Some(doubt) = self.doubt_about_store().await? {
-            // A successor may have deleted the witnesses, so first check that this server still
-            // leads.
+
+        if let Some(reason) = self.detect_replaced_store().await? {
+            // The witness catalogues may be missing merely because a later leader has deleted them.
+            // So check that this server is still the leader before blaming the store.
             self.archiver.confirm(self.version.term).await?;
-            return self.abandon(&doubt);
+            return self.abandon(&reason);
         }
+
         let name = self.version.name_in(&self.name);
         let salt = sealed[..SALT_BYTES].to_vec();
         let stored = self.archiver.put_outside(&name, sealed).await;
-        // If the archive is inside this cluster, the operator will switch to another store. Without
-        // a witness, this leader could not detect that switch.
-        self.is_abandoned |= self.archiver.is_own_store() && self.witnesses.is_empty();
+        // If the archive turns out to be inside this cluster's own file store, the operator will
+        // switch to another object store. A leader that has no witness catalogue yet could not
+        // detect that switch, so it abandons the series.
+        if self.archiver.is_own_store() && self.witnesses.is_empty() {
+            self.is_abandoned = true;
+        }
         stored?;
         self.is_stored = true;
+
+        // Keep the first catalogue and this one as the witnesses.
         self.witnesses.truncate(1);
         self.witnesses.push((name, salt));
         Ok(())
     }
 
-    /// Looks for the witnesses, and returns a reason if the object store may have been replaced. In
-    /// a different store, such as a disk that was mounted late, this leader's catalogue would
-    /// supersede points that it does not know.
+    /// Checks that the object store still has one of the witness catalogues, and returns `None` if
+    /// it does or if there are no witnesses yet. Otherwise returns the reason to abandon the
+    /// series.
+    ///
+    /// The store may have been replaced, for example by a disk that was mounted late. The new store
+    /// may hold restore points that this leader does not know, and its next catalogue would drop
+    /// them.
     ///
     /// # Errors
-    /// While the witnesses are unreadable, up to a time limit. Abandoning the series costs a full
-    /// upload, so a brief failure must not cause that.
-    async fn doubt_about_store(&mut self) -> Result<Option<String>> {
-        let mut doubt = None;
+    /// Fails while the witnesses are unreadable, so that the leader tries again later. Abandoning
+    /// the series costs a full upload, so a read error becomes a reason for that only after a time
+    /// limit.
+    async fn detect_replaced_store(&mut self) -> Result<Option<String>> {
+        let mut mismatch = None;
         let mut store_error = None;
         for (name, salt) in &self.witnesses {
             match self.archiver.archive.bucket.get(name, SALT).await {
@@ -264,13 +294,15 @@ impl<'a> Series<'a> {
                     self.unreadable_since = None;
                     return Ok(None);
                 }
-                Ok(_) => doubt = Some("the object store has been emptied or replaced".to_owned()),
+                Ok(_) => {
+                    mismatch = Some("the object store has been emptied or replaced".to_owned());
+                }
                 Err(Error::Damaged(why)) => store_error = Some(why),
                 Err(error) => return Err(error),
             }
         }
 
-        let Some(why) = store_error else { return Ok(doubt) };
+        let Some(why) = store_error else { return Ok(mismatch) };
         let since = self.unreadable_since.get_or_insert_with(Instant::now);
         if since.elapsed() < succession::wait_for_catalogues(self.archiver) {
             return Err(unavailable(why));
@@ -278,7 +310,8 @@ impl<'a> Series<'a> {
         Ok(Some(why))
     }
 
-    /// Stores and confirms the next catalogue, if it differs from the last.
+    /// Stores the catalogue, and has a majority confirm that this server is still the leader. Does
+    /// nothing if the catalogue has not changed since it was last published.
     pub(super) async fn publish(&mut self) -> Result {
         if !self.is_dirty {
             return Ok(());
@@ -309,8 +342,9 @@ impl<'a> Series<'a> {
             self.store().await?;
         }
 
-        // List before confirming. If this server still leads afterwards, a later catalogue or claim
-        // in the listing is a rival's, not its successor's.
+        // Look for a later catalogue, or for the claim with which a later leader announces itself.
+        // The listing must come before the confirmation: if this server is still the leader after
+        // the listing, then it has no successor, and only a rival can have written such an object.
         let listed = archive.bucket.list(&format!("catalogues/{}", self.name)).await?;
         self.archiver.confirm(self.version.term).await?;
         self.listed = listed.keys().filter_map(|it| Version::parse(it)).collect();
@@ -322,6 +356,8 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
+    /// Stops all work on this series, so that the leader opens the archive again. Always returns an
+    /// error, with `why` as its message.
     fn abandon(&mut self, why: &str) -> Result {
         // No finding: the leader opens the archive again, and reports it if that fails.
         log::warn!("reopening the archive, because {why}");
@@ -337,8 +373,8 @@ impl<'a> Series<'a> {
     /// Closes a pack, so that no later point uses it.
     pub(super) fn close(&mut self, pack: PackId) {
         let next = self.catalogue.next_number();
-        if let Some(life) = self.catalogue.packs.get_mut(&pack) {
-            life.end.get_or_insert(next);
+        if let Some(lifetime) = self.catalogue.packs.get_mut(&pack) {
+            lifetime.end.get_or_insert(next);
         }
         self.is_dirty = true;
         if is_on(Bug::ReusesDyingPack) {
@@ -348,7 +384,7 @@ impl<'a> Series<'a> {
     }
 
     /// Records that a pack is lost, so that the next point uploads its chunks again. The caller
-    /// must have dropped all references in the inventory.
+    /// must first call `Inventory::forget_references`.
     pub(super) fn note_lost(&mut self, pack: PackId) {
         let name = pack.name_in(&self.name);
         // Finding: archive_warning
@@ -356,10 +392,12 @@ impl<'a> Series<'a> {
             "{name} is missing, corrupted or unreadable; uploading again the chunks that the \
              cluster still has"
         );
+
+        // Force a new point even if the state has not changed. The leader skips a point if the
+        // checksum or the exported index is unchanged, or if the point would lack the same
+        // corrupted files as the last one. So clear all three.
         self.catalogue.checksum = None;
         self.exported = None;
-        // An incomplete point is repeated only if the list of corrupted files has changed, so clear
-        // that list.
         self.archiver.progress.report(|status| status.corrupted_files.clear());
         self.close(pack);
     }

@@ -4,7 +4,10 @@
 //! After each restore point, the leader checks that the catalogue exists, and reads the point's
 //! root list. A *thorough* read-back also finds the latest catalogue as a restore does, and reads
 //! *samples*, which are small parts of packs. The samples go round-robin through all packs that
-//! retained points need.
+//! retained points need. The leader is thorough once an hour, on request, and after a failure.
+//!
+//! If a pack of the last point is faulty, the leader uploads its data again in a new point. A
+//! faulty pack that only earlier points need causes a warning.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +24,8 @@ use crate::read::Selection;
 use crate::store::is_store_error;
 use crate::write::unavailable;
 
-/// The size of a sample, in blobs of average size: 1 MiB.
+/// The size of a sample, in blobs. A blob is the unit in which large files are deduplicated, and
+/// has 512 KiB on average, so a sample has 1 MiB.
 const BLOBS_PER_SAMPLE: usize = 2;
 /// A read-back starts no further sample once it has read this many blobs of average size.
 const BLOBS_PER_READ_BACK: usize = 8;
@@ -29,8 +33,9 @@ const BLOBS_PER_READ_BACK: usize = 8;
 const PACKS_PER_READ_BACK: usize = 8;
 /// The most faulty packs of the last point that are remembered, and read again each time.
 const MAX_FAULTS: usize = 4;
-/// A listing may hide a new catalogue for this long.
+/// How long the leader waits for a new catalogue to appear in the object store's listings.
 const LISTING_DELAY: Duration = Duration::from_secs(8);
+/// The first pause between two such listings. Each further pause is twice as long, up to a limit.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
 /// The state of read-backs, which a new leader does not inherit.
@@ -43,24 +48,33 @@ pub(crate) struct ReadBack {
     cursor: Option<PackId>,
     /// The faulty packs, each with the sample that revealed the fault.
     faults: BTreeMap<PackId, Fault>,
-    /// The first pack that was written to replace faulty packs. A successful read-back resets it.
-    replacements: Option<PackId>,
+    /// The first pack that was written to replace faulty packs. All packs from this ID on count as
+    /// replacements, until a successful read-back resets the field.
+    first_replacement: Option<PackId>,
 }
 
+/// A failed read of a sample.
 struct Fault {
+    /// The chunks of the sample, so that the next read-back can read them again.
     selection: Selection,
+    /// The error message.
     why: String,
 }
 
 impl Series<'_> {
-    /// Reads back the last point, which must be published. If a pack of it is corrupted, a new point
-    /// replaces it. A round that `is_thorough` also replaces packs that the store refuses to return.
+    /// Reads back the last point, which must be published. If one of its packs is corrupted, adds a
+    /// new point that uploads the data of that pack again. If `is_thorough` is set, does the same
+    /// for packs that the store refuses to return.
     ///
     /// # Errors
     /// If the object store fails, or a restore of the last point would fail.
     pub(crate) async fn read_back(&mut self, is_thorough: bool) -> Result {
         let Err(error) = self.read_last_point(is_thorough).await else { return Ok(()) };
-        if !matches!(error, Error::Damaged(_)) || !self.give_up_faulty_packs(is_thorough) {
+        if !matches!(error, Error::Damaged(_)) {
+            return Err(error);
+        }
+        let will_upload_again = self.give_up_faulty_packs(is_thorough);
+        if !will_upload_again {
             return Err(error);
         }
 
@@ -71,20 +85,21 @@ impl Series<'_> {
         self.read_last_point(true).await
     }
 
+    /// Performs one read-back, and fails if a restore of the last point would fail.
     async fn read_last_point(&mut self, is_thorough: bool) -> Result {
         let Some(&point) = self.catalogue.points.last() else { return Ok(()) };
         let passed = self.read_backs.passed.take();
-        let is_new = passed != Some(point.number);
-        let catalogue = self.version.name_in(&self.name);
+        let is_new_point = passed != Some(point.number);
+        let catalogue_name = self.version.name_in(&self.name);
 
         // Be thorough also on the first read-back, after a failure, and if a new catalogue is
         // missing.
         let is_thorough = is_thorough
             || passed.is_none()
-            || (is_new && !self.archiver.archive.has(&catalogue).await?);
+            || (is_new_point && !self.archiver.archive.has(&catalogue_name).await?);
 
-        // Choose the samples. Those that have failed before are read again, so that a fault is not
-        // forgotten just because the next sample lies elsewhere.
+        // Choose the samples that must be read: the point's root list, and the samples that have
+        // failed before. Otherwise a fault would be forgotten as soon as the round-robin moves on.
         let mut required = Vec::new();
         if is_thorough {
             self.find_as_a_restore_does(&point).await?;
@@ -92,7 +107,7 @@ impl Series<'_> {
             self.read_backs.faults.retain(|pack, _| kept.contains(pack));
             required.extend(self.read_backs.faults.iter().map(|(pack, it)| (*pack, it.selection)));
         }
-        if is_thorough || is_new {
+        if is_thorough || is_new_point {
             let root = ChunkId(point.root);
             if let Some(pack) = self.inventory.pack_of(&root) {
                 required.push((pack, Selection::Chunk(root)));
@@ -111,10 +126,11 @@ impl Series<'_> {
         }
         self.read_backs.faults.append(&mut faults);
 
-        self.judge(&point)
+        self.report_faults(&point)
     }
 
-    /// Reads a sample of the newest pack, and then samples of the other kept packs, round-robin.
+    /// Reads a sample of the newest pack, and then samples of the other packs that retained points
+    /// need, round-robin. Adds the faulty packs to `faults`.
     async fn read_samples_in_turn(
         &mut self,
         point: &PointRecord,
@@ -122,29 +138,33 @@ impl Series<'_> {
     ) -> Result {
         let mut packs = self.catalogue.kept_packs();
         let Some(newest) = packs.pop() else { return Ok(()) };
+
+        // Each sample begins at a random position in its pack.
         let (_, start) = (self.archiver.random)().as_u64_pair();
         let bytes = BLOBS_PER_SAMPLE * self.archiver.blob_bytes;
         let window = Selection::Window { start, bytes };
-        let mut read = self.read_sample(newest, window, point, faults).await?;
+        let mut bytes_read = self.read_sample(newest, window, point, faults).await?;
 
-        // A server that restarts often must not always begin with the same packs.
+        // Continue after the pack that was sampled last. A new leader begins at a random pack, or a
+        // server that restarts often would only ever sample the first few packs.
         let next = match self.read_backs.cursor {
             Some(cursor) => packs.partition_point(|it| *it <= cursor),
             None => start.checked_rem(packs.len() as u64).unwrap_or(0) as usize,
         };
         packs.rotate_left(next);
         for pack in packs.into_iter().take(PACKS_PER_READ_BACK - 1) {
-            read += self.read_sample(pack, window, point, faults).await?;
+            bytes_read += self.read_sample(pack, window, point, faults).await?;
             self.read_backs.cursor = Some(pack);
-            if read >= BLOBS_PER_READ_BACK * self.archiver.blob_bytes {
+            if bytes_read >= BLOBS_PER_READ_BACK * self.archiver.blob_bytes {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Reads a sample, and returns its size. Adds the pack to `faults` if the last point uses it,
-    /// or if no other pack has the lost data.
+    /// Reads a sample of `pack`, and returns the number of bytes read. If the sample is faulty,
+    /// adds the pack to `faults`, provided that the last `point` uses the pack or that no other
+    /// pack has the lost data.
     async fn read_sample(
         &self,
         pack: PackId,
@@ -154,17 +174,18 @@ impl Series<'_> {
     ) -> Result<usize> {
         // Skip the read once enough faults are known. The packs of the last point and those of
         // earlier points have separate limits.
-        let is_current = self.is_used_by(point, pack);
-        let alike = faults.keys().filter(|it| self.is_used_by(point, **it) == is_current).count();
-        let limit = if is_current { MAX_FAULTS } else { 1 };
-        if alike >= limit || faults.contains_key(&pack) {
+        let is_in_last_point = self.is_used_by(point, pack);
+        let known_faults =
+            faults.keys().filter(|it| self.is_used_by(point, **it) == is_in_last_point).count();
+        let limit = if is_in_last_point { MAX_FAULTS } else { 1 };
+        if known_faults >= limit || faults.contains_key(&pack) {
             return Ok(0);
         }
 
         let archive = &self.archiver.archive;
         let sample = archive.sample(&self.name, pack, selection).await?;
         if let Some(why) = sample.fault.clone()
-            && (is_current || !archive.makes_up_for(&self.name, &sample).await?)
+            && (is_in_last_point || !archive.makes_up_for(&self.name, &sample).await?)
         {
             faults.insert(pack, Fault { selection, why });
         }
@@ -175,51 +196,55 @@ impl Series<'_> {
         self.catalogue.packs.get(&pack).is_some_and(|life| life.includes(point.number))
     }
 
-    /// Fails if a pack of the last point is faulty. A faulty pack of earlier points is a warning.
-    fn judge(&mut self, point: &PointRecord) -> Result {
-        let mut current = None;
-        let mut earlier = None;
+    /// Reports the result of a read-back. Fails if a pack of the last `point` is faulty, and sets a
+    /// warning if a pack that only earlier points need is faulty.
+    fn report_faults(&mut self, point: &PointRecord) -> Result {
+        let mut last_point_fault = None;
+        let mut earlier_fault = None;
         for (pack, fault) in &self.read_backs.faults {
             if self.is_used_by(point, *pack) {
-                current.get_or_insert(&fault.why);
+                last_point_fault.get_or_insert(&fault.why);
             } else if self.lifetime_if_kept(*pack).is_some() {
-                earlier.get_or_insert(&fault.why);
+                earlier_fault.get_or_insert(&fault.why);
             }
         }
 
-        let warning = earlier.map(|why| format!("earlier restore points may lack files: {why}"));
+        let warning =
+            earlier_fault.map(|why| format!("earlier restore points may lack files: {why}"));
         self.archiver.progress.report_read_back(warning);
-        if let Some(why) = current {
+        if let Some(why) = last_point_fault {
             return Err(Error::Damaged(format!(
                 "the last restore point cannot be read back: {why}"
             )));
         }
 
         self.read_backs.passed = Some(point.number);
-        self.read_backs.replacements = None;
+        self.read_backs.first_replacement = None;
         Ok(())
     }
 
-    /// Makes the next point upload the data of the faulty packs again. Returns false if there are
-    /// none, or if another upload seems futile.
+    /// Makes the next point upload the data of the faulty packs again. Returns false, and does
+    /// nothing, if the next point would not use any faulty pack, or if another upload seems futile.
     fn give_up_faulty_packs(&mut self, is_thorough: bool) -> bool {
-        let ReadBack { faults, replacements, .. } = &self.read_backs;
+        let ReadBack { faults, first_replacement, .. } = &self.read_backs;
         let next = self.catalogue.next_number();
         let is_usable = |pack| self.catalogue.packs.get(pack).is_some_and(|it| it.includes(next));
-        let usable = Vec::from_iter(faults.iter().filter(|(pack, _)| is_usable(pack)));
+        let usable_faulty = Vec::from_iter(faults.iter().filter(|(pack, _)| is_usable(pack)));
 
-        // An error response of the store may be temporary. And if the store has corrupted the
-        // replacements too, more uploads would only cost money. In both cases, wait for a thorough
-        // round, which runs hourly or at the operator's request.
-        let is_futile = usable.iter().any(|(pack, fault)| {
-            is_store_error(&fault.why) || replacements.is_some_and(|first| **pack >= first)
+        // Another upload seems futile in two cases. If the store responded with an error, the pack
+        // may be intact and become readable again. If the faulty pack is itself a replacement, the
+        // store would probably corrupt the next one too, and the upload would only cost money. In
+        // both cases, wait for a thorough round, which runs hourly or at the operator's request.
+        let is_futile = usable_faulty.iter().any(|(pack, fault)| {
+            let is_replacement = first_replacement.is_some_and(|first| **pack >= first);
+            is_store_error(&fault.why) || is_replacement
         });
-        if usable.is_empty() || (is_futile && !is_thorough) {
+        if usable_faulty.is_empty() || (is_futile && !is_thorough) {
             return false;
         }
 
-        let packs = Vec::from_iter(usable.into_iter().map(|(pack, _)| *pack));
-        self.read_backs.replacements.get_or_insert(self.next_pack);
+        let packs = Vec::from_iter(usable_faulty.into_iter().map(|(pack, _)| *pack));
+        self.read_backs.first_replacement.get_or_insert(self.next_pack);
         self.inventory.forget_references();
         for pack in packs {
             self.note_lost(pack);
@@ -227,7 +252,8 @@ impl Series<'_> {
         true
     }
 
-    /// Waits until a reader that knows only the URL and the key finds a point.
+    /// Looks for `point` as a restore would, which knows only the archive's URL and key and so has
+    /// to list the catalogues. Listings can be stale, so this retries for up to `LISTING_DELAY`.
     async fn find_as_a_restore_does(&self, point: &PointRecord) -> Result {
         let archive = &self.archiver.archive;
         let began = Instant::now();

@@ -1,4 +1,10 @@
 //! The arguments that select an archive and one of its restore points.
+//!
+//! An archive can hold several series, each with the restore points of one cluster. For example, a
+//! cluster that is rebuilt after a disaster starts a new series next to that of its *predecessor*.
+//! "The latest point" is then ambiguous: the new series may hold only an empty or half-restored
+//! cluster. `by_time` picks a series only if the choice is clear, and otherwise asks the user to
+//! choose.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -19,8 +25,8 @@ use crate::cli::bootstrap::file;
 const FIRST_CONTACT: Duration = Duration::from_secs(5);
 /// Without `--timeout`, how long to retry an object store that has responded before.
 const LONGEST_OUTAGE: Duration = Duration::from_secs(15 * 60);
-/// For this long after its first restore point, a cluster counts as being rebuilt from its
-/// predecessor.
+/// For one day after its first restore point, a cluster counts as being rebuilt from its
+/// predecessor. The unit is milliseconds.
 const REBUILD_MS: i64 = 24 * 3600 * 1000;
 /// The minimum interval between two messages about a failing object store.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -53,7 +59,7 @@ pub(super) struct Choice {
     pub(super) source: Source,
 }
 
-/// The target cluster of a restore, if it has restore points of its own.
+/// Describes the target cluster of a restore, when that cluster has its own series in the archive.
 #[derive(Clone, Copy)]
 pub(super) struct Own<'a> {
     /// The short name of the cluster's series.
@@ -63,10 +69,12 @@ pub(super) struct Own<'a> {
 }
 
 impl Source {
+    /// Returns whether a flag or an environment variable names an archive.
     pub(in crate::cli) fn is_given(&self) -> bool {
         self.archive.as_ref().is_some_and(|url| !url.is_empty() && url != "off")
     }
 
+    /// Opens the archive, with the timeouts of the command line.
     pub(in crate::cli::remote) fn open(&self, screen: &Screen) -> Result<Archive, Failure> {
         let (Some(url), Some(key)) = (&self.archive, &self.archive_key) else {
             let why = "the archive's URL or key is missing: pass --archive and --archive-key, or \
@@ -75,6 +83,7 @@ impl Source {
         };
         let mut settings = ArchiveSettings::new(url, key);
         settings.credentials.clone_from(&self.archive_credentials);
+
         let mut environment = Environment::system();
         let timeout = screen.timeout;
         environment.archive_timeouts = retry_timeouts(screen);
@@ -84,6 +93,7 @@ impl Source {
         Ok(opened.map_err(|it| Failure::Usage(it.to_string()))?.archive)
     }
 
+    /// Prints that the archive has no restore point, and returns the failure.
     pub(super) fn no_point(&self) -> Failure {
         let url = self.archive.as_deref().unwrap_or_default();
         not_found(format!(
@@ -124,6 +134,8 @@ impl Choice {
         if !points.series.is_empty() {
             return Ok(points);
         }
+
+        // No point was found. If a corrupted catalogue may be the reason, report that instead.
         check_complete(&points)?;
         if wanted.is_empty() {
             Err(self.source.no_point())
@@ -134,23 +146,26 @@ impl Choice {
         }
     }
 
-    /// Chooses a restore point by its ID or by time, and tells the user which one.
+    /// Chooses a restore point by its ID or by time, and tells the user which one. `own` describes
+    /// the target cluster of a restore, if that cluster has a series in the archive.
     pub(super) fn choose(
         &self,
         points: &Points,
         own: Option<Own<'_>>,
         screen: &Screen,
     ) -> Result<Point, Failure> {
+        // `--at now` and `--at latest` mean the same as no `--at`.
         let at =
             self.at.as_deref().map(jangada_text::trim).filter(|it| !["now", "latest"].contains(it));
 
         // The ID of a restore point begins with eight hexadecimal digits and a dot.
-        let is_name = |it: &&str| {
-            it.split_once('.')
-                .is_some_and(|(it, _)| it.len() == 8 && u32::from_str_radix(it, 16).is_ok())
+        let is_point_id = |text: &&str| {
+            text.split_once('.').is_some_and(|(series, _)| {
+                series.len() == 8 && u32::from_str_radix(series, 16).is_ok()
+            })
         };
 
-        let point = match at.filter(is_name) {
+        let point = match at.filter(is_point_id) {
             Some(name) => points.named(name).ok_or_else(|| {
                 not_found(format!(
                     "the restore point {name} does not exist, or has been pruned; see `jangada \
@@ -192,16 +207,19 @@ impl Choice {
     }
 }
 
-/// Returns the point that a restore would have chosen before the series `own` began. Returns `None`
-/// if that series began a day ago or earlier, or if the choice would have been ambiguous.
+/// Returns the last restore point of the predecessor of a cluster that is being rebuilt. That is
+/// the point that a restore would have chosen before the cluster's series, `own`, began. Returns
+/// `None` if that series is a day old or older, or if the choice would have been ambiguous.
 pub(super) fn recent_predecessor<'a>(points: &'a Points, own: &str) -> Option<&'a Point> {
     let began = points.iter().find(|point| point.series() == own)?.summary.time_ms;
     let is_recent = jiff::Timestamp::now().as_millisecond() - began < REBUILD_MS;
 
-    let mut earlier = Points { series: points.series.clone(), faults: points.faults.clone() };
-    earlier.series.retain(|series| series[0].series() != own);
-    check_complete(&earlier).ok()?;
-    let point = by_time(&earlier, None, None).ok()?;
+    let mut others = Points { series: points.series.clone(), faults: points.faults.clone() };
+    others.series.retain(|series| series[0].series() != own);
+    check_complete(&others).ok()?;
+    let point = by_time(&others, None, None).ok()?;
+
+    // `point` borrows from the local copy, so look it up again in `points`.
     points.named(&point.summary.id).filter(|point| is_recent && point.summary.time_ms < began)
 }
 
@@ -212,15 +230,20 @@ pub(super) fn check_complete(points: &Points) -> Result<(), Failure> {
     super::fail_for(points.faults.first().map(|(_, fault)| format!("{fault}. {advice}")))
 }
 
-/// Fails if the point that was `chosen` for a time follows a point from after that time. One of the
-/// two was then dated by a wrong clock.
+/// Fails if a point that precedes `chosen` in its series is dated after the requested `time`.
+///
+/// For example, with `--at 14:00`, point 7 may be dated 15:00 and the chosen point 8 may be dated
+/// 13:00. A wrong clock has dated one of the two, so the user must decide which state is meant.
 fn check_order(points: &Points, chosen: &Point, time: i64) -> Result<(), Failure> {
     let series = Vec::from_iter(points.iter().filter(|it| it.series() == chosen.series()));
-    let earlier = series.iter().take_while(|it| it.summary.id != chosen.summary.id);
-    let Some(place) = earlier.clone().position(|it| it.summary.time_ms > time) else {
+    let mut preceding = series.iter().take_while(|it| it.summary.id != chosen.summary.id);
+    let Some(first_too_late) = preceding.position(|it| it.summary.time_ms > time) else {
         return Ok(());
     };
-    let choices = series[place.saturating_sub(1)..=place].iter().copied().chain([chosen]);
+
+    // Offer the first point that is dated too late, the point before it, and the chosen point.
+    let choices =
+        series[first_too_late.saturating_sub(1)..=first_too_late].iter().copied().chain([chosen]);
     Err(Error::Conflict(format!(
         "the restore points around that time are out of order, because a server's clock was \
          wrong. Pass one of these:\n  {}",
@@ -229,8 +252,17 @@ fn check_order(points: &Points, chosen: &Point, time: i64) -> Result<(), Failure
     .into())
 }
 
-/// Returns the last restore point up to a time. Fails if several clusters have used the archive and
-/// it is unclear which of them is meant.
+/// Returns the last restore point at or before `time`, which is in milliseconds of Unix time, or
+/// the latest point if `time` is `None`. `own` describes the target cluster of a restore.
+///
+/// Each series has its own candidate. With several candidates, this chooses as follows:
+///
+/// - If the target cluster has a candidate, that is chosen if a time was given, or if only a file
+///   or a folder is restored and the cluster's series has taken over from all others.
+/// - If it has none, the latest series is chosen, if it has taken over from all others and has
+///   ended before the target cluster's series, if any, began.
+///
+/// In all other cases, this fails with a list of the candidates.
 fn by_time<'a>(
     points: &'a Points,
     time: Option<i64>,
@@ -239,10 +271,14 @@ fn by_time<'a>(
     // The candidates are the last point of each series up to that time.
     let time_of = |point: &Point| point.summary.time_ms;
     let last_in = |series: &'a Vec<Point>| {
-        Some((series, series.iter().rfind(|it| time.is_none_or(|time| time_of(it) <= time))?))
+        let last = series.iter().rfind(|it| time.is_none_or(|time| time_of(it) <= time))?;
+        Some((series, last))
     };
     let candidates = Vec::from_iter(points.series.iter().filter_map(last_in));
-    let Some((&(latest, point), earlier)) = candidates.split_last() else {
+
+    // The series are sorted by the time of their last points, so the last candidate is from the
+    // latest.
+    let Some((&(latest_series, latest_candidate), earlier)) = candidates.split_last() else {
         let first = points.iter().min_by_key(|it| time_of(it)).map(describe).unwrap_or_default();
         let time = moment::format(time.unwrap_or_default());
         return Err(not_found(format!(
@@ -250,53 +286,63 @@ fn by_time<'a>(
         )));
     };
 
-    // The latest series succeeds the earlier ones if it began after they ended, and has been at
-    // least as large.
-    let have_ended =
-        earlier.iter().all(|(it, _)| it.last().map(time_of) < latest.first().map(time_of));
-    // An abandoned rebuild leaves a later series that has only some of the files.
-    let most = |size: fn(&Point) -> u64| latest.iter().map(size).max().unwrap_or_default();
-    let files = most(|it| it.summary.files);
-    let bytes = most(|it| it.summary.bytes);
-    let is_partial =
-        earlier.iter().any(|(_, it)| it.summary.files > files || it.summary.bytes > bytes);
-    let is_successor = have_ended && !is_partial;
-    // Sizes only suggest that a cluster was rebuilt, so rely on them only to restore a file or a
-    // folder. After a wrong guess, a full restore would succeed without the files or credentials
-    // that it was meant to bring back.
-    let is_undo =
-        is_successor && own.is_some_and(|it| it.wants_part && it.series == point.series());
-    let own = own.map(|it| it.series);
-    let first_own = points.iter().find(|it| Some(it.series()) == own);
+    // The latest series has taken over from the earlier ones if it began after they ended, and has
+    // at some time been as large as their candidates. A smaller series may come from a rebuild that
+    // was given up after only some of the files had been restored.
+    let have_earlier_ended = earlier
+        .iter()
+        .all(|(series, _)| series.last().map(time_of) < latest_series.first().map(time_of));
+    let peak = |size: fn(&Point) -> u64| latest_series.iter().map(size).max().unwrap_or_default();
+    let peak_files = peak(|it| it.summary.files);
+    let peak_bytes = peak(|it| it.summary.bytes);
+    let is_latest_smaller = earlier
+        .iter()
+        .any(|(_, it)| it.summary.files > peak_files || it.summary.bytes > peak_bytes);
+    let has_taken_over = have_earlier_ended && !is_latest_smaller;
+
+    // If the target cluster's own series has taken over, the user probably wants to undo a recent
+    // change. But sizes do not prove that the rebuild is complete, so assume this only for a file
+    // or a folder. After a wrong guess, a full restore would succeed without the predecessor's
+    // files or credentials that it was meant to bring back.
+    let is_undo = has_taken_over
+        && own.is_some_and(|it| it.wants_part && it.series == latest_candidate.series());
+
     // The latest series can be the target cluster's predecessor only if it ended before that
     // cluster's first point.
-    let is_predecessor =
-        first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
+    let own_series = own.map(|it| it.series);
+    let first_own_point = points.iter().find(|it| Some(it.series()) == own_series);
+    let is_predecessor = first_own_point
+        .is_none_or(|first| latest_series.last().map(time_of) < Some(time_of(first)));
 
     // Choose only if the answer is clear. Otherwise list the candidates for the user.
-    match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
-        Some((_, own)) if time.is_some() || earlier.is_empty() || is_undo => Ok(own),
-        None if is_successor && is_predecessor => Ok(point),
+    match candidates.iter().find(|(_, it)| Some(it.series()) == own_series) {
+        Some((_, own_candidate)) if time.is_some() || earlier.is_empty() || is_undo => {
+            Ok(own_candidate)
+        }
+        None if has_taken_over && is_predecessor => Ok(latest_candidate),
         _ => {
-            let doubt = if have_ended && is_partial {
+            let size_note = if have_earlier_ended && is_latest_smaller {
                 ", and the newest series may be an unfinished restore, since it has never \
                      been as large as an earlier one"
             } else {
                 ""
             };
-            let whose = |it: &Point| if Some(it.series()) == own { " by this cluster" } else { "" };
-            let each =
+            let whose =
+                |it: &Point| if Some(it.series()) == own_series { " by this cluster" } else { "" };
+            let choices =
                 candidates.iter().map(|(_, it)| format!("--at {}{}", describe(it), whose(it)));
             Err(Error::Conflict(format!(
-                "several clusters have used this archive{doubt}. Select one with --series, or \
+                "several clusters have used this archive{size_note}. Select one with --series, or \
                  pass one of these:\n  {}",
-                Vec::from_iter(each).join("\n  ")
+                Vec::from_iter(choices).join("\n  ")
             ))
             .into())
         }
     }
 }
 
+/// Formats a point's ID, followed by its time and contents as a shell comment. The user can paste
+/// the result after `--at`.
 fn describe(point: &Point) -> String {
     format!(
         "{}  # {} ({})",
@@ -308,8 +354,8 @@ fn describe(point: &Point) -> String {
 
 /// Describes what a point holds: a number of files, or the state of a custom state machine.
 pub(super) fn contents(point: &Point) -> String {
-    point.machine().map_or_else(
-        || super::files(point.summary.files as usize),
-        |it| format!("the state of `{it}`"),
-    )
+    match point.machine() {
+        Some(machine) => format!("the state of `{machine}`"),
+        None => super::files(point.summary.files as usize),
+    }
 }

@@ -1,5 +1,10 @@
-//! `jangada archive` lists, verifies and restores the restore points of an archive. Only `now` and
-//! a restore into a cluster need a running server.
+//! `jangada archive` lists, verifies and restores the restore points of an archive. Most
+//! subcommands read the object store directly. Only `archive now` and a restore into a cluster need
+//! a running server.
+//!
+//! The messages distinguish two kinds of corruption. If an object in the archive is corrupted, the
+//! points that need it are *damaged*. If a file was already corrupted on the server when a point
+//! was taken, the archive is intact, but that point is *incomplete*: it lacks the file's content.
 
 pub(super) mod choice;
 mod moment;
@@ -29,8 +34,8 @@ use super::screen::files;
 use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
 use crate::cli::variables::quote;
 
-/// The most corrupted files for which an earlier version is searched. Each search opens several
-/// points.
+/// `archive verify` looks for an earlier, intact version of at most this many corrupted files,
+/// because each search has to open several restore points.
 const MAX_SEARCHES: usize = 3;
 
 #[derive(Subcommand)]
@@ -111,7 +116,8 @@ impl ClientCommand for List {
             return choice::check_complete(&points);
         }
 
-        // Pad the IDs, because the table would align those that begin with a digit like numbers.
+        // The table right-aligns a column whose cells all begin with a digit, as IDs may. Pad all
+        // IDs to the same width, so that they line up regardless.
         let width = points.iter().map(|it| it.summary.id.len()).max().unwrap_or_default();
         let padded = |name: &str| format!("{name:width$}");
         let row = |point @ Point { summary, .. }: &Point| {
@@ -136,23 +142,30 @@ impl ClientCommand for List {
 impl ClientCommand for Now {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bar = screen.files("chunks");
-        let (sent, mut changes) = watch::channel(0);
-        let asked = client.archive_now_without(self.resend.clone(), |now, all| {
-            sent.send_if_modified(|before| std::mem::replace(before, now) != now);
-            progress_on(&bar)(now as usize, all as usize);
+
+        // Request the restore point. `changes` is notified whenever the number of sent chunks
+        // changes.
+        let (progress, mut changes) = watch::channel(0);
+        let request = client.archive_now_without(self.resend.clone(), |sent, total| {
+            progress.send_if_modified(|last_sent| {
+                let previous = std::mem::replace(last_sent, sent);
+                previous != sent
+            });
+            progress_on(&bar)(sent as usize, total as usize);
         });
 
         // `stalled` completes once the upload has made no progress for `--timeout`.
         let stalled = async { while timeout(screen.timeout, changes.changed()).await.is_ok() {} };
         let status = tokio::select! {
             biased;
-            // The leader can distinguish a slow object store from an unresponsive one, but needs
-            // the idle timeout `SILENCE` to do so. Give up here only if `--timeout` is shorter.
+            // Prefer to let the leader report a stall, because it can tell a slow object store from
+            // an unresponsive one. That takes as long as its idle timeout, `SILENCE`, so give up
+            // here only if `--timeout` is shorter than that.
             () = stalled, if screen.timeout < SILENCE => {
                 Err(Error::Unavailable("the upload of the restore point made no progress within \
                      --timeout; see `jangada status`".into()))
             }
-            status = asked => status,
+            status = request => status,
         };
         bar.finish_and_clear();
 
@@ -199,6 +212,7 @@ impl ClientCommand for Ls {
                     json!({ "name": name, "size": size, "hash": hash, "modified": modified });
                 writeln!(out, "{line}")?;
             } else {
+                // The first 19 characters are the date and the time in whole seconds.
                 let modified = modified.map_or("-".to_owned(), |it| format!("{it:.19}Z"));
                 writeln!(
                     out,
@@ -216,6 +230,7 @@ impl ClientCommand for Ls {
         for (name, why) in &lost {
             print_error(&format!("jangada: `{name}` cannot be restored: {why}"));
         }
+        // `loss` covers what `lost` cannot list, such as lost files whose names are unknown.
         fail_for(found.loss)?;
         if lost.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
     }
@@ -280,6 +295,7 @@ impl ClientCommand for Verify {
             let lacks = describe_corrupted(&verdict.corrupted_on_server);
             format!("the archive is intact, but point {} {lacks}", last.id)
         } else {
+            // Objects in the archive are corrupted or unreadable.
             let affected = verdict.damaged_points.len();
             let mut message = if verdict.has_only_store_errors() {
                 format!(
@@ -290,8 +306,9 @@ impl ClientCommand for Verify {
                 format!("the archive is corrupted: the corruption affects {affected} of {count}")
             };
 
-            // Call the latest point intact only if there is one series. The latest point of a
-            // rebuilt cluster may simply lack the data that the corruption has affected.
+            // Say that the latest point is intact only if there is just one series. With several,
+            // the latest point may belong to a rebuilt cluster that never had the affected data,
+            // and the user would be wrongly reassured.
             let has_one_series = points.iter().all(|it| last.id.starts_with(it.series()));
             if !verdict.corrupted_on_server.is_empty() {
                 let lacks = describe_corrupted(&verdict.corrupted_on_server);
@@ -300,6 +317,7 @@ impl ClientCommand for Verify {
                 message += &format!(". The latest, {}, is intact", last.id);
             }
 
+            // Name the damaged points, and the remedy.
             if affected > 0 {
                 message +=
                     &format!(". The affected points are {}", some_of(&verdict.damaged_points));
@@ -327,13 +345,13 @@ impl ClientCommand for Verify {
     }
 }
 
-/// Says that a point lacks these files.
+/// Returns the part of a sentence that says that a point lacks these files. It begins with "lacks".
 fn describe_corrupted(names: &[String]) -> String {
     format!("lacks {}, because of corruption on the server: {}", files(names.len()), some_of(names))
 }
 
-/// Says how to get earlier versions of the files that a point lacks because they were corrupted on
-/// the server.
+/// Prints how to get earlier versions of the files that a point lacks because they were corrupted
+/// on the server.
 async fn print_earlier_versions(point: &Point, names: &[String]) {
     for name in names.iter().take(MAX_SEARCHES) {
         let advice = match point.with_earlier_version(name).await {
@@ -361,8 +379,9 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
     let name = name.trim_start_matches("./").trim_start_matches('/');
 
     let bar = screen.bytes("reading names", point.summary.bytes);
-    // Count only whole MiB: the first few bytes would produce a time estimate of weeks.
-    let found = point.files(name, &|passed| bar.set_position(passed >> 20 << 20)).await;
+    // Round the progress down to whole MiB. Otherwise the bar would extrapolate from the first few
+    // bytes, and show a time estimate of weeks.
+    let found = point.files(name, &|bytes| bar.set_position(bytes >> 20 << 20)).await;
     bar.finish_and_clear();
 
     let found = found?;
@@ -397,9 +416,12 @@ fn parse_object(text: &str) -> Result<String, String> {
     }
 }
 
-/// Fails with a corruption error if there is a message about a loss.
+/// Fails with a corruption error if `loss` has a message about lost data, and otherwise succeeds.
 fn fail_for(loss: Option<String>) -> Result<(), Failure> {
-    loss.map_or(Ok(()), |why| Err(Error::Damaged(why).into()))
+    match loss {
+        Some(why) => Err(Error::Damaged(why).into()),
+        None => Ok(()),
+    }
 }
 
 /// Prints an error message, and returns the failure with the exit code for "not found".
@@ -411,14 +433,17 @@ fn not_found(why: impl std::fmt::Display) -> Failure {
 /// Formats the archive's line of `jangada status`. `clock_ms` is the leader's current time.
 pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
     let span = |seconds| HumanDuration(Duration::from_secs(seconds));
-    // A server that has started during an outage of the object store does not know the last point.
-    let last = status.last_point.as_ref().map_or("no point is known yet".to_owned(), |it| {
-        format!(
-            "the last point, {}, is {} old",
-            it.id,
-            span((clock_ms - it.time_ms).max(0) as u64 / 1000)
-        )
-    });
+    let last = match &status.last_point {
+        Some(point) => {
+            let age_seconds = (clock_ms - point.time_ms).max(0) as u64 / 1000;
+            format!("the last point, {}, is {} old", point.id, span(age_seconds))
+        }
+        // A server that has started during an outage of the object store does not know the last
+        // point.
+        None => "no point is known yet".to_owned(),
+    };
+
+    // Add the first of these notes that applies.
     let state = match (&status.error, &status.warning) {
         (Some(why), _) => format!("; behind for at least {}: {why}", span(status.lag_seconds)),
         _ if status.total_chunks > 0 => {
