@@ -21,8 +21,11 @@ pub(crate) struct Man {
     dir: PathBuf,
 }
 
-/// An addition to the generated bash script. Where no subcommand can follow, that script completes
-/// an empty word only to options. This wrapper makes bash offer file names there instead.
+/// A wrapper for `_jangada`, the completion function that clap generates for bash.
+///
+/// If the user presses Tab before typing anything of a word, and no subcommand can follow,
+/// `_jangada` offers only options. The wrapper discards the suggestions if the word (`$2`) is empty
+/// and all of them begin with `-`. Bash then falls back to offering file names.
 const BASH_FILES: &str = r#"
 _jangada_or_files() {
     _jangada "$@"
@@ -43,7 +46,8 @@ pub(crate) fn completions(arguments: &Completions, mut command: Command) -> Outc
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes a manual page for every command.
+/// Writes a manual page for every command into a directory. If the directory is `-`, prints only
+/// the main page on standard output.
 pub(crate) fn man(arguments: &Man, command: Command) -> Outcome {
     if jangada_text::is_standard(&arguments.dir) {
         let mut page = Vec::new();
@@ -54,6 +58,7 @@ pub(crate) fn man(arguments: &Man, command: Command) -> Outcome {
         })?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let dir = &jangada_text::expand_home(&arguments.dir);
     std::fs::create_dir_all(dir)
         .and_then(|()| clap_mangen::generate_to(command, dir))

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use jangada_text::{expand_home, is_standard};
 
+/// Opens a file for reading, or standard input if `path` is `-`.
 pub(super) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     Ok(if is_standard(path) {
         Box::new(io::stdin().lock())
@@ -15,6 +16,7 @@ pub(super) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     })
 }
 
+/// Creates or truncates a file for writing. Returns standard output if `path` is `-`.
 pub(super) fn create(path: &Path) -> io::Result<BufWriter<Box<dyn Write>>> {
     Ok(BufWriter::new(if is_standard(path) {
         Box::new(UntilClosed(io::stdout()))
@@ -23,23 +25,24 @@ pub(super) fn create(path: &Path) -> io::Result<BufWriter<Box<dyn Write>>> {
     }))
 }
 
-/// Standard output that discards writes after its reader has closed the pipe, as `head` does.
+/// Standard output that silently discards writes after its reader has closed the pipe. For example,
+/// `head` closes the pipe after its last line, which should not make the command fail.
 struct UntilClosed(io::Stdout);
 
 impl Write for UntilClosed {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        unless_closed(self.0.write(bytes), bytes.len())
+        ignore_broken_pipe(self.0.write(bytes), bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        unless_closed(self.0.flush(), ())
+        ignore_broken_pipe(self.0.flush(), ())
     }
 }
 
-/// Turns a broken-pipe error into a success with the value `instead`.
-fn unless_closed<T>(done: io::Result<T>, instead: T) -> io::Result<T> {
-    match done {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(instead),
-        done => done,
+/// Turns a broken-pipe error into a success with the value `fallback`.
+fn ignore_broken_pipe<T>(result: io::Result<T>, fallback: T) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(fallback),
+        other => other,
     }
 }

@@ -1,6 +1,8 @@
 //! `jangada token NAME ROLES --file FILE` generates a token for an HTTP client, and appends its
-//! hash to the servers' token file. The subcommands manage tokens through a running cluster
-//! instead.
+//! hash to the servers' token file. That form needs no running cluster, and is implemented here.
+//!
+//! `jangada token` also has subcommands, such as `list` and `revoke`. They manage tokens through a
+//! running cluster, and are implemented in `remote::tokens`.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -45,20 +47,22 @@ struct ForFile {
 /// Removes the subcommands of `jangada token` if `--file` is given, so that a token can have the
 /// same name as a subcommand.
 pub(super) fn with_any_name(program: Command) -> Command {
-    if !std::env::args_os()
-        .any(|it| it == "--file" || it.as_encoded_bytes().starts_with(b"--file="))
-    {
+    let has_file_flag = std::env::args_os()
+        .any(|word| word == "--file" || word.as_encoded_bytes().starts_with(b"--file="));
+    if !has_file_flag {
         return program;
     }
     program.mut_subcommand("token", |_| ForFile::augment_args(Command::new("token")))
 }
 
+/// Runs a subcommand, or else adds a new token to the token file and prints the token.
 pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
     let Some(ForFile { name, roles, prefixes, file }) = &for_file else {
         return Ok(command.expect("invariant: clap demands one of the two forms").run());
     };
+
     let failed = |why| failed(format!("jangada token: {why}"));
-    check_is_no_command(name, roles, file).map_err(failed)?;
+    reject_mistaken_subcommand(name, roles, file).map_err(failed)?;
     let token = generate(name, &with_prefixes(roles, prefixes), file).map_err(failed)?;
     if roles == "admin" {
         super::print_error(&format!("created the token `{name}` with the role `admin`"));
@@ -76,29 +80,33 @@ pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
 /// Rejects arguments that look like a subcommand with `--file`. For example, `token revoke admin
 /// --file FILE` would create a token with the name `revoke` and the role `admin`. A name after `--`
 /// is always accepted.
-fn check_is_no_command(name: &str, roles: &str, file: &Path) -> Result<(), String> {
-    // Could the second argument be meant as the name of a token, and not as roles?
-    let lines = if file.is_file() {
+fn reject_mistaken_subcommand(name: &str, roles: &str, file: &Path) -> Result<(), String> {
+    // If the user meant a subcommand, the second argument is the name of a token. That is plausible
+    // if the file has a token with that name, if it is `admin`, or if it is not a list of roles.
+    let file_text = if file.is_file() {
         jangada_text::read(file, Tokens::MAX_FILE_BYTES).unwrap_or_default()
     } else {
         String::new()
     };
-    let is_in_file = lines.lines().any(|line| jangada_text::words(line).next() == Some(roles));
-    let are_roles = Tokens::parse(&format!("name {roles} {}", hash_token("any"))).is_ok();
-    let may_be_name = is_in_file || roles == "admin" || !are_roles;
+    let names_existing_token =
+        file_text.lines().any(|line| jangada_text::words(line).next() == Some(roles));
+    let parses_as_roles = Tokens::parse(&format!("name {roles} {}", hash_token("any"))).is_ok();
+    let may_be_token_name = names_existing_token || roles == "admin" || !parses_as_roles;
 
-    // The first argument `revoke` is always rejected, and other verbs only before a possible name.
-    let is_escaped = std::env::args_os().take_while(|it| it != name).any(|it| it == "--");
+    // `revoke` as the first argument is rejected whatever follows it. Other verbs, such as `list`,
+    // are rejected only if the second argument may be the name of a token.
+    let is_escaped = std::env::args_os().take_while(|word| word != name).any(|word| word == "--");
     let verb = name.to_ascii_lowercase();
-    if is_escaped || (verb != "revoke" && !may_be_name) {
+    if is_escaped || (verb != "revoke" && !may_be_token_name) {
         return Ok(());
     }
 
-    let is_misspelled = verb.contains('v')
+    // Suggest the command that the user probably meant. A word that is no known verb is accepted.
+    let is_misspelled_revoke = verb.contains('v')
         && jangada_script::internal::nearest(&verb, ["revoke"].into_iter()).is_some();
-    let meant = if is_misspelled { "revoke" } else { verb.as_str() };
+    let intended_verb = if is_misspelled_revoke { "revoke" } else { verb.as_str() };
     let path = file.display();
-    let advice = match meant {
+    let advice = match intended_verb {
         "list" | "ls" | "show" => "run `jangada token list` without --file".to_owned(),
         "revoke" | "remove" | "delete" | "rm" | "del" | "drop" | "disable" => format!(
             "to revoke `{roles}`, run `jangada token revoke {roles}` without --file, or delete its \
@@ -118,7 +126,8 @@ fn check_is_no_command(name: &str, roles: &str, file: &Path) -> Result<(), Strin
 /// Generates a token, appends its line to the token file, and returns the token. Fails if the line
 /// would make the file invalid.
 pub(super) fn generate(name: &str, roles: &str, file: &Path) -> Result<String, String> {
-    // Servers would parse the line as a comment, or with too many words.
+    // The name is the first word of a line in the token file. Servers would read that line as a
+    // comment if the name began with `#`, and would find too many words if the name had a space.
     if name.starts_with('#') || !jangada_text::words(name).eq([name]) {
         return Err(format!(
             "`{name}` cannot be the name of a token: use one word that does not begin with `#`"
@@ -131,19 +140,24 @@ pub(super) fn generate(name: &str, roles: &str, file: &Path) -> Result<String, S
                 .to_owned(),
         );
     }
+
     let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-    // Convert roles to lower case, but not an item with `=`: a name prefix is case-sensitive.
+    // Convert the roles to lower case. Leave an item with `=`, such as `prefix=App/`, unchanged,
+    // because name prefixes are case-sensitive.
     let normalize =
-        |it: &str| if it.contains('=') { it.to_owned() } else { it.to_ascii_lowercase() };
+        |item: &str| if item.contains('=') { item.to_owned() } else { item.to_ascii_lowercase() };
     let roles = Vec::from_iter(jangada_text::list(roles).map(normalize)).join(",");
     let line = format!("{name} {roles} {}\n", hash_token(&token));
-    // The line is checked first, so that an invalid one does not create the file.
+
+    // Check the line before `append` creates the file, so that an invalid line leaves no empty
+    // file.
     Tokens::parse(&line)?;
     append(file, &line).map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(token)
 }
 
-/// Durably adds a line to a token file: the token is handed out next, and must not be lost.
+/// Appends a line to a token file, and syncs the file. The user receives the token right
+/// afterwards, so the line must survive a crash.
 fn append(path: &Path, line: &str) -> io::Result<()> {
     let mut file =
         OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
@@ -158,16 +172,17 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     // Check that the file stays valid with the new line.
     let mut bytes = Vec::new();
     (&file).take(Tokens::MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    let there = jangada_text::read_from(&bytes[..], Tokens::MAX_FILE_BYTES)?;
+    let existing_text = jangada_text::read_from(&bytes[..], Tokens::MAX_FILE_BYTES)?;
     if bytes.contains(&0) {
         return Err(io::Error::other(
             "cannot append to a token file in UTF-16: save the file as UTF-8",
         ));
     }
-    Tokens::parse(&format!("{there}{line}")).map_err(io::Error::other)?;
+    Tokens::parse(&format!("{existing_text}{line}")).map_err(io::Error::other)?;
 
-    let begin = if bytes.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
-    let written = file.write_all(format!("{begin}{line}").as_bytes());
+    // Append the line. If the file's last line lacks its newline, add that first.
+    let separator = if bytes.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
+    let written = file.write_all(format!("{separator}{line}").as_bytes());
     if let Err(error) = written {
         // Remove a partial line, because servers would refuse the whole file.
         let _ = file.set_len(bytes.len() as u64);
@@ -186,7 +201,8 @@ mod tests {
         let program = crate::cli::command();
         for command in program.find_subcommand("token").unwrap().get_subcommands() {
             for name in command.get_all_aliases().chain([command.get_name()]) {
-                let checked = super::check_is_no_command(name, "admin", Path::new("missing"));
+                let checked =
+                    super::reject_mistaken_subcommand(name, "admin", Path::new("missing"));
                 assert!(checked.is_err(), "{name}");
             }
         }

@@ -7,7 +7,8 @@ use std::ffi::OsStr;
 use clap::error::{ContextKind, ContextValue};
 use jangada::client::AccessKey;
 
-/// Treats empty environment variables as not set, as for the settings of a server.
+/// Makes clap ignore the environment variables that are set but empty, in `command` and all its
+/// subcommands. A server treats the variables for its settings in the same way.
 pub(super) fn ignore_empty(command: clap::Command) -> clap::Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     command
@@ -21,14 +22,16 @@ pub(super) fn ignore_empty(command: clap::Command) -> clap::Command {
 /// that the user did not type.
 pub(super) fn name_in_error(program: &clap::Command, mut error: clap::Error) -> clap::Error {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    // clap describes the argument as `--flag <VALUE>`, so the flag is the first word.
     let usage = context(ContextKind::InvalidArg);
     let value = context(ContextKind::InvalidValue);
     let flag = usage.split(' ').next().unwrap_or_default();
+
     let was_typed =
         std::env::args_os().any(|word| word.to_string_lossy().split('=').next() == Some(flag));
     if !was_typed
         && let Some(variable) = variable_for(program, flag.trim_start_matches('-'))
-        && std::env::var_os(variable).is_some_and(|it| it == *value)
+        && std::env::var_os(variable).is_some_and(|actual| actual == *value)
     {
         error.insert(ContextKind::InvalidArg, ContextValue::String(variable.display().to_string()));
     }
@@ -37,9 +40,10 @@ pub(super) fn name_in_error(program: &clap::Command, mut error: clap::Error) -> 
 
 /// Finds the environment variable for the long option `flag`, in `command` or its subcommands.
 fn variable_for<'a>(command: &'a clap::Command, flag: &str) -> Option<&'a OsStr> {
-    let own = command.get_arguments().find(|arg| arg.get_long() == Some(flag));
-    own.and_then(clap::Arg::get_env)
-        .or_else(|| command.get_subcommands().find_map(|it| variable_for(it, flag)))
+    let argument = command.get_arguments().find(|arg| arg.get_long() == Some(flag));
+    argument
+        .and_then(clap::Arg::get_env)
+        .or_else(|| command.get_subcommands().find_map(|subcommand| variable_for(subcommand, flag)))
 }
 
 /// Formats variables as `export` lines for a shell.
@@ -55,7 +59,7 @@ pub(in crate::cli) fn s3_key_variables(key: &AccessKey) -> [(&'static str, Strin
 
 /// Quotes `text`, if necessary, so that a POSIX shell reads it as one word.
 pub(crate) fn quote(text: &str) -> Cow<'_, str> {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/.,:_-+@".contains(it);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/.,:_-+@".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         text.into()
     } else {

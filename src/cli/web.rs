@@ -1,5 +1,6 @@
 //! `jangada web` serves the laboratory's page on a local port, and opens it in a browser. The page
-//! shows a sandbox, a running cluster, or the recordings of servers.
+//! shows a sandbox, a running cluster, or the black box recordings of servers. What the page shows
+//! is called its *subject*.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -13,8 +14,9 @@ use jangada_web::{Server, Subject};
 
 use super::{Outcome, failed, invalid, print, print_error};
 
-/// The default port. It is fixed because a browser remembers solved lessons per address.
-const USUAL_PORT: u16 = 7238;
+/// The default port. The page saves the solved lessons in the browser's storage, which is separate
+/// for each port. With a random port, the user's progress would be lost at every start.
+const DEFAULT_PORT: u16 = 7238;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -57,16 +59,20 @@ pub(crate) fn web(arguments: &Arguments) -> Outcome {
 
 /// Serves the page for `subject` until the process is stopped.
 pub(super) fn serve(subject: Subject, arguments: &Serving) -> Outcome {
-    let port = arguments.port.unwrap_or(USUAL_PORT);
+    let port = arguments.port.unwrap_or(DEFAULT_PORT);
     let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let listener = match listen(port) {
         // Without `--port`, fall back to any free port.
         Err(_) if arguments.port.is_none() => listen(0),
         listener => listener,
     };
-    let server = listener.and_then(|it| Server::with_listener(subject, it)).map_err(|error| {
-        failed(format!("cannot listen on port {port}: {error}; omit `--port` to use a free port"))
-    })?;
+    let server =
+        listener.and_then(|socket| Server::with_listener(subject, socket)).map_err(|error| {
+            failed(format!(
+                "cannot listen on port {port}: {error}; omit `--port` to use a free port"
+            ))
+        })?;
+
     print(format_args!("{}\n", server.url()));
     if !arguments.no_open {
         open_browser(server.url());
@@ -81,15 +87,17 @@ pub(super) fn serve(subject: Subject, arguments: &Serving) -> Outcome {
 fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
     let Arguments { subject, connect, cacert, token_file, .. } = arguments;
     if !connect.is_empty() {
-        // Read the environment variables here. If clap read them, they would count as flags, and
-        // those flags require `--connect`.
-        let given = |flag: &Option<PathBuf>, variable| {
-            let set = std::env::var_os(variable).filter(|it| !it.is_empty());
-            flag.clone().or(set.map(PathBuf::from))
+        // Read the environment variables here, and not through clap. clap would treat a variable
+        // like its flag, which requires `--connect`. A plain `jangada web` would then fail in a
+        // shell that has `JANGADA_CACERT` set.
+        let flag_or_variable = |flag: &Option<PathBuf>, variable| {
+            let from_environment = std::env::var_os(variable).filter(|value| !value.is_empty());
+            flag.clone().or(from_environment.map(PathBuf::from))
         };
-        let token = client::read_token(given(token_file, "JANGADA_TOKEN_FILE").as_deref());
+        let token =
+            client::read_token(flag_or_variable(token_file, "JANGADA_TOKEN_FILE").as_deref());
         let token = token.map_err(invalid)?;
-        let authority = given(cacert, "JANGADA_CACERT");
+        let authority = flag_or_variable(cacert, "JANGADA_CACERT");
         let endpoints = connect.clone();
         let options = client::Options { endpoints, authority, token, ..Default::default() };
         return Subject::cluster(options).map_err(failed);
@@ -97,12 +105,12 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
 
     match &subject[..] {
         [] => Ok(Subject::default()),
-        folders if !arguments.exam && folders.iter().any(|path| path.is_dir()) => {
-            Subject::recordings(folders).map_err(invalid)
+        directories if !arguments.exam && directories.iter().any(|path| path.is_dir()) => {
+            Subject::recordings(directories).map_err(invalid)
         }
         files if arguments.exam || files.iter().any(|file| is_lesson(file)) => {
             let subject = Subject::lessons(files, arguments.exam).map_err(invalid)?;
-            // Loading a lesson prints what seems wrong with it.
+            // Call `find` only for its side effect: it prints warnings about a lesson file.
             for file in files {
                 _ = super::lesson::find(&file.to_string_lossy());
             }
@@ -115,20 +123,23 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
     }
 }
 
-/// Whether `file` is a lesson, by its extension or else by its content. The extension is not
-/// enough, because some editors add `.txt` to the name.
+/// Returns whether `file` is a lesson, judging by its extension or else by its content. The
+/// extension is not enough, because some editors add `.txt` to the name.
 fn is_lesson(file: &Path) -> bool {
-    let text = || jangada_text::read(file, Lesson::MAX_BYTES as u64);
-    file.extension().is_some_and(|it| it.eq_ignore_ascii_case("lesson"))
-        || (file.is_file() && text().is_ok_and(|text| Lesson::is_in(&text)))
+    if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("lesson")) {
+        return true;
+    }
+    file.is_file()
+        && jangada_text::read(file, Lesson::MAX_BYTES as u64).is_ok_and(|text| Lesson::is_in(&text))
 }
 
 /// Opens `url` in the user's browser. This uses a thread, because some browser commands return only
 /// when the browser is closed.
 #[expect(clippy::disallowed_methods, reason = "waits for another program, and decides nothing")]
 pub(super) fn open_browser(url: String) {
-    let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
-    let opener = std::env::var_os("BROWSER").filter(|it| !it.is_empty()).unwrap_or(opener.into());
+    let default_opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+    let browser = std::env::var_os("BROWSER").filter(|value| !value.is_empty());
+    let opener = browser.unwrap_or(default_opener.into());
     std::thread::spawn(move || {
         let mut command = Command::new(opener);
         command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -35,13 +35,13 @@ pub(crate) struct Arguments {
     seed: Option<u64>,
 }
 
-/// Answers the question. Exits with 1 if what it asks about did not happen, and with 2 if the
-/// question or the file is invalid.
+/// Prints the answer to the user's question. Exits with 1 if the event in question did not happen,
+/// and with 2 if the question or the file is invalid.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
-    let inquiry = inquiry(arguments).map_err(invalid)?;
+    let inquiry = parse_inquiry(arguments).map_err(invalid)?;
     let answer = match (&arguments.trace, &arguments.scenario) {
-        (Some(path), _) => of_trace(path, &inquiry),
-        (None, Some(path)) => of_scenario(path, arguments.seed, &inquiry),
+        (Some(path), _) => answer_from_trace(path, &inquiry),
+        (None, Some(path)) => answer_from_scenario(path, arguments.seed, &inquiry),
         (None, None) => Err("`--scenario FILE` or `--trace FILE` is missing".to_owned()),
     };
     let answer = answer.map_err(invalid)?;
@@ -50,7 +50,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 }
 
 /// Runs the scenario at `path`, and answers the question about that run.
-fn of_scenario(
+fn answer_from_scenario(
     path: &Path,
     seed: Option<u64>,
     inquiry: &AnyInquiry,
@@ -58,25 +58,30 @@ fn of_scenario(
     let scenario = read_scenario(path).map_err(|failure| failure.to_string())?;
     let scenario = Scenario { seed: seed.or(scenario.seed), ..scenario };
     let timeline = Timeline::new(&scenario, path);
-    let answer = || {
+
+    // The question may be about a time after the scenario's last step. `explain_unless` must then
+    // be allowed to run the cluster up to that time.
+    let run_and_explain = || {
         let end = timeline.finish()?;
         let at = inquiry.at.map_or(end, |at| Time::default() + at);
         let is_cancelled = || false;
         explain_unless(&is_cancelled, &timeline, &[], inquiry, end.max(at))
     };
-    answer().map_err(|error: io::Error| format!("cannot start the async runtime: {error}"))
+    run_and_explain().map_err(|error: io::Error| format!("cannot start the async runtime: {error}"))
 }
 
 /// Answers the question from the trace at `path`.
-fn of_trace(path: &Path, inquiry: &AnyInquiry) -> Result<why::Answer, String> {
-    let named = |error: &dyn std::fmt::Display| format!("{}: {error}", jangada_text::name(path));
-    let file =
-        super::streams::open(path).map_err(|error| named(&format!("cannot be opened: {error}")))?;
-    explain_any_trace(file, inquiry).map_err(|error| named(&error))
+fn answer_from_trace(path: &Path, inquiry: &AnyInquiry) -> Result<why::Answer, String> {
+    let with_path =
+        |error: &dyn std::fmt::Display| format!("{}: {error}", jangada_text::name(path));
+    let file = super::streams::open(path)
+        .map_err(|error| with_path(&format!("cannot be opened: {error}")))?;
+    explain_any_trace(file, inquiry).map_err(|error| with_path(&error))
 }
 
-/// Parses the question, as at the prompt.
-fn inquiry(arguments: &Arguments) -> Result<AnyInquiry, String> {
+/// Parses the question with the grammar of the console's `why` command. The result, an *inquiry*,
+/// is the question and the time that it is about. `--at` overrides a time in the question.
+fn parse_inquiry(arguments: &Arguments) -> Result<AnyInquiry, String> {
     let text = format!("why {}", arguments.question.join(" "));
     let inquiry = AnyInquiry::parse(&text);
     let inquiry = inquiry.map_err(|error| format!("{error}\n{}", error.excerpt(&text)))?;

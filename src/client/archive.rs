@@ -10,18 +10,19 @@ use crate::call::Client;
 use crate::call::request::Request;
 use crate::error::Error;
 
-/// The pause between two polls. It avoids a busy loop: the leader answers at once if the client's
-/// timeout is short.
+/// The pause between two polls. The leader normally delays its answer while the restore point is
+/// being written, but it answers at once if the client's timeout is short. Without this pause, such
+/// a client would poll in a busy loop.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 impl Client {
     /// Waits until the archive has every change that was acknowledged before this call, and returns
-    /// the point that has them. A store that has never had a file has no point. `progress` is
-    /// called with the number of chunks sent and their total.
+    /// the restore point that includes those changes. Returns `None` if the store has never had a
+    /// file. `progress` is called with the number of chunks sent so far, and the number to send.
     ///
     /// # Errors
-    /// See [`Error`]. Refused if the leader has no archive, and [`Error::Unavailable`] if it cannot
-    /// write to it.
+    /// See [`Error`]. The request is refused if the leader has no archive. It fails with
+    /// [`Error::Unavailable`] if the leader cannot write to the archive.
     pub async fn archive_now(
         &self,
         progress: impl Fn(u64, u64),
@@ -35,7 +36,7 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] that only jangada's own crates use. They are not part of the public API.
 #[ext(ClientArchiveExt)]
 pub impl Client {
     /// Like [`archive_now`](Client::archive_now), but the restore point does not use the corrupted
@@ -46,7 +47,9 @@ pub impl Client {
         resend: Vec<String>,
         progress: impl Fn(u64, u64),
     ) -> Result<ArchiveStatus, Error> {
-        // Poll with the ticket from each answer. An answer without a ticket ends the attempt.
+        // While the restore point is unfinished, the leader answers with a ticket that identifies
+        // its attempt. Send the ticket back to keep waiting. An answer without a ticket means that
+        // the attempt has succeeded or failed.
         let mut request = PointRequest { ticket: None, resend };
         loop {
             let answer =

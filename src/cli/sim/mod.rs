@@ -1,5 +1,9 @@
 //! `jangada sim` runs simulated clusters with random faults, each determined by a seed. It reports
-//! the seeds that break a property, and can shrink the first of them to a short scenario.
+//! the seeds that violate a checked property, such as linearizability. It then *shrinks* the
+//! scenario of the first such seed: it searches for a shorter scenario that still fails.
+//!
+//! This file simulates sandboxes. With `--whole`, it hands over to the module `whole`, which
+//! simulates whole server processes.
 
 mod whole;
 
@@ -21,7 +25,7 @@ use serde_json::json;
 use super::{Outcome, escape_control, failed, invalid, print_error, stopwatch, streams};
 
 /// The most simulation runs that are spent on shrinking a failed scenario.
-const RUNS: u64 = 600;
+const MAX_SHRINK_RUNS: u64 = 600;
 
 /// What is not left to the seed.
 #[derive(Args, PartialEq, Default)]
@@ -64,9 +68,11 @@ pub(crate) struct Arguments {
     whole: whole::WholeArguments,
 }
 
-/// Runs the seeds. Exits with 1 if a property was violated, a fault of the profile never happened
-/// in a thousand seeds, or the report cannot be written. Exits with 2 before it runs anything if a
-/// file cannot be written.
+/// Runs `jangada sim`.
+///
+/// Exits with 1 if a property was violated, if a kind of fault that `--profile` enables never
+/// happened in a block of a thousand seeds, or if writing the report fails at the end. Exits with
+/// 2, before running any seed, if an output file is not writable.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let Arguments { seeds, world, whole, .. } = arguments;
     let options = world.options();
@@ -79,17 +85,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
                 "`--print` runs nothing, so there is no report: leave out `--json`",
             ));
         }
-        for seed in seeds.clone() {
-            let text = if whole.whole {
-                format!("# seed {seed}\n{}", whole.plan(seed).describe())
-            } else {
-                let world = World::expand(seed, options);
-                format!("# {world}\n{}", world.scenario)
-            };
-            if !print_to_reader(&text) {
-                break;
-            }
-        }
+        print_scenarios(seeds.clone(), options, whole);
         return Ok(ExitCode::SUCCESS);
     }
 
@@ -99,38 +95,39 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
     super::note_debug_build();
 
-    // If a file is written to standard output, messages must stay out of it.
-    let say = |text: String| match arguments.piped_files() {
+    // `say` prints a message for the user. If `--json -` or `--scenario -` writes to standard
+    // output, messages go to standard error, so that they do not corrupt that output.
+    let say = |text: String| match arguments.count_piped_files() {
         0 => _ = print_to_reader(&text),
         _ => print_error(&text.trim_end()),
     };
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = arguments.jobs.map_or(processors, usize::from);
     let batch = Batch { seeds: seeds.clone(), options, jobs, keep_going: arguments.keep_going };
-    let save = |report: serde_json::Value| {
+    let save_report = |report: serde_json::Value| {
         let Some(path) = &arguments.json else { return Ok(()) };
         write(path, &format!("{report:#}\n")).map_err(|error| cannot_write("report", path, &error))
     };
 
     if whole.whole {
-        return whole.run(&batch, say, save);
+        return whole.run(&batch, say, save_report);
     }
 
     // Run the seeds, describe the failures, and shrink one of them to a short scenario.
     if seeds.end - seeds.start == 1 {
         say(format!("{}\n", World::expand(seeds.start, options)));
     }
-    let (report, wall) = run_seeds(&batch)
+    let (report, wall_time) = run_seeds(&batch)
         .map_err(|error| failed(format!("jangada: the simulation was aborted: {error}")))?;
     for world in &report.failed {
-        say(describe(world));
+        say(describe_failure(world));
     }
-    let shrunk = shortest(&report);
+    let shrunk = shrink_first_failure(&report);
     if let Some(shrunk) = &shrunk {
-        show(shrunk, arguments.scenario.as_deref(), say);
+        save_or_print_scenario(shrunk, arguments.scenario.as_deref(), say);
     }
-    say(summary(&report, wall, jobs));
-    save(as_json(&report, shrunk.as_ref(), wall)).map_err(failed)?;
+    say(summary(&report, wall_time, jobs));
+    save_report(as_json(&report, shrunk.as_ref(), wall_time)).map_err(failed)?;
 
     // A fault that never happens is a gap in coverage, and fails the run like a violation.
     let missing = report.missing(&options);
@@ -142,6 +139,22 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
     let has_passed = report.violations == 0 && missing.is_empty();
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints the scenario that each seed generates, or with `--whole` its list of steps. Stops early
+/// if the reader of standard output closes the pipe.
+fn print_scenarios(seeds: Range<u64>, options: WorldOptions, whole: &whole::WholeArguments) {
+    for seed in seeds {
+        let text = if whole.whole {
+            format!("# seed {seed}\n{}", whole.plan(seed).describe())
+        } else {
+            let world = World::expand(seed, options);
+            format!("# {world}\n{}", world.scenario)
+        };
+        if !print_to_reader(&text) {
+            break;
+        }
+    }
 }
 
 /// Prints `text` on standard output. Returns `false` if the reader has closed the pipe. Any other
@@ -156,10 +169,11 @@ fn print_to_reader(text: &str) -> bool {
     }
 }
 
-/// Shrinks the scenario of the first failed seed, if one failed.
-fn shortest(report: &Report) -> Option<Shrunk> {
+/// Shrinks the scenario of the first failed seed. Returns `None` if no seed failed, or if the seed
+/// cannot be run again.
+fn shrink_first_failure(report: &Report) -> Option<Shrunk> {
     let FailedWorld { world, violation } = report.failed.first()?;
-    match shrink(world, violation, RUNS, None) {
+    match shrink(world, violation, MAX_SHRINK_RUNS, None) {
         Ok(shrunk) => Some(shrunk),
         Err(error) => {
             print_error(&format!(
@@ -171,12 +185,15 @@ fn shortest(report: &Report) -> Option<Shrunk> {
 }
 
 /// Writes a shrunk scenario to `file`. Prints it instead if there is no file, or writing fails.
-fn show(shrunk: &Shrunk, file: Option<&Path>, say: impl Fn(String)) {
+fn save_or_print_scenario(shrunk: &Shrunk, file: Option<&Path>, say: impl Fn(String)) {
     let text = as_file(shrunk);
-    match file.map(|path| (path, write(path, &text))) {
-        None => say(format!("{text}\n")),
-        Some((path, Ok(()))) => say(format!("again, shorter: jangada run {}\n\n", path.display())),
-        Some((path, Err(error))) => {
+    let Some(path) = file else {
+        say(format!("{text}\n"));
+        return;
+    };
+    match write(path, &text) {
+        Ok(()) => say(format!("again, shorter: jangada run {}\n\n", path.display())),
+        Err(error) => {
             say(format!("{text}\n"));
             print_error(&cannot_write("scenario", path, &error));
         }
@@ -194,36 +211,36 @@ impl Arguments {
         self.whole.whole
     }
 
-    /// Returns how many files go to standard output.
-    fn piped_files(&self) -> usize {
+    /// Returns how many of `--json` and `--scenario` are `-`, which means standard output.
+    fn count_piped_files(&self) -> usize {
         self.json.iter().chain(&self.scenario).filter(|path| is_standard(path)).count()
     }
 }
 
 /// Checks that the output files can be written, before running seeds for hours.
 fn check_files(arguments: &Arguments) -> Result<(), String> {
-    if arguments.piped_files() > 1 {
+    if arguments.count_piped_files() > 1 {
         return Err("only one of `--json` and `--scenario` can be `-`".to_owned());
     }
     for (what, path) in [("report", &arguments.json), ("scenario", &arguments.scenario)] {
         if let Some(path) = path.as_deref().filter(|path| !is_standard(path)) {
-            try_to_write(&expand_home(path)).map_err(|error| cannot_write(what, path, &error))?;
+            check_writable(&expand_home(path)).map_err(|error| cannot_write(what, path, &error))?;
         }
     }
     Ok(())
 }
 
-/// Checks that a file can be written, without changing it: an interrupted run, or one that finds
-/// nothing, must not destroy the output of an earlier one.
-fn try_to_write(path: &Path) -> io::Result<()> {
+/// Checks that a file can be written, without truncating it. The file may hold the output of an
+/// earlier run, which must survive if this run is interrupted or finds no violation.
+fn check_writable(path: &Path) -> io::Result<()> {
     match File::create_new(path) {
         Ok(_) => fs::remove_file(path),
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         Err(_) if path.is_file() || path.is_dir() => {
             OpenOptions::new().append(true).open(path).map(drop)
         }
-        // The path is a dangling symbolic link or a pipe. Do not open it as a test: closing a pipe
-        // again would give its reader an end of file.
+        // The path is a dangling symbolic link or a pipe, so skip the check. Opening and closing a
+        // pipe would give its reader an end of file before the real output is written.
         Err(_) => Ok(()),
     }
 }
@@ -234,22 +251,23 @@ fn cannot_write(what: &str, path: &Path, error: &io::Error) -> String {
 
 /// Runs the seeds with a progress bar. Returns the report, and the elapsed real time.
 fn run_seeds(batch: &Batch) -> io::Result<(Report, Duration)> {
-    let took = stopwatch();
+    let elapsed = stopwatch();
     let bar = ProgressBar::new(batch.seeds.end - batch.seeds.start);
     let style = ProgressStyle::with_template("{wide_msg}\n{bar:40} {pos}/{len}, {eta} left");
     bar.set_style(style.expect("invariant: the template is right"));
     let report = batch.run(|report| {
         bar.set_position(report.tally.seeds);
-        bar.set_message(line(report, took()));
+        bar.set_message(progress_line(report, elapsed()));
     })?;
     bar.finish_and_clear();
-    Ok((report, took()))
+    Ok((report, elapsed()))
 }
 
-/// The progress, in one line.
-fn line(report: &Report, wall: Duration) -> String {
+/// Formats the speed of the simulation and its main counters as one line.
+fn progress_line(report: &Report, wall_time: Duration) -> String {
     let tally = &report.tally;
-    let seconds = wall.as_secs_f64().max(1e-9);
+    // The lower bound avoids a division by zero.
+    let seconds = wall_time.as_secs_f64().max(1e-9);
     let virtual_seconds = tally.virtual_time.as_secs_f64();
     let (seen, pairs) = tally.coverage();
     format!(
@@ -266,16 +284,16 @@ fn line(report: &Report, wall: Duration) -> String {
 /// Lists how many faults have happened in each category.
 fn faults_by_profile(report: &Report) -> String {
     use Profile::{Clock, Disk, Network, Operator, Process};
-    let parts = [Network, Process, Disk, Clock, Operator];
+    let categories = [Network, Process, Disk, Clock, Operator];
     let count = |fault: &Fault| report.tally.faults.get(fault.name()).copied().unwrap_or(0);
-    let sum = |part: Profile| -> u64 {
-        Fault::ALL.iter().filter(|fault| fault.profile() == part).map(count).sum()
+    let sum = |category: Profile| -> u64 {
+        Fault::ALL.iter().filter(|fault| fault.profile() == category).map(count).sum()
     };
-    parts.map(|part| format!("{part} {}", sum(part))).join(", ")
+    categories.map(|category| format!("{category} {}", sum(category))).join(", ")
 }
 
 /// Formats the statistics and the verdict that are printed at the end of a run.
-fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
+fn summary(report: &Report, wall_time: Duration, jobs: usize) -> String {
     let tally = &report.tally;
     let list = |counts: &mut dyn Iterator<Item = (&str, &u64)>| {
         counts.map(|(what, count)| format!("{what} {count}")).collect::<Vec<_>>().join(", ")
@@ -286,14 +304,17 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
     if !locks.is_empty() {
         locks = format!("locks: {locks}\n");
     }
-    let commands = report.commands.iter();
-    let commands =
-        commands.map(|(kind, run)| format!("{kind} {}/{run}", report.commands_done[kind]));
-    let mut commands = commands.collect::<Vec<_>>().join(", ");
+    let mut commands = report
+        .commands
+        .iter()
+        .map(|(kind, run_count)| format!("{kind} {}/{run_count}", report.commands_done[kind]))
+        .collect::<Vec<_>>()
+        .join(", ");
     if !commands.is_empty() {
         commands = format!("commands, done/run: {commands}\n");
     }
 
+    // Mention the worlds in which the linearizability check skipped calls, or reached no result.
     let unchecked = match tally.unchecked {
         0 => String::new(),
         worlds => format!("; {worlds} worlds have calls that were not checked"),
@@ -314,8 +335,8 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
          threads: {}; {} reads, {} calls of unknown outcome{unchecked}; digest \
          {:016x}\n{undecided}{verdict}\n",
         tally.seeds,
-        wall.as_secs_f64(),
-        line(report, wall),
+        wall_time.as_secs_f64(),
+        progress_line(report, wall_time),
         tally.reads,
         tally.unknown,
         tally.digest,
@@ -326,18 +347,18 @@ fn verdict(violations: u64) -> String {
     match violations {
         0 => "no violation".to_owned(),
         1 => "1 VIOLATION".to_owned(),
-        more => format!("{more} VIOLATIONS"),
+        count => format!("{count} VIOLATIONS"),
     }
 }
 
 /// Describes a failed world, with the commands that run it again.
-fn describe(failed: &FailedWorld) -> String {
+fn describe_failure(failed: &FailedWorld) -> String {
     let FailedWorld { world, violation } = failed;
     let seed = world.seed;
-    let again = world_flags(&world.options);
+    let flags = world_flags(&world.options);
     format!(
-        "{world}\n{violation}\nagain: jangada sim --seeds {seed}{again}\n\
-         step by step: jangada replay {seed}{again}\n\n"
+        "{world}\n{violation}\nagain: jangada sim --seeds {seed}{flags}\n\
+         step by step: jangada replay {seed}{flags}\n\n"
     )
 }
 
@@ -371,7 +392,8 @@ fn as_file(shrunk: &Shrunk) -> String {
     text + &scenario.to_string()
 }
 
-fn as_json(report: &Report, shrunk: Option<&Shrunk>, wall: Duration) -> serde_json::Value {
+/// Builds the report that `--json` writes.
+fn as_json(report: &Report, shrunk: Option<&Shrunk>, wall_time: Duration) -> serde_json::Value {
     let tally = &report.tally;
     let violations = report.failed.iter().map(|FailedWorld { world, violation }| {
         json!({
@@ -385,7 +407,7 @@ fn as_json(report: &Report, shrunk: Option<&Shrunk>, wall: Duration) -> serde_js
     json!({
         "seeds": tally.seeds,
         "virtual_seconds": tally.virtual_time.as_secs_f64(),
-        "wall_seconds": wall.as_secs_f64(),
+        "wall_seconds": wall_time.as_secs_f64(),
         "faults": tally.faults,
         "messages": tally.messages,
         "locks": report.locks,

@@ -1,5 +1,8 @@
-//! `jangada sim --whole` runs the seeds of the simulation of whole servers, sums up what happened in
-//! them, and shrinks the first failure.
+//! `jangada sim --whole` simulates whole server processes with their clients, once for each seed.
+//!
+//! A seed generates a *plan*, which is a numbered list of steps. This file runs the plans on
+//! several threads, and adds up their statistics. It then *shrinks* the first plan that violated a
+//! checked property: it searches for a shorter plan that still fails.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +25,7 @@ use crate::cli::{Outcome, failed, invalid, stopwatch};
 const SEED_TIMEOUT: Duration = Duration::from_secs(300);
 /// The most outcomes that may be buffered while an earlier seed is still running, perhaps because
 /// it hangs. At this limit, no further seed is started.
-const MAX_EARLY: usize = 100_000;
+const MAX_BUFFERED_OUTCOMES: usize = 100_000;
 /// The exit code that a shell shows for a program that was killed by SIGPIPE.
 const BROKEN_PIPE: i32 = 141;
 
@@ -55,8 +58,10 @@ pub(super) struct WholeArguments {
 struct Totals {
     seeds: u64,
     violation_count: u64,
+    /// The sum of each named counter of the runs.
     counts: BTreeMap<&'static str, u64>,
     virtual_time: Duration,
+    /// The wrapping sum of the runs' hashes, by which two batches can be compared.
     digest: u64,
     /// The first [`Batch::MAX_FAILED`] violations, by seed.
     violations: BTreeMap<u64, Violation>,
@@ -67,7 +72,9 @@ impl WholeArguments {
     pub(super) fn plan(&self, seed: u64) -> Plan {
         let mut plan = Plan::new(seed);
         plan.retain(|number, _| self.steps.is_empty() || self.steps.contains(&number));
-        plan.retain(|_, name| self.only.is_empty() || self.only.iter().any(|it| it == name));
+        plan.retain(|_, name| {
+            self.only.is_empty() || self.only.iter().any(|selected| selected == name)
+        });
         plan.bug = self.bug.or_else(enabled_bug);
         if self.trace {
             plan.trace = Some(|line| {
@@ -85,15 +92,15 @@ impl WholeArguments {
     /// a run would pass without testing them. Only the first 1,000 seeds are examined.
     pub(super) fn check_selection(&self, seeds: &Range<u64>) -> Result<(), String> {
         let mut sample = seeds.clone().take(1000);
-        let last = self.steps.iter().max().copied();
-        if let Some(last) = last
-            && sample.clone().all(|it| Plan::new(it).step_count() < last)
+        let last_step = self.steps.iter().max().copied();
+        if let Some(last_step) = last_step
+            && sample.clone().all(|seed| Plan::new(seed).step_count() < last_step)
         {
             return Err(format!(
-                "there is no step {last}: to list the steps, use `--print` without `--steps`"
+                "there is no step {last_step}: to list the steps, use `--print` without `--steps`"
             ));
         }
-        if !self.only.is_empty() && sample.all(|it| self.plan(it).step_count() == 0) {
+        if !self.only.is_empty() && sample.all(|seed| self.plan(seed).step_count() == 0) {
             return Err(
                 "`--only` leaves no step to run: to list the steps of these seeds, use `--print` \
                  without `--only`"
@@ -103,8 +110,8 @@ impl WholeArguments {
         Ok(())
     }
 
-    /// Runs the seeds of a batch, and gives its report to `save`. Exits with 1 if a property was
-    /// violated.
+    /// Runs the seeds of a batch. Prints messages with `say`, and passes the JSON report to `save`.
+    /// Exits with 1 if a property was violated.
     pub(super) fn run(
         &self,
         batch: &Batch,
@@ -120,23 +127,25 @@ impl WholeArguments {
         } else {
             (batch.jobs, ProgressBar::new(batch.seeds.end - batch.seeds.start))
         };
-        let this = self.clone();
-        let took = stopwatch();
+        let arguments = self.clone();
+        let elapsed = stopwatch();
         let mut totals = Totals::default();
         let describe = |plan: &Plan, violation: &Violation| {
             format!("{violation}\nagain: {} --trace\n\n", plan.command())
         };
 
         // Count the outcomes in the order of their seeds, so that the report does not depend on the
-        // threads. `early` buffers the outcomes that arrive out of order. `take` returns whether
-        // more seeds should be started.
-        let mut early = BTreeMap::new();
-        let mut take = |seed, outcome: whole::Outcome| {
-            early.insert(seed, outcome);
+        // timing of the threads. An outcome stays in `buffered` until all earlier seeds are
+        // counted. `on_outcome` returns whether more seeds should be started.
+        let mut buffered = BTreeMap::new();
+        let mut on_outcome = |finished_seed, outcome: whole::Outcome| {
+            buffered.insert(finished_seed, outcome);
             bar.inc(1);
             while totals.violation_count == 0 || batch.keep_going {
                 let seed = batch.seeds.start + totals.seeds;
-                let Some(outcome) = early.remove(&seed) else { return early.len() < MAX_EARLY };
+                let Some(outcome) = buffered.remove(&seed) else {
+                    return buffered.len() < MAX_BUFFERED_OUTCOMES;
+                };
                 if let Some(violation) = &outcome.violation {
                     let text = format!("seed {seed}: {}", describe(&self.plan(seed), violation));
                     bar.suspend(|| say(text));
@@ -146,22 +155,26 @@ impl WholeArguments {
             false
         };
 
-        // A seed that exceeds the timeout counts as a violation.
-        let run = move |seed| Ok(this.plan(seed).run());
-        let endless = run_seeds(batch.seeds.clone(), jobs, SEED_TIMEOUT, run, &mut take)
-            .map_err(|error| failed(format!("jangada: the simulation was aborted: {error}")))?;
-        for &seed in &endless {
+        // Run the seeds. A seed that exceeds the timeout counts as a violation.
+        let run = move |seed| Ok(arguments.plan(seed).run());
+        let hung_seeds =
+            run_seeds(batch.seeds.clone(), jobs, SEED_TIMEOUT, run, &mut on_outcome)
+                .map_err(|error| failed(format!("jangada: the simulation was aborted: {error}")))?;
+        for &seed in &hung_seeds {
             let violation =
                 Violation::new("termination", "the run loops without letting time pass");
-            take(seed, whole::Outcome { violation: Some(violation), ..Default::default() });
+            on_outcome(seed, whole::Outcome { violation: Some(violation), ..Default::default() });
         }
-        let wall = took();
+        let wall_time = elapsed();
         bar.finish_and_clear();
 
-        // Shrink the first violation, unless its run never ends.
-        let mut report = totals.as_json(wall);
-        if let Some((seed, violation)) = totals.violations.first_key_value()
-            && !(self.no_shrink || self.trace || endless.contains(seed))
+        // Shrink the plan of the first failed seed. Skip a seed that hung, because shrinking would
+        // run it again.
+        let mut report = totals.as_json(wall_time);
+        let should_shrink = !self.no_shrink && !self.trace;
+        if should_shrink
+            && let Some((seed, violation)) = totals.violations.first_key_value()
+            && !hung_seeds.contains(seed)
         {
             let shrunk = self.plan(*seed).shrink(violation);
             let ending = describe(&shrunk, shrunk.run().violation.as_ref().unwrap_or(violation));
@@ -169,13 +182,13 @@ impl WholeArguments {
             report["shrunk"] = json!({ "steps": shrunk.step_count(), "command": shrunk.command() });
         }
 
-        say(totals.summary(wall, jobs));
+        say(totals.summary(wall_time, jobs));
         save(report).map_err(failed)?;
         Ok(if totals.violation_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
 
-/// Returns the bug that `JANGADA_BUG` has switched on.
+/// Returns the known bug that the environment variable `JANGADA_BUG` has switched on, if any.
 pub(super) fn enabled_bug() -> Option<Bug> {
     Bug::ALL.iter().copied().find(|bug| jangada_museum::enabled(*bug))
 }
@@ -197,32 +210,35 @@ impl Totals {
         }
     }
 
-    fn summary(&self, wall: Duration, jobs: usize) -> String {
+    /// Formats the final output: the counters in two columns, the speed, and the number of
+    /// violations.
+    fn summary(&self, wall_time: Duration, jobs: usize) -> String {
         let counts: Vec<_> =
             self.counts.iter().map(|(name, count)| format!("{count:>9} {name:<30}")).collect();
         let rows: String =
-            counts.chunks(2).map(|it| it.concat().trim_end().to_owned() + "\n").collect();
-        let seconds = self.virtual_time.as_secs_f64();
-        let wall = wall.as_secs_f64();
+            counts.chunks(2).map(|pair| pair.concat().trim_end().to_owned() + "\n").collect();
+        let virtual_seconds = self.virtual_time.as_secs_f64();
+        let wall_seconds = wall_time.as_secs_f64();
         format!(
-            "{rows}{} in {wall:.1} s on {}: {seconds:.0} virtual s, {:.0} a second; \
-             digest {:016x}\n{}\n",
+            "{rows}{} in {wall_seconds:.1} s on {}: {virtual_seconds:.0} virtual s, \
+             {:.0} a second; digest {:016x}\n{}\n",
             pluralize(self.seeds as usize, "seed"),
             pluralize(jobs, "thread"),
-            seconds / wall.max(1e-9),
+            virtual_seconds / wall_seconds.max(1e-9),
             self.digest,
             super::verdict(self.violation_count),
         )
     }
 
-    fn as_json(&self, wall: Duration) -> Value {
-        let violations = self.violations.iter();
-        let violations = violations
-            .map(|(seed, it)| json!({ "seed": seed, "property": it.property, "text": it.text }));
+    /// Builds the report for `--json`. The caller fills in `shrunk` if it shrinks a plan.
+    fn as_json(&self, wall_time: Duration) -> Value {
+        let violations = self.violations.iter().map(|(seed, violation)| {
+            json!({ "seed": seed, "property": violation.property, "text": violation.text })
+        });
         json!({
             "seeds": self.seeds,
             "virtual_seconds": self.virtual_time.as_secs_f64(),
-            "wall_seconds": wall.as_secs_f64(),
+            "wall_seconds": wall_time.as_secs_f64(),
             "counts": self.counts,
             "digest": format!("{:016x}", self.digest),
             "violations": violations.collect::<Vec<_>>(),

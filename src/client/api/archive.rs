@@ -1,5 +1,10 @@
 //! The JSON types for the status of the archive, and for requesting a restore point from the
 //! leader.
+//!
+//! Writing a restore point, or *point*, can take longer than one HTTP request, so the client polls.
+//! While the point is unfinished, the leader's `PointProgress` contains a *ticket*, an opaque
+//! string that identifies the attempt. The client sends the ticket in its next `PointRequest`, to
+//! keep waiting for the same attempt.
 
 use serde::{Deserialize, Serialize};
 
@@ -69,8 +74,8 @@ pub struct PointProgress {
 }
 
 impl ArchiveStatus {
-    /// Whether the archive lags by over 15 minutes more than its interval, which a few slow restore
-    /// points would not explain.
+    /// Returns whether the archive's lag exceeds the interval between restore points by more than
+    /// 15 minutes. That margin keeps a few slow restore points from counting as a problem.
     pub fn is_late(&self) -> bool {
         self.lag_seconds > self.interval_seconds + 15 * 60
     }

@@ -1,9 +1,15 @@
 //! Converts the attributes of a file to and from the JSON of responses and the query parameters of
 //! requests.
 //!
-//! Requests send attributes as query parameters, because a server that predates attributes refuses
-//! unknown parameters, but would silently ignore headers. The parameters can express all attributes
-//! that the file store accepts.
+//! Requests send attributes as query parameters, and not as headers. A server that is too old to
+//! know attributes refuses unknown parameters, whereas it would ignore unknown headers and silently
+//! store the file without its attributes.
+//!
+//! Normally each attribute has its own parameter, such as `mode=0644`. Two more parameters make it
+//! possible to send all attributes that the file store accepts:
+//!
+//! - `raw_type` replaces `type` for a content type that is not a valid media type.
+//! - `packed` holds all attributes in a compact encoding, if the URL would otherwise be too long.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +29,14 @@ pub const MODE: &str = "x-jangada-mode";
 /// The prefix of the response headers with user metadata.
 pub const META: &str = "x-jangada-meta-";
 /// The response header with the number of parts of a file from a multipart upload. It is 0 after an
-/// append to such a file. A file without a hash always has this header, so a client can tell that
-/// the hash is really unknown, and was not removed by a proxy.
+/// append to such a file.
+///
+/// If the server does not know a file's hash, it always sends this header. So if a response has no
+/// hash, this header tells the client that the hash is really unknown, and not stripped by a proxy.
 pub const PARTS: &str = "x-jangada-parts";
-/// The longest query, in bytes, that still has a separate parameter for each attribute. Even with
-/// the longest file names and the headers, such a request stays below the 32 KiB that a server
-/// reads.
+/// The most bytes that the separate attribute parameters may take in a URL. Above this limit, the
+/// attributes are sent as `packed`. A server reads at most 32 KiB of URL and headers, and the
+/// remaining 8 KiB are enough for the longest file names and the headers.
 const MAX_QUERY: usize = 24 << 10;
 
 /// What a file has besides its name and its content.
@@ -104,52 +112,59 @@ pub fn to_parameters(attributes: &Attributes) -> Vec<(String, String)> {
 /// Returns the part of `attributes` that can be sent to a server which knows neither `raw_type` nor
 /// `packed`. That drops a malformed content type, and the S3 headers if the URL would be too long.
 pub(crate) fn for_older_server(attributes: &Attributes) -> Attributes {
-    let mut left = attributes.clone();
-    left.content_type = left.content_type.filter(|kind| is_well_formed(kind));
-    if !fit_into_a_url(&separate_parameters(&left)) {
-        left.headers.clear();
+    let mut supported = attributes.clone();
+    supported.content_type =
+        supported.content_type.filter(|content_type| is_well_formed(content_type));
+    if !fit_into_a_url(&separate_parameters(&supported)) {
+        supported.headers.clear();
     }
-    left
+    supported
 }
 
 fn fit_into_a_url(parameters: &[(String, String)]) -> bool {
+    // Each parameter takes 2 more bytes, for its `=` and `&`.
     let length = |(name, value): &(String, String)| encode(name).len() + encode(value).len() + 2;
     parameters.iter().map(length).sum::<usize>() <= MAX_QUERY
 }
 
-/// Whether the parameter `type` accepts this content type unchanged. S3 and native clients can
-/// store any text as a content type, and such a text must be sent as `raw_type`.
-fn is_well_formed(kind: &str) -> bool {
+/// Returns whether the parameter `type` accepts this content type unchanged. S3 and native clients
+/// can store any text as a content type, and such a text must be sent as `raw_type`.
+fn is_well_formed(content_type: &str) -> bool {
     if is_on(Bug::RestoreRefusesOddType) {
         return true;
     }
-    parse_type(kind).is_ok_and(|parsed| parsed == kind)
+    parse_type(content_type).is_ok_and(|parsed| parsed == content_type)
 }
 
+/// Returns one query parameter, as a name and a value, for each attribute that is set.
 fn separate_parameters(attributes: &Attributes) -> Vec<(String, String)> {
-    let is_checked = attributes.content_type.as_deref().is_none_or(is_well_formed);
-    let single = [
+    let is_type_valid = attributes.content_type.as_deref().is_none_or(is_well_formed);
+    let type_parameter = if is_type_valid { "type" } else { "raw_type" };
+    let fields = [
         ("modified", attributes.modified.map(format_time)),
         ("mode", attributes.mode.map(format_mode)),
-        (if is_checked { "type" } else { "raw_type" }, attributes.content_type.clone()),
+        (type_parameter, attributes.content_type.clone()),
         ("s3_etag", attributes.etag.clone()),
         ("s3_checksum", attributes.checksum.clone()),
     ];
-    let single = single.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    let set_fields = fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+
+    // Each entry of a map becomes a parameter such as `meta.colour=red`.
     let maps = [("meta", &attributes.metadata), ("s3_header", &attributes.headers)];
     let entries = maps.into_iter().flat_map(|(kind, map)| {
         map.iter().map(move |(name, value)| (format!("{kind}.{name}"), value.clone()))
     });
-    single.chain(entries).collect()
+    set_fields.chain(entries).collect()
 }
 
 /// Applies a query parameter to the attributes `to`. Returns `false` if the parameter is not an
 /// attribute.
 ///
 /// # Errors
-/// If it is invalid or repeated.
+/// If the value is invalid, or `to` already has the attribute.
 pub fn add_parameter(to: &mut Attributes, name: &str, value: &str) -> Result<bool, String> {
     let text = value.to_owned();
+    // Each arm stores the value, and evaluates to whether that overwrote an earlier value.
     let is_repeated = match (name, name.split_once('.')) {
         ("modified", _) => to.modified.replace(parse_time(value)?).is_some(),
         ("mode", _) => to.mode.replace(parse_mode(value)?).is_some(),
@@ -174,13 +189,13 @@ fn unpack(text: &str) -> Result<Attributes, String> {
     }
 }
 
-/// Formats a time by RFC 3339, in UTC, with as many digits as it needs.
+/// Formats a time as in RFC 3339, in UTC, with as many fractional digits as it needs.
 pub fn format_time(time: Timestamp) -> String {
     let time = jiff::Timestamp::from_nanosecond(time.nanos().into());
     time.expect("invariant: 64 bits of nanoseconds end in the year 2262").to_string()
 }
 
-/// Parses a time by RFC 3339.
+/// Parses a time in the format of RFC 3339.
 ///
 /// # Errors
 /// If the text is not such a time. The message shows the expected format.
@@ -214,10 +229,10 @@ pub fn parse_mode(text: &str) -> Result<u32, String> {
 /// If the text is not a media type. The message shows the expected format.
 pub fn parse_type(text: &str) -> Result<String, String> {
     let text = jangada_text::trim(text);
-    let essence = text.split(';').next().unwrap_or_default().trim_end();
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&byte);
-    let is_name = |name: &str| !name.is_empty() && name.bytes().all(fits);
-    match essence.split_once('/') {
+    let type_and_subtype = text.split(';').next().unwrap_or_default().trim_end();
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&byte);
+    let is_name = |name: &str| !name.is_empty() && name.bytes().all(is_allowed);
+    match type_and_subtype.split_once('/') {
         Some((kind, subtype)) if is_name(kind) && is_name(subtype) => Ok(text.to_owned()),
         _ => Err(format!("`{}` is not a media type, such as text/plain", text.escape_debug())),
     }

@@ -1,4 +1,5 @@
-//! The JSON types that say who has made a change.
+//! The JSON type that says which client changed a file. It is the HTTP API's form of the file
+//! store's `Attribution`, and appears in file metadata, in watches and in the audit log.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -5,11 +5,14 @@
 //! of some files from multipart uploads. To send such a hash in a header, the server would have to
 //! read all of the bytes first. Instead, each block of the body is followed by the BLAKE3 hash of
 //! all blocks up to and including that one.
+//!
+//! A *block* here is simply 64 KiB of the response. It is unrelated to the blocks of a snapshot.
 
 use std::fmt;
 use std::ops::Range;
 
-/// The media type of such a body. A client asks for it with `Accept`.
+/// The media type of a response body that consists of blocks with hashes. A client asks for it with
+/// `Accept`.
 pub const MEDIA_TYPE: &str = "application/vnd.jangada.blocks";
 /// The size of a block. The last block may be shorter, but is never empty.
 pub const BLOCK_BYTES: u64 = 64 << 10;
@@ -30,8 +33,8 @@ impl Blocks {
     pub fn parse(content_type: &str) -> Option<Self> {
         let parameters = content_type.strip_prefix(MEDIA_TYPE)?;
         let number = |name: &str| -> Option<u64> {
-            let mut all = parameters.split(';').filter_map(|it| it.trim().split_once('='));
-            let (_, value) = all.find(|(found, _)| *found == name)?;
+            let mut pairs = parameters.split(';').filter_map(|pair| pair.trim().split_once('='));
+            let (_, value) = pairs.find(|(key, _)| *key == name)?;
             value.parse().ok()
         };
         let offset = number("offset")?;
@@ -41,7 +44,7 @@ impl Blocks {
         Some(Self { range: offset..end, size })
     }
 
-    /// The length of the body, with its hashes.
+    /// Returns the length of the body in bytes, including the hash after each block.
     pub fn body_length(&self) -> u64 {
         let length = self.range.end - self.range.start;
         length.saturating_add(length.div_ceil(BLOCK_BYTES) * HASH_BYTES as u64)

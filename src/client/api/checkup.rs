@@ -1,4 +1,7 @@
 //! The JSON types of a server's health report (its *checkup*), which `jangada doctor` evaluates.
+//!
+//! The doctor fetches a `Checkup` from every server. In the descriptions of its fields, "it" is the
+//! server that reports, and an *authority* is a certificate authority (CA).
 
 use std::collections::BTreeMap;
 
@@ -6,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ArchivePoint, ArchiveStatus, Incident, Status};
 
-/// The path of a server's checkup.
+/// The URL path of a server's health report.
 pub const CHECKUP: &str = "/v1/cluster/checkup";
 /// A client sends this header to ask for the HTTP addresses of all members. The response lists them
 /// in the same header.

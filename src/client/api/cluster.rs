@@ -1,5 +1,6 @@
 //! The JSON types for the status of a cluster and for changes of its members. They use plain
-//! numbers and strings, so that the API does not depend on the types of the Raft core.
+//! numbers and strings, so that the API does not depend on the types of the Raft core. The
+//! *number* of a server is its ID, such as 3 in `S3`.
 
 use std::collections::BTreeMap;
 

@@ -61,7 +61,8 @@ pub struct Stat {
     pub corrupted: bool,
 }
 
-/// How many bytes of a file the server reads for one request with the parameter `verify`.
+/// How many bytes of a file the server checks for corruption in one request with the parameter
+/// `verify=OFFSET`. A larger file takes several requests.
 pub const VERIFIED_BYTES: u64 = 64 << 20;
 
 /// One of the parts that a file was joined from.
@@ -174,10 +175,11 @@ impl From<FileInfo> for File {
     }
 }
 
-/// The methods of [`Stat`] that are for the other crates, and not for programs.
+/// Methods of [`Stat`] that only jangada's own crates use. They are not part of the public API.
 #[ext(StatExt)]
 pub impl Stat {
-    /// Describes a file, or a lock with this time to live.
+    /// Creates the metadata of a file. `ttl` is the time to live if the file is a lock, and `None`
+    /// for an ordinary file.
     fn new(file: File, ttl: Option<Duration>, attributes: Attributes) -> Self {
         Self {
             file,
@@ -203,10 +205,11 @@ impl From<JoinedPart> for FilePart {
     }
 }
 
-/// The methods of [`Deleted`] that are for the other crates, and not for programs.
+/// Methods of [`Deleted`] that only jangada's own crates use. They are not part of the public API.
 #[ext(DeletedExt)]
 pub impl Deleted {
-    /// Creates the result of the log entry at `index`. `deleted` has one flag for each name.
+    /// Creates the result of the log entry at `index`. `deleted` says, for each name in the
+    /// request, whether a file with that name was deleted.
     fn new(deleted: Vec<bool>, index: u64) -> Self {
         Self { deleted, index }
     }
@@ -288,7 +291,8 @@ pub type Version = (Uuid, u64);
 
 /// Returns the ETag of a version.
 pub fn etag((uuid, revision): Version) -> String {
-    // `format!` would grow the string several times, in every response about a file.
+    // This runs for every response about a file. `concat` allocates the result once, whereas
+    // `format!` would reallocate it several times.
     [
         "\"",
         uuid.hyphenated().encode_lower(&mut Uuid::encode_buffer()),
@@ -311,12 +315,15 @@ pub const DELETE: &str = "/v1/delete";
 /// in the name of an action, such as `/stat`.
 const VERBATIM: &str = "?verbatim=true";
 
-/// Returns the request target for a file, or for an `action` on it such as `/stat`. It includes
-/// `?verbatim=true` if the name needs that. It never contains `%2F`, which some proxies decode and
-/// others refuse.
+/// Returns the request target (the path and query) for the file `name`. `action` is a suffix such
+/// as `/stat`, or is empty to address the file itself.
+///
+/// Without an action, the target ends in `?verbatim=true` if the server would otherwise misread the
+/// end of the name, as in `logs/stat`. Slashes are never encoded as `%2F`, which some proxies
+/// decode and others refuse.
 pub fn file_target(name: &str, action: &str) -> String {
-    let end = if action.is_empty() { verbatim(name) } else { action };
-    format!("{FILES}{}{end}", encode_path(name))
+    let suffix = if action.is_empty() { verbatim(name) } else { action };
+    format!("{FILES}{}{suffix}", encode_path(name))
 }
 
 /// Percent-encodes a name, except for its slashes.
@@ -324,7 +331,8 @@ pub fn encode_path(name: &str) -> String {
     name.split('/').map(encode).collect::<Vec<_>>().join("/")
 }
 
-/// Returns the `Location` header for a file. It names the same file even if a proxy decodes `%2F`.
+/// Returns the `Location` header for a file. Slashes in the name are encoded as `%2F`. A proxy may
+/// decode them, so `?verbatim=true` is still added if the decoded name would be ambiguous.
 pub fn file_location(name: &str) -> String {
     format!("{FILES}{}{}", encode(name), verbatim(name))
 }
@@ -332,9 +340,10 @@ pub fn file_location(name: &str) -> String {
 /// Rewrites a request target for an older server that does not know `verbatim`, by encoding the
 /// last slash of the name as `%2F` instead. Returns `None` if the target needs no change.
 pub(crate) fn without_verbatim(target: &str) -> Option<String> {
-    let (path, more) = target.split_once(VERBATIM)?;
-    let (front, last) = path.rsplit_once('/')?;
-    Some(format!("{front}%2F{last}{}", more.replacen('&', "?", 1)))
+    let (path, other_parameters) = target.split_once(VERBATIM)?;
+    let (parent, last_segment) = path.rsplit_once('/')?;
+    // The `?` was removed with `verbatim`, so the first remaining parameter must start the query.
+    Some(format!("{parent}%2F{last_segment}{}", other_parameters.replacen('&', "?", 1)))
 }
 
 /// Returns [`VERBATIM`] if a server would misread the end of `name`: as an action, or as a stray
@@ -352,14 +361,15 @@ pub struct AttributedChange {
     /// What has changed.
     #[serde(flatten)]
     pub change: ChangeEvent,
-    /// Who made the change. An expiry has no author, and neither has a change below feature level
-    /// 4.
+    /// Who made the change. This is `None` if the file expired, or if the change was made below
+    /// feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Author>,
 }
 
 impl AttributedChange {
-    /// Finds the author of a change among attributions that are sorted by index.
+    /// Combines a change with its author, which is the entry of `attributions` that has the same
+    /// log index. `attributions` must be sorted by log index.
     pub fn new(change: &Change, attributions: &[Attribution]) -> Self {
         let found = attributions.binary_search_by_key(&change.index, |it| it.index).ok();
         Self {

@@ -1,6 +1,9 @@
 //! The JSON types of incidents. An *incident* is an event that has endangered data or access, such
-//! as a disk that lost data. It leaves no trace in a server's state, so it is recorded, and
-//! `jangada doctor` reports it until an administrator dismisses it.
+//! as a disk that lost data. Afterwards the server looks healthy again, so the event is recorded,
+//! and `jangada doctor` reports it until an administrator dismisses it.
+//!
+//! Most kinds of incidents are also replicated. For that they reuse `Procedure`, the record that
+//! the file store keeps of an unfinished operation, such as a restore.
 
 use jangada_files::Procedure;
 use serde::{Deserialize, Serialize};
@@ -58,7 +61,7 @@ pub struct Dismissal {
 
 /// The kinds of incidents that the whole cluster records, because the record must survive the loss
 /// of the disk of the server that noticed them.
-const OF_THE_CLUSTER: [IncidentKind; 6] = [
+const REPLICATED_KINDS: [IncidentKind; 6] = [
     IncidentKind::RolledBack,
     IncidentKind::DuplicateServer,
     IncidentKind::SecretsExposed,
@@ -68,23 +71,31 @@ const OF_THE_CLUSTER: [IncidentKind; 6] = [
 ];
 
 impl Incident {
-    /// Returns the unfinished procedure as which the cluster stores this incident until an operator
-    /// has dealt with it. Returns `None` for a kind of incident that only one server records.
+    /// Encodes this incident as a `Procedure` record, which the cluster replicates and keeps until
+    /// an operator has dealt with the incident. Returns `None` for a kind of incident that only one
+    /// server records.
     pub fn record(&self) -> Option<Procedure> {
         let mut procedure = Procedure::new(self.name());
         if self.kind == IncidentKind::ArchiveIsNewer {
+            // For this kind, `detail` is the ID of the newer restore point.
             procedure.point.clone_from(&self.detail);
         }
-        OF_THE_CLUSTER.contains(&self.kind).then_some(procedure)
+        REPLICATED_KINDS.contains(&self.kind).then_some(procedure)
     }
 
-    /// The inverse of [`record`](Self::record). Returns `None` if the procedure is not an incident.
+    /// Decodes an incident that [`record`](Self::record) has encoded. Returns `None` if the
+    /// procedure is not an incident.
     pub fn of_record(procedure: &Procedure) -> Option<Self> {
         // The only digits in the name of an incident are the server's ID.
         let digits = String::from_iter(procedure.name.chars().filter(char::is_ascii_digit));
         let server = digits.parse().unwrap_or(0);
-        let incident = |kind| Self { kind, server, detail: procedure.point.clone() };
-        OF_THE_CLUSTER.into_iter().map(incident).find(|it| it.name() == procedure.name)
+
+        // Find the kind whose name, with that ID, is the name of the procedure.
+        let with_kind = |kind| Self { kind, server, detail: procedure.point.clone() };
+        REPLICATED_KINDS
+            .into_iter()
+            .map(with_kind)
+            .find(|incident| incident.name() == procedure.name)
     }
 
     /// Creates an incident with an empty `detail`.

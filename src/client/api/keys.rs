@@ -1,4 +1,5 @@
-//! The JSON types with which an operator creates and lists the access keys of the S3 API.
+//! The JSON types with which an operator creates and lists the access keys of the S3 API, and
+//! requests a *link*: a presigned URL with which anybody can download one file until it expires.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// The path of the access keys.
 pub const KEYS: &str = "/v1/keys";
+/// The length limit for the name of an access key or a token.
 const MAX_NAME_BYTES: usize = 64;
 
 /// An access key that is to be made. Its rights name buckets, or `*` for all of them.
@@ -63,17 +65,19 @@ pub struct AccessKeys {
 }
 
 impl KeyRequest {
-    /// A key with this name, which has no rights yet.
+    /// Creates a request for a key with this name, and with no rights yet.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), read: Vec::new(), write: Vec::new(), admin: Vec::new() }
     }
 }
 
-/// The methods of [`KeyRequest`] that are for the other crates, and not for programs.
+/// Methods of [`KeyRequest`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(KeyRequestExt)]
 pub impl KeyRequest {
-    /// The highest right for each bucket.
+    /// Returns the highest requested right for each bucket.
     fn grants(&self) -> BTreeMap<String, Access> {
+        // The rights are in ascending order, so a higher right overwrites a lower one in the map.
         let lists = [
             (&self.read, Access::Read),
             (&self.write, Access::Write),
@@ -91,11 +95,11 @@ pub impl KeyRequest {
     fn check(&self) -> Result<(), String> {
         check_credential_name("key", &self.name)?;
         let grants = self.grants();
-        match grants.keys().find(|it| *it != "*" && !is_bucket(it)) {
-            Some(wrong) => Err(format!(
+        match grants.keys().find(|bucket| *bucket != "*" && !is_bucket(bucket)) {
+            Some(invalid_name) => Err(format!(
                 "`{}` cannot be the name of a bucket: use 3 to 63 lowercase letters, digits, `-` \
                  and `.`, or '*' for all buckets",
-                wrong.escape_debug()
+                invalid_name.escape_debug()
             )),
             None if grants.is_empty() => {
                 Err("the access key would have no rights: grant it read, write or admin on at \
@@ -107,10 +111,11 @@ pub impl KeyRequest {
     }
 }
 
-/// Checks the name of a credential. `kind` is the word for it in the error, such as "key".
+/// Checks the name of an access key or a token. `kind` is what the error message calls the
+/// credential, such as "key".
 pub fn check_credential_name(kind: &str, name: &str) -> Result<(), String> {
-    let fits = |it: u8| it.is_ascii_alphanumeric() || b"-._@".contains(&it);
-    if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(fits) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._@".contains(&byte);
+    if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_allowed) {
         return Ok(());
     }
     let name = name.escape_debug();
@@ -120,20 +125,21 @@ pub fn check_credential_name(kind: &str, name: &str) -> Result<(), String> {
     ))
 }
 
-/// Whether a name has the length and the characters that S3 demands of a bucket.
+/// Returns whether `name` has the length and the characters that S3 requires of a bucket name.
 pub fn is_bucket(name: &str) -> bool {
-    let fits = |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
-    (3..=63).contains(&name.len()) && name.bytes().all(fits)
+    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
+    (3..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
-/// The methods of [`AccessKey`] that are for the other crates, and not for programs.
+/// Methods of [`AccessKey`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(AccessKeyExt)]
 pub impl AccessKey {
     /// Converts a stored key for a response. `secret` is given only for a key that was just
     /// created.
     fn new(key: &jangada_files::AccessKey, secret: Option<String>) -> Self {
         let [read, write, admin] = [Access::Read, Access::Write, Access::Admin].map(|access| {
-            let granted = key.grants.iter().filter(|(_, it)| **it == access);
+            let granted = key.grants.iter().filter(|(_, right)| **right == access);
             granted.map(|(bucket, _)| bucket.clone()).collect()
         });
         let created = key.created.map(Timestamp::seconds);
@@ -141,7 +147,7 @@ pub impl AccessKey {
     }
 }
 
-/// Leaves out the secret.
+/// Shows only the ID and the name, so that the secret cannot end up in a log.
 impl fmt::Debug for AccessKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut fields = f.debug_struct("AccessKey");
@@ -175,7 +181,8 @@ pub struct Link {
 }
 
 impl LinkRequest {
-    /// Returns the bucket of the file, or why there can be no such link.
+    /// Validates the request, and returns the bucket that contains the file. Fails with a message
+    /// if the link's lifetime is out of range, or the file is not in a bucket.
     pub fn bucket(&self) -> Result<&str, &'static str> {
         const WEEK_SECONDS: u32 = 7 * 24 * 60 * 60;
         if !(1..=WEEK_SECONDS).contains(&self.seconds) {

@@ -1,5 +1,6 @@
 //! The JSON types that report the feature level of a cluster and raise it. The level says which
-//! commands all servers understand.
+//! commands the cluster may use. A server *understands* a level if its release of jangada supports
+//! that level, and the level can be raised only when all members understand the new one.
 
 use easy_ext::ext;
 use serde::{Deserialize, Serialize};
@@ -43,31 +44,35 @@ pub struct NewLevel {
     pub level: u32,
 }
 
-/// The methods of [`ClusterLevel`] that are for the other crates, and not for programs.
+/// Methods of [`ClusterLevel`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(ClusterLevelExt)]
 pub impl ClusterLevel {
-    /// Describes the level of a cluster of file servers.
+    /// Creates the report for a cluster that runs the file store. `level` is the cluster's feature
+    /// level, and `understands` is the highest level that the reporting server supports.
     fn new(level: u32, understands: u32, members: Vec<MemberLevel>) -> Self {
         Self { level, understands, members, machine: None }
     }
 
-    /// Returns a reason for each member that keeps the cluster from rising to this level.
+    /// Returns a message for each member that prevents raising the feature level to `level`.
     fn obstacles(&self, level: u32) -> Vec<String> {
         let obstacle = |&MemberLevel { id, understands, connected }| match understands {
             // A disconnected member may have been downgraded since it last reported its level.
             _ if !connected => Some(format!("S{id} is unreachable")),
-            Some(own) if own >= level => None,
-            Some(own) => Some(format!("S{id} understands only level {own}")),
+            Some(supported) if supported >= level => None,
+            Some(supported) => Some(format!("S{id} understands only level {supported}")),
             None => Some(format!("S{id} has not reported which feature level it supports")),
         };
         self.members.iter().filter_map(obstacle).collect()
     }
 }
 
-/// The methods of [`MemberLevel`] that are for the other crates, and not for programs.
+/// Methods of [`MemberLevel`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(MemberLevelExt)]
 pub impl MemberLevel {
-    /// Describes what one member understands.
+    /// Creates the entry for the member `id`. `understands` is the highest feature level that the
+    /// member supports, or `None` if it has not reported that.
     fn new(id: u64, understands: Option<u32>, connected: bool) -> Self {
         Self { id, understands, connected }
     }

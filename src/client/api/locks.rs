@@ -1,4 +1,8 @@
 //! The paths, the header and the JSON type with which a client takes, renews and releases a lock.
+//!
+//! A lock is a file with a time to live. The client that has taken the lock is its *holder*, and
+//! the content of the file is the lock's *value*. Clients can also use a lock for an election among
+//! themselves, in which the holder is the *master*.
 
 use std::time::Duration;
 
@@ -33,10 +37,10 @@ pub struct Holder {
     pub ttl_ms: u64,
 }
 
-/// The methods of [`Holder`] that are for the other crates, and not for programs.
+/// Methods of [`Holder`] that only jangada's own crates use. They are not part of the public API.
 #[ext(HolderExt)]
 pub impl Holder {
-    /// Describes a held lock. Bytes of its value that are not UTF-8 are replaced.
+    /// Describes a held lock. Bytes of `value` that are not valid UTF-8 become U+FFFD.
     fn new(name: String, value: &[u8], token: LockToken, ttl: Duration) -> Self {
         let value = String::from_utf8_lossy(value).into_owned();
         Self { name, value, token, ttl_ms: ttl.as_millis() as u64 }

@@ -1,5 +1,9 @@
 //! The paths and JSON types with which an operator upgrades, backs up and restores a custom state
 //! machine.
+//!
+//! The program on each member supports the state machine up to some version. The cluster as a whole
+//! applies commands with one *active* version, also called the version *in force*. An upgrade
+//! raises the active version, which requires that all members support the new one.
 
 use easy_ext::ext;
 use serde::{Deserialize, Serialize};
@@ -63,10 +67,13 @@ pub struct Restored {
     pub version: u32,
 }
 
-/// The methods of [`MachineVersions`] that are for the other crates, and not for programs.
+/// Methods of [`MachineVersions`] that only jangada's own crates use. They are not part of the
+/// public API.
 #[ext(MachineVersionsExt)]
 pub impl MachineVersions {
-    /// Describes the versions of a machine and of the members that run it.
+    /// Creates the report for the state machine named `machine`, whose active version is
+    /// `in_force`. `members` yields each member's ID, and the newest version that it supports if
+    /// that is known.
     fn new(
         machine: &str,
         in_force: u32,
@@ -77,7 +84,7 @@ pub impl MachineVersions {
     }
 }
 
-/// The methods of [`Restored`] that are for the other crates, and not for programs.
+/// Methods of [`Restored`] that only jangada's own crates use. They are not part of the public API.
 #[ext(RestoredExt)]
 pub impl Restored {
     /// Describes a restore that took effect at the log entry `index`, with `version` active.

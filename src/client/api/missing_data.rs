@@ -1,17 +1,19 @@
 //! The header and the messages of a cluster whose data is missing.
 //!
-//! If a cluster starts without data, but its archive has restore points of an earlier cluster, it
-//! serves no files until a restore begins. Clients and servers both rely on these constants in that
-//! state.
+//! A cluster's data counts as *missing* if the cluster starts empty, but its archive has restore
+//! points of an earlier cluster. That happens if the disks were lost, or a volume is not mounted.
+//! The cluster then serves no files until a restore begins. Servers and clients share these
+//! constants, so that each side recognizes the other's requests and messages in that state.
 
 /// The header that marks the requests of a restore. They are served even while the data is missing.
 pub const RESTORE: &str = "x-jangada-restore";
 
-/// The name prefix of the upload that marks a restore as unfinished.
+/// The name prefix of a placeholder multipart upload. While such an upload exists, a restore has
+/// begun and has not finished.
 pub const RESTORE_MARKER: &str = ".jangada-unfinished-restore-";
 
-/// The beginning of the errors, and of the warning in a server's health report, while the data is
-/// missing.
+/// The text with which a server's error messages begin while the cluster's data is missing. The
+/// warning in its health report begins with the same text.
 pub const DATA_MISSING: &str = "the cluster's data is missing";
 
 /// The advice at the end of the messages that begin with [`DATA_MISSING`].
@@ -19,6 +21,7 @@ pub const DATA_MISSING_REMEDY: &str = "if a volume is not mounted, stop all serv
     and start them again. If the data is lost, run `jangada archive restore --credentials`. To \
     start over with no files, restart the servers with another prefix in the `archive` URL";
 
-/// The beginning of the warning that a cluster is in use, but has far fewer files than the earlier
-/// cluster in its archive. In that warning, the remedy follows the first semicolon.
+/// The text with which a server's warning begins if the cluster is in use, but has far fewer files
+/// than an earlier cluster that wrote to the same archive. The whole warning has the form
+/// `PROBLEM; REMEDY`, and is split at its first semicolon.
 pub const NOT_RESTORED: &str = "the cluster may lack most of its files";

@@ -1,5 +1,11 @@
-//! The JSON types with which a client asks a server what some writes would do. The server knows the
-//! rules of all buckets and the usage of the store, which the client's token may not read.
+//! The JSON types for a dry run of writes, such as those of an upload or a restore.
+//!
+//! The client describes the files that it intends to write in a `PlanRequest`. The server answers
+//! with a `Plan`. That lists the limits that the writes would exceed, and has a `Verdict` for each
+//! file: whether the write would be refused, and whether the file would be public or would expire.
+//!
+//! The client cannot work this out itself, because its token may not be allowed to read the rules
+//! of the buckets or the usage of the store.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +27,8 @@ pub struct PlanRequest {
     /// The files that are to be written.
     pub files: Vec<PlannedFile>,
     /// Whether these files are refused if they exceed the present limit of a file's size, or if the
-    /// feature level cannot store their times. A restore sets limits first, and can leave times out.
+    /// feature level cannot store their times. A restore sets limits first, and can leave times
+    /// out.
     pub is_upload: bool,
     /// A file that was written, or a folder with its `/`. The plan has the rules of its bucket.
     pub stored: Option<String>,
@@ -60,7 +67,8 @@ pub struct Growth {
     pub bytes: BTreeMap<String, u64>,
     /// The bytes that each disk must take. Equal contents count once.
     pub disk_bytes: u64,
-    /// The limits that are set before the writes. These and the quotas count only for an administrator.
+    /// The limits that are set before the writes. These and the quotas count only for an
+    /// administrator.
     pub limits: NewLimits,
     /// The quotas that are set before the writes, by bucket; 0 for none.
     pub quotas: BTreeMap<String, u64>,

@@ -16,8 +16,8 @@ pub const REVOCATIONS: &str = "/v1/revocations";
 
 /// The name prefix of the procedure of a restore.
 pub const RESTORE_PROCEDURE: &str = "restore";
-/// The separator in `NAME.by-TOKEN`. A server appends it and the token's name to the name of a
-/// restore's procedure, if the token lacks the role `admin`.
+/// The separator in the procedure name `NAME.by-TOKEN`. If a token without the role `admin` runs a
+/// restore, the server records the procedure under such a name, to show which token owns it.
 pub const OWNER: &str = ".by-";
 
 /// The unfinished procedures.
@@ -47,9 +47,11 @@ pub struct ProcedureUpdate {
 pub struct Revocations {
     /// The IDs of the revoked access keys.
     pub access_keys: Vec<String>,
-    /// The buckets that were made private, and were then deleted, or belonged to an earlier cluster.
+    /// The buckets that were made private, and were then deleted, or belonged to an earlier
+    /// cluster.
     pub buckets: Vec<String>,
-    /// The buckets in which an earlier cluster has limited what `:public` in the setting `buckets` grants.
+    /// The buckets in which an earlier cluster has limited what `:public` in the setting `buckets`
+    /// grants.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limited_buckets: Vec<String>,
 }
@@ -71,16 +73,16 @@ impl Revocations {
 
 impl FromIterator<Revocation> for Revocations {
     fn from_iter<T: IntoIterator<Item = Revocation>>(records: T) -> Self {
-        let mut all = Self::default();
+        let mut revocations = Self::default();
         for record in records {
             #[deny(clippy::wildcard_enum_match_arm)]
             match record {
-                Revocation::AccessKey(id) => all.access_keys.push(id),
-                Revocation::PublicAccess(bucket) => all.buckets.push(bucket),
-                Revocation::PublicSetting(bucket) => all.limited_buckets.push(bucket),
+                Revocation::AccessKey(id) => revocations.access_keys.push(id),
+                Revocation::PublicAccess(bucket) => revocations.buckets.push(bucket),
+                Revocation::PublicSetting(bucket) => revocations.limited_buckets.push(bucket),
                 _ => unreachable!("invariant: each kind of revocation has an arm"),
             }
         }
-        all
+        revocations
     }
 }

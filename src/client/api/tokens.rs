@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// The path of the tokens.
 pub const TOKENS: &str = "/v1/tokens";
-/// The path of all access keys and tokens, as a backup has them.
+/// The path at which a backup reads, and a restore writes, all access keys and tokens.
 pub const CREDENTIALS: &str = "/v1/credentials";
 
 /// A token that is to be added. The client draws the secret, and no server is told it.

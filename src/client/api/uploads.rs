@@ -68,8 +68,9 @@ pub struct UploadPage {
     pub more: bool,
 }
 
-/// A number that a client has embedded in the ID of an upload, which later becomes the UUID of the
-/// file. After an interruption, the client recognizes its own uploads and files by it.
+/// A 32-bit tag that a client embeds in the ID of a multipart upload, to recognize the upload as
+/// its own after an interruption. The ID becomes the UUID of the finished file, so the client can
+/// recognize that file too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(transparent)]
 pub struct Mark(pub(crate) u32);
@@ -90,13 +91,13 @@ impl Mark {
         Builder::from_custom_bytes(bytes).into_uuid()
     }
 
-    /// Whether `id` carries this mark.
+    /// Returns whether `id` carries this mark.
     pub(crate) fn is_on(self, id: Uuid) -> bool {
         self.put_on(id) == id
     }
 }
 
-/// The methods of [`Upload`] that are for the other crates, and not for programs.
+/// Methods of [`Upload`] that only jangada's own crates use. They are not part of the public API.
 #[ext(UploadExt)]
 pub impl Upload {
     /// Describes an upload that has no parts yet.

@@ -1,18 +1,32 @@
 //! Plans and restores the settings of buckets. These need care, because they can make files public
 //! or delete them.
 //!
-//! A bucket without settings may never have had any, or may have been made private. So without
-//! `replace`, settings that publish or delete files are restored only into a bucket that has
-//! neither settings nor files. Such a bucket gets its settings before its files, so that an
-//! interrupted restore leaves no bucket in an ambiguous state. Only the quota comes last, because
-//! the saved bucket may have exceeded it.
+//! # Terms
 //!
-//! With `replace`, the restore first removes the settings that a bucket must not keep, then
-//! restores the files, and then applies the saved settings.
+//! - The *saved* settings are those in the backup. The *present* settings are those in the cluster.
+//! - A bucket's *rules* are its public access and its expiry rules.
+//! - A bucket's *private mark* is a record in its settings that its public access was removed.
+//! - A bucket is *declared public* if the servers' configuration (`buckets`) has made it public.
+//! - `replace` is the restore's option `--replace`, which allows overwriting the cluster's state.
 //!
-//! A bucket's *rules* are its public access and its expiry rules. Its *private mark* is a record in
-//! its settings that its public access was removed. A bucket is *declared public* if the servers'
-//! setting `buckets` has made it public.
+//! # Phases
+//!
+//! 1. `plan_buckets` decides which buckets get their saved settings, and `check_rules` works out
+//!    which files those settings would publish or delete.
+//! 2. `prepare_buckets` gives each of those buckets its *interim* settings.
+//! 3. The caller restores the files.
+//! 4. `finish_buckets` applies the final settings.
+//!
+//! # Interim settings
+//!
+//! Without `replace`, settings that publish or delete files are restored only into a bucket that
+//! has neither settings nor files. A bucket that has files but no settings may have been made
+//! private on purpose. An interrupted restore must not leave a bucket in that ambiguous state, so
+//! the interim settings are already the saved ones. Only the quota is set last, because the saved
+//! files may exceed it.
+//!
+//! With `replace`, the interim settings are the present ones, minus the quota and minus the rules
+//! that the saved settings lack. So an old rule cannot publish or delete a restored file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +54,9 @@ pub(super) struct BucketPlan {
     present: BTreeMap<String, BucketSettings>,
     /// The final settings of each bucket that the restore configures, even if it already has them.
     wanted: BTreeMap<String, BucketSettings>,
-    /// The buckets whose public access was limited in the backup, but that are declared public
-    /// here.
+    /// The buckets whose public access an operator had restricted in the saved cluster, but which
+    /// this cluster's configuration declares public. Restoring files into them would expose the
+    /// files.
     declared_public: BTreeSet<String>,
     /// The buckets that were made private, and that `replace` makes public again.
     pub(super) republished: Vec<String>,
@@ -49,13 +64,14 @@ pub(super) struct BucketPlan {
 }
 
 impl BucketPlan {
+    /// Returns the current settings of `bucket`, or the defaults if it has none.
     fn present(&self, bucket: &str) -> BucketSettings {
         self.present.get(bucket).cloned().unwrap_or_default()
     }
 
     /// Returns the buckets whose settings are to change.
     pub(super) fn changed(&self) -> impl Iterator<Item = &str> {
-        let changed = self.wanted.iter().filter(|(name, it)| self.present(name) != **it);
+        let changed = self.wanted.iter().filter(|(name, wanted)| self.present(name) != **wanted);
         changed.map(|(name, _)| name.as_str())
     }
 
@@ -77,6 +93,7 @@ impl BucketPlan {
         without_quota(&settings)
     }
 
+    /// Returns the current and the final settings of a bucket that the restore configures.
     pub(super) fn before_and_after(&self, bucket: &str) -> [BucketSettings; 2] {
         [self.present(bucket), self.wanted[bucket].clone()]
     }
@@ -86,12 +103,14 @@ impl BucketPlan {
         self.wanted.keys().map(|name| (name.clone(), self.interim(name).quota)).collect()
     }
 
-    /// Whether the restore gives `bucket` its saved rules, so that its current rules do not matter.
+    /// Returns whether the restore gives `bucket` its saved rules, so that its current rules do not
+    /// matter.
     pub(super) fn decides_rules_of(&self, bucket: &str) -> bool {
         self.wanted.contains_key(bucket)
     }
 
-    /// Whether a bucket must lose public access or expiry rules before it gets any file.
+    /// Returns whether some of the current rules of `bucket` must be removed before any file is
+    /// restored into it, because they could publish or delete that file.
     fn must_lose_rules(&self, bucket: &str) -> bool {
         self.replace && self.interim(bucket) != without_quota(&self.present(bucket))
     }
@@ -99,7 +118,9 @@ impl BucketPlan {
     /// Fails if the plan relies on removing a bucket's rules. Call it when the client is not
     /// allowed to change bucket settings.
     pub(super) fn require_no_loss_of_rules(&self) -> Result<(), Error> {
-        let Some(name) = self.changed().find(|it| self.must_lose_rules(it)) else { return Ok(()) };
+        let Some(name) = self.changed().find(|bucket| self.must_lose_rules(bucket)) else {
+            return Ok(());
+        };
         Err(Error::Conflict(format!(
             "nothing was restored, because the current rules of the bucket `{name}` could publish or \
              delete the files: use a token with the role `admin`, or add --no-settings"
@@ -107,27 +128,28 @@ impl BucketPlan {
     }
 
     /// Drops all changes of settings from the plan, because the cluster would refuse them, and adds
-    /// those buckets to the report. Returns a message about that, if the backup has settings to
-    /// restore.
+    /// those buckets to the report. Returns a message for the user that names the first such
+    /// bucket, or `None` if no bucket was added.
     pub(super) fn leave_unchanged(
         &mut self,
         refusal: &PlannedRefusal,
         report: &mut RestoreReport,
     ) -> Option<String> {
-        let mut first = None;
+        let mut first_refused = None;
         for name in Vec::from_iter(self.changed().map(str::to_owned)) {
-            // A private mark alone is not worth making a restore need the role `admin` or a higher
-            // feature level, so it is dropped silently.
-            if self.wanted.remove(&name).is_some_and(is_only_marked) {
+            let dropped_settings = self.wanted.remove(&name);
+            // Do not report settings that consist of only the private mark. Otherwise the restore
+            // would need the role `admin`, or a higher feature level, just to copy that mark.
+            if dropped_settings.is_some_and(has_only_private_mark) {
                 continue;
             }
-            first.get_or_insert_with(|| name.clone());
+            first_refused.get_or_insert_with(|| name.clone());
             report.unconfigured_buckets.push(FailedFile { name, error: refusal.clone().into() });
         }
         self.republished.clear();
 
         let reason = &refusal.detail;
-        first.map(|name| {
+        first_refused.map(|name| {
             format!(
                 "the cluster refuses the settings of `{name}`, because {reason} (--no-settings leaves \
                  them out)"
@@ -135,8 +157,9 @@ impl BucketPlan {
         })
     }
 
-    /// Returns a warning if one of the `stored` files would become public, because its bucket was
-    /// made private in the backup, but is declared public here.
+    /// Returns a warning if one of the files that the restore will write (`stored`) would become
+    /// public. That happens if its bucket had been made private in the saved cluster, but this
+    /// cluster's configuration declares the bucket public.
     pub(super) fn exposure_of(&self, stored: &[&BackupEntry]) -> Option<String> {
         let mut buckets = stored.iter().filter_map(|entry| bucket_of(&entry.name));
         let name = buckets.find(|name| self.declared_public.contains(*name))?;
@@ -147,16 +170,24 @@ impl BucketPlan {
         ))
     }
 
-    /// Adds to `to` what the saved rules do to `file`, if its bucket gets those rules. With
+    /// Records in `effects` whether the saved rules would publish or delete `file`. Does nothing if
+    /// the file's bucket does not get its saved rules.
+    ///
+    /// `expiry` is the current time, and what to do about files that have already expired. With
     /// `Expired::Keep`, this first disables the planned rules that would delete the file at once.
-    fn examine(&mut self, file: &PlannedFile, expiry: (Timestamp, Expired), to: &mut RuleEffects) {
-        let (now, expired) = expiry;
+    fn record_effects(
+        &mut self,
+        file: &PlannedFile,
+        expiry: (Timestamp, Expired),
+        effects: &mut RuleEffects,
+    ) {
+        let (now, if_expired) = expiry;
         let Some(bucket) = bucket_of(&file.name) else { return };
         let Some(wanted) = self.wanted.get_mut(bucket) else { return };
-        if expired == Expired::Keep && self.present.get(bucket) != Some(wanted) {
+        if if_expired == Expired::Keep && self.present.get(bucket) != Some(wanted) {
             disable_due_rules(wanted, file, now);
         }
-        to.add(wanted, &file.name, &apply_rules(wanted, file, now), now);
+        effects.add(wanted, &file.name, &apply_rules(wanted, file, now), now);
     }
 }
 
@@ -178,18 +209,21 @@ impl Client {
 
         // Without saved settings, the cluster's settings matter only if files go into a bucket, and
         // the restore either replaces settings or checks expiry rules.
-        let with_files: BTreeSet<_> =
+        let buckets_with_files: BTreeSet<_> =
             manifest.sound_files().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
-        let looks_at_settings = replace || expiry.is_some();
-        if saved.is_empty() && (with_files.is_empty() || !looks_at_settings) {
+        let needs_present_settings =
+            !buckets_with_files.is_empty() && (replace || expiry.is_some());
+        if saved.is_empty() && !needs_present_settings {
             return Ok(plan);
         }
 
-        // Find the buckets whose public access was limited in the backup, but that the setting
-        // `buckets` has made public in this cluster.
         let configured = self.configured_buckets(Consistency::Linearizable).await?;
-        plan.present = configured.into_iter().map(|it| (it.name, it.settings)).collect();
+        plan.present =
+            configured.into_iter().map(|bucket| (bucket.name, bucket.settings)).collect();
         plan.replace = replace;
+
+        // Find the buckets whose public access an operator had restricted in the saved cluster, but
+        // which this cluster's configuration declares public.
         for (name, present) in &plan.present {
             let was_limited = saved.get(name).is_some_and(|saved| {
                 (saved.was_made_private() || saved.was_declared_public())
@@ -200,10 +234,13 @@ impl Client {
             }
         }
 
-        // Find the buckets that were made private. Only `replace` may publish them again.
+        // Find the buckets that were made private in this cluster. Only `replace` may publish them
+        // again. Also remove their private marks from the plan's copy of the settings, so that the
+        // comparisons below ignore the marks.
         let mut made_private = BTreeSet::new();
         for (name, settings) in &mut plan.present {
-            if settings.take_private_mark() {
+            let had_private_mark = settings.take_private_mark();
+            if had_private_mark {
                 made_private.insert(name.clone());
             }
         }
@@ -211,29 +248,40 @@ impl Client {
             made_private.extend(self.revocations().await?.buckets);
         }
 
-        // The private mark is restored only into a bucket without settings, so it never causes a
-        // conflict. If nothing but the mark was saved, only `replace` still configures the bucket.
-        saved.retain(|name, it| {
-            let loses_mark = plan.present.contains_key(name) && it.take_private_mark();
-            !loses_mark || replace || *it != BucketSettings::default()
+        // If a bucket already has settings here, drop the private mark from its saved settings, so
+        // that the mark never causes a conflict. If nothing else was saved, leave the bucket alone,
+        // unless `replace` is set.
+        saved.retain(|name, settings| {
+            if !plan.present.contains_key(name) {
+                return true;
+            }
+            let had_private_mark = settings.take_private_mark();
+            let had_only_private_mark = had_private_mark && *settings == BucketSettings::default();
+            replace || !had_only_private_mark
         });
         if replace && manifest.has_all_settings() {
             // A bucket that had files and no settings in the backup must lose its present settings.
-            for name in plan.present.keys().filter(|it| with_files.contains(it.as_str())) {
+            for name in
+                plan.present.keys().filter(|name| buckets_with_files.contains(name.as_str()))
+            {
                 saved.entry(name.clone()).or_default();
             }
         }
 
         // Plan the saved settings of each bucket, or report what prevents them.
         for (name, settings) in saved {
-            if replace && settings.is_public() && made_private.contains(&name) {
+            let would_republish = settings.is_public() && made_private.contains(&name);
+            if replace && would_republish {
                 plan.republished.push(name.clone());
             }
-            let obstacle = match &manifest.doubt {
-                _ if replace => None,
-                Some(_) => Some("the manifest may be corrupted"),
-                None if settings.is_public() && made_private.contains(&name) => Some(MADE_PRIVATE),
-                None => self.obstacle(&name, &plan.present(&name), &settings, is_origin).await?,
+            let obstacle = if replace {
+                None
+            } else if manifest.doubt.is_some() {
+                Some("the manifest may be corrupted")
+            } else if would_republish {
+                Some(MADE_PRIVATE)
+            } else {
+                self.obstacle(&name, &plan.present(&name), &settings, is_origin).await?
             };
             match obstacle {
                 None => {
@@ -251,7 +299,8 @@ impl Client {
     }
 
     /// Returns the reason why the bucket `name` must not get its `saved` settings without
-    /// `replace`, or `None` if it may.
+    /// `replace`, or `None` if it may. `is_origin` says whether this is the cluster that the backup
+    /// was taken from.
     async fn obstacle(
         &self,
         name: &str,
@@ -259,17 +308,23 @@ impl Client {
         saved: &BucketSettings,
         is_origin: bool,
     ) -> Result<Option<&'static str>, Error> {
-        // An interrupted restore leaves a bucket with all its settings but the quota.
+        // A missing quota is no conflict, because an interrupted restore leaves a bucket with all
+        // its saved settings except the quota.
         if present == saved || *present == without_quota(saved) {
             return Ok(None);
-        } else if *present != BucketSettings::default() {
+        }
+        if *present != BucketSettings::default() {
             return Ok(Some("the bucket now has other settings"));
-        } else if !saved.is_public() && saved.cors.is_empty() && saved.expiry.is_empty() {
+        }
+        let is_harmless = !saved.is_public() && saved.cors.is_empty() && saved.expiry.is_empty();
+        if is_harmless {
             return Ok(None);
         }
 
         // The bucket has no settings now, and the saved ones could publish or delete files.
         match self.bucket_details(name).await {
+            // The bucket was public in this very cluster, so somebody has removed that access
+            // since.
             Ok(_) if is_origin && saved.is_public() => Ok(Some(MADE_PRIVATE)),
             Ok(Bucket { files: 1.., .. }) => Ok(Some(
                 "the bucket already has files, and the saved settings could publish or delete them",
@@ -294,7 +349,7 @@ impl Client {
         effects: &mut RuleEffects,
     ) -> Result<(), Error> {
         let changed = Vec::from_iter(plan.changed().map(str::to_owned));
-        let stored = BTreeMap::from_iter(stored.iter().map(|it| (it.name.as_str(), *it)));
+        let stored = BTreeMap::from_iter(stored.iter().map(|entry| (entry.name.as_str(), *entry)));
 
         // New rules also apply to the files that a bucket already has.
         for bucket in &changed {
@@ -304,15 +359,17 @@ impl Client {
             }
             let mut list = self.list(&format!("{bucket}/"), Consistency::Linearizable);
             while let Some(page) = list.next_page().await? {
-                let others =
-                    page.files.iter().filter(|it| !stored.contains_key(it.file.name.as_str()));
-                for file in others.filter_map(planned) {
-                    plan.examine(&file, expiry, effects);
+                let untouched = page
+                    .files
+                    .iter()
+                    .filter(|listed| !stored.contains_key(listed.file.name.as_str()));
+                for file in untouched.filter_map(planned) {
+                    plan.record_effects(&file, expiry, effects);
                 }
             }
         }
         for entry in stored.into_values() {
-            plan.examine(&manifest.planned(entry), expiry, effects);
+            plan.record_effects(&manifest.planned(entry), expiry, effects);
         }
 
         // Refuse the restore if any file would expire at once, unless the user allows that.
@@ -320,7 +377,8 @@ impl Client {
         if if_expired == Expired::Delete {
             return Ok(());
         }
-        let Some((bucket, deleting)) = effects.0.iter().find(|(_, it)| it.expired.count > 0) else {
+        let Some((bucket, bucket_effects)) = effects.0.iter().find(|(_, it)| it.expired.count > 0)
+        else {
             return Ok(());
         };
         let (whose, remedy) = if changed.contains(bucket) {
@@ -331,13 +389,16 @@ impl Client {
         Err(Error::InvalidRequest(format!(
             "nothing was restored, because the {whose} expiry rules of `{bucket}` would delete {} at \
              once: {remedy}, or add `--expired delete`",
-            deleting.expired
+            bucket_effects.expired
         )))
     }
 
-    /// Gives buckets the settings that they need while files are restored. A refusal is ignored
-    /// unless the bucket must lose rules first: `finish_buckets` will get the same refusal, and
-    /// report it.
+    /// Gives buckets the interim settings that they need while files are restored.
+    ///
+    /// A refusal by the cluster is usually ignored, because `finish_buckets` will get the same
+    /// refusal and report it. The exception is a bucket whose current rules must be removed first:
+    /// those rules could publish or delete the restored files, so the refusal is returned as an
+    /// error.
     ///
     /// # Errors
     /// If the cluster does not answer. No file may be stored before these settings have taken
@@ -356,20 +417,21 @@ impl Client {
         Ok(())
     }
 
-    /// Gives buckets their final settings, and reports what has become of each.
+    /// Gives buckets their final settings, and adds each bucket to the report as configured or
+    /// unconfigured.
     pub(super) async fn finish_buckets(&self, plan: BucketPlan, report: &mut RestoreReport) {
         for (name, wanted) in &plan.wanted {
             match self.change_settings(name, plan.present(name), wanted).await {
                 Ok(()) => report.configured_buckets.push(name.clone()),
-                // An older server cannot predict its refusals, so it may refuse the private mark
-                // only now.
-                Err(Error::Refused(_)) if is_only_marked(wanted.clone()) => {}
+                // Failing to restore only the private mark is not worth a report. Planning normally
+                // drops such a change, but an older server cannot announce its refusal in advance.
+                Err(Error::Refused(_)) if has_only_private_mark(wanted.clone()) => {}
                 Err(error) => {
                     report.unconfigured_buckets.push(FailedFile { name: name.clone(), error });
                 }
             }
         }
-        report.unconfigured_buckets.sort_by(|one, other| one.name.cmp(&other.name));
+        report.unconfigured_buckets.sort_by(|a, b| a.name.cmp(&b.name));
     }
 
     /// Replaces the `present` settings of a bucket with the `wanted` ones, if they differ.
@@ -383,7 +445,9 @@ impl Client {
             return Ok(());
         }
         let mut change = BucketChange::from(wanted.clone());
-        // An empty wording removes one that the bucket has, but that the wanted settings lack.
+        // `s3_wording` keeps settings in the form in which S3 clients sent them. A change only
+        // updates the entries that it names, so send an empty value to delete each entry that
+        // `wanted` lacks.
         for subresource in present.s3_wording.into_keys() {
             change.s3_wording.entry(subresource).or_default();
         }
@@ -391,9 +455,10 @@ impl Client {
     }
 }
 
-/// Whether the settings consist of nothing but the private mark.
-fn is_only_marked(mut settings: BucketSettings) -> bool {
-    settings.take_private_mark() && settings == BucketSettings::default()
+/// Returns whether the settings record only that the bucket's public access was removed.
+fn has_only_private_mark(mut settings: BucketSettings) -> bool {
+    let had_private_mark = settings.take_private_mark();
+    had_private_mark && settings == BucketSettings::default()
 }
 
 fn without_quota(settings: &BucketSettings) -> BucketSettings {

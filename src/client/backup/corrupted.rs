@@ -1,6 +1,11 @@
-//! Handles files that are corrupted in the cluster, so that no server can read their content. A
-//! backup records that it lacks such files. A restore overwrites them, even though the cluster's
-//! listing shows the same hash as the backup.
+//! Handles files that are corrupted in the cluster, which means that no server can read their
+//! content.
+//!
+//! - A backup skips such files, and names them in the text of `Backup::incomplete`. That text may
+//!   also say that the backup was read from a server that lagged behind. If it has both reasons,
+//!   the lag comes first, followed by `; `.
+//! - A restore repairs such files. The cluster's listing still shows the right hash for a corrupted
+//!   file, so the restore asks the cluster to verify each file that seems to be there already.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,36 +26,39 @@ const LACKS_FILES: &str = "it lacks the files that were corrupted on the server:
 /// The most corrupted files that a manifest names. The log output has all names.
 const MAX_NAMED: usize = 1000;
 
-/// Says which files a backup lacks because they are corrupted, if there are any.
+/// Returns the text that names the corrupted files which a backup lacks, or `None` if `names` is
+/// empty.
 pub(super) fn describe_corrupted(names: &[Arc<str>]) -> Option<String> {
     if names.is_empty() {
         return None;
     }
 
-    let named = names.iter().take(MAX_NAMED).map(|name| format!("`{}`", name.escape_debug()));
-    let mut list = Vec::from_iter(named).join(", ");
+    let quoted = names.iter().take(MAX_NAMED).map(|name| format!("`{}`", name.escape_debug()));
+    let mut list = Vec::from_iter(quoted).join(", ");
     if names.len() > MAX_NAMED {
         list += &format!(", and {} more", names.len() - MAX_NAMED);
     }
     Some(format!("{LACKS_FILES}{list}"))
 }
 
-/// The methods of [`Backup`] that are for the other crates, and not for programs.
+/// Methods of [`Backup`] that only jangada's own crates use. They are not part of the public API.
 #[ext(BackupCorruptionExt)]
 pub impl Backup {
-    /// Returns the part of [`Backup::incomplete`] that names the corrupted files, if there were any.
+    /// Returns the part of [`Backup::incomplete`] that names the corrupted files, if there were
+    /// any.
     fn corruption(&self) -> Option<&str> {
-        let why = self.incomplete.as_deref()?;
-        Some(&why[why.find(LACKS_FILES)?..])
+        let reasons = self.incomplete.as_deref()?;
+        let start = reasons.find(LACKS_FILES)?;
+        Some(&reasons[start..])
     }
 
-    /// Returns the rest of [`Backup::incomplete`], which says why the server of a stale backup may
-    /// have been behind.
+    /// Returns the part of [`Backup::incomplete`] that says why the backup's server may have lagged
+    /// behind the cluster. Only a backup with stale reads can have that part.
     fn staleness(&self) -> Option<&str> {
-        let why = self.incomplete.as_deref()?;
-        match why.split_once(LACKS_FILES) {
+        let reasons = self.incomplete.as_deref()?;
+        match reasons.split_once(LACKS_FILES) {
             Some((before, _)) => before.strip_suffix("; "),
-            None => Some(why),
+            None => Some(reasons),
         }
     }
 }
@@ -60,7 +68,7 @@ pub(super) struct PresentFile<'a> {
     pub(super) entry: &'a BackupEntry,
     /// The file as the cluster has listed it.
     pub(super) listed: FileDetails,
-    /// The saved attributes that the file does not have.
+    /// The names of the attributes, such as `mode`, in which the file differs from the backup.
     pub(super) lacks: Vec<&'static str>,
 }
 
@@ -74,9 +82,9 @@ impl Client {
         report: &mut RestoreReport,
     ) -> Result<Vec<(&'a BackupEntry, Step)>, Error> {
         let corrupted = Mutex::new(vec![false; present.len()]);
-        let verify = async |number: usize| {
-            let is_corrupted = self.is_corrupted(&present[number].listed).await?;
-            locked(&corrupted)[number] = is_corrupted;
+        let verify = async |position: usize| {
+            let is_corrupted = self.is_corrupted(&present[position].listed).await?;
+            locked(&corrupted)[position] = is_corrupted;
             Ok::<_, Error>(())
         };
         for_each_index(present.len(), &verify).await?;
@@ -94,7 +102,7 @@ impl Client {
                 if !lacks.is_empty() {
                     report.losses.push(Loss { name: file.name, lacks, was_present: true });
                 }
-            } else if lacks.iter().all(|lack| !is_chosen(lack)) {
+            } else if lacks.iter().all(|attribute| !is_chosen(attribute)) {
                 steps.push((entry, Step::Store(Precondition::Version(file.uuid, file.revision))));
             } else {
                 let reason = "the file is corrupted, but its attributes have changed since the \
@@ -107,7 +115,8 @@ impl Client {
     }
 }
 
-/// Whether a user chooses this attribute. The others follow from how and when a file was stored.
+/// Returns whether a user chooses the value of this attribute, as with `mode` or `tags`. The
+/// remaining attributes follow from how and when the file was stored.
 pub(super) fn is_chosen(attribute: &str) -> bool {
     !["modified", "layout", "s3_etag", "s3_checksum"].contains(&attribute)
 }

@@ -1,5 +1,15 @@
 //! Saves access keys and tokens, and restores them on request. A backup never contains their
-//! secrets.
+//! secrets. The same request also restores the store's limits, and the cluster's records of revoked
+//! access.
+//!
+//! A restore has two steps:
+//!
+//! 1. `plan_credentials` compares the backup with the cluster, and predicts what the cluster will
+//!    accept. It changes nothing, so a dry run can show the result.
+//! 2. `apply_credentials` sends the changes, and reports what has actually changed.
+//!
+//! The *saved cluster*, or *origin*, is the cluster that the backup was taken from. It may or may
+//! not be the cluster that is being restored.
 
 use jangada_engine::Consistency;
 use jangada_files::{AccessKey, BearerToken, FeatureLevel};
@@ -16,7 +26,7 @@ use crate::tokens::ClientScopeExt;
 
 /// A placeholder for the suffix that a server adds to the name of a restored key or token, if that
 /// name is taken.
-const RENAMED: &str = "-restored-XXXX";
+const RENAME_SUFFIX: &str = "-restored-XXXX";
 
 /// What [`Client::restore_credentials`] has done.
 #[derive(Debug)]
@@ -37,9 +47,9 @@ pub(super) struct CredentialPlan {
     before: Credentials,
     /// The limits to set, if the backup has any that differ from the defaults.
     pub(super) limits: Option<NewLimits>,
-    /// What the saved cluster had revoked.
+    /// The access keys and the public access that had been revoked when the backup was taken.
     saved_revocations: Revocations,
-    /// What this cluster has revoked.
+    /// The access keys and the public access that the cluster being restored has revoked.
     revocations: Revocations,
     cluster: Capabilities,
     /// Messages about changed limits, and about keys that are not sent.
@@ -47,7 +57,8 @@ pub(super) struct CredentialPlan {
     /// The prediction of [`RestoredCredentials::effects`], if the cluster refuses nothing
     /// unexpected.
     pub(super) effects: Vec<String>,
-    /// Whether this is the saved cluster, as shown by a key or token that is identical in both.
+    /// Whether the backup was taken from this cluster, as shown by a key or token that is identical
+    /// in the backup and the cluster.
     pub(super) is_origin: bool,
 }
 
@@ -71,14 +82,15 @@ impl Capabilities {
 
         // A key works only with the `s3-secret` that it was derived from. That secret's fingerprint
         // ends in the first two bytes of the key's check value.
-        let [a, b, ..] = key.check;
-        let fits = |secret: &String| secret.ends_with(&format!("{a:02x}{b:02x}"));
+        let [first, second, ..] = key.check;
+        let matches_key =
+            |fingerprint: &String| fingerprint.ends_with(&format!("{first:02x}{second:02x}"));
         match &self.secrets {
             Some(secrets) if secrets.is_empty() => Some(
                 "give the servers an S3 port, with the settings `s3` and the old `s3-secret`"
                     .into(),
             ),
-            Some(secrets) if !secrets.iter().any(fits) => Some(
+            Some(secrets) if !secrets.iter().any(matches_key) => Some(
                 "give all servers the old `s3-secret`. A standalone server takes it from its \
                  archive's key, or from beside that key, if you delete `s3-secret` in its data \
                  directory and restart it"
@@ -106,13 +118,15 @@ impl Capabilities {
 }
 
 impl CredentialPlan {
-    /// Removes from the plan the keys that this cluster has revoked. If this is the saved cluster
-    /// (`is_origin`), every saved key that it lacks counts as revoked, even without a record of
-    /// that.
+    /// Removes from the plan the keys that this cluster has revoked.
+    ///
+    /// `is_origin` says that the backup was taken from this cluster. The cluster then once had
+    /// every saved key, so a key that it lacks now counts as revoked, even without a revocation
+    /// record.
     pub(super) fn keep_keys_revoked(&mut self, is_origin: bool) {
         let is_revoked = |key: &mut AccessKey| {
             self.revocations.access_keys.contains(&key.id)
-                || (is_origin && self.before.keys.iter().all(|it| it.id != key.id))
+                || (is_origin && self.before.keys.iter().all(|existing| existing.id != key.id))
         };
         self.notes.extend(self.saved.keys.extract_if(.., is_revoked).map(|key| {
             format!("the access key `{}` stays revoked; use --replace to restore it", key.label)
@@ -120,35 +134,41 @@ impl CredentialPlan {
         self.predict();
     }
 
-    /// Returns why the cluster would refuse saved keys, tokens or limits: one message at most for
-    /// each.
+    /// Returns the reasons why the cluster would refuse part of the plan. There are up to three:
+    /// for the first refused key, for the first refused token, and for the limits.
     pub(super) fn obstacles(&self) -> Vec<String> {
-        let key = self.saved.keys.iter().find_map(|key| {
+        let key_obstacle = self.saved.keys.iter().find_map(|key| {
             let why = self.cluster.refusal_of_key(key)?;
             Some(format!("the access key `{}` cannot be restored: {why}", key.label))
         });
-        let token = self.changed_tokens().find_map(|token| {
+        let token_obstacle = self.changed_tokens().find_map(|token| {
             let why = self.cluster.refusal_of_token(token)?;
             Some(format!("the token `{}` cannot be restored: {why}", token.name))
         });
-        let lacks_limits = self.limits.is_some() && self.cluster.level < FeatureLevel::ATTRIBUTES;
-        let limits = lacks_limits.then(|| needs_level("a limit", FeatureLevel::ATTRIBUTES).detail);
-        key.into_iter().chain(token).chain(limits).collect()
+
+        let mut obstacles: Vec<String> =
+            [key_obstacle, token_obstacle].into_iter().flatten().collect();
+        if self.limits.is_some() && self.cluster.level < FeatureLevel::ATTRIBUTES {
+            obstacles.push(needs_level("a limit", FeatureLevel::ATTRIBUTES).detail);
+        }
+        obstacles
     }
 
     /// Returns whether the restore adds a key or a valid token.
     pub(super) fn adds_any(&self) -> bool {
-        let is_new = |key: &AccessKey| self.before.keys.iter().all(|it| it.id != key.id);
-        self.saved.keys.iter().any(is_new) || self.changed_tokens().any(|it| !it.is_revoked)
+        let is_new =
+            |key: &AccessKey| self.before.keys.iter().all(|existing| existing.id != key.id);
+        self.saved.keys.iter().any(is_new) || self.changed_tokens().any(|token| !token.is_revoked)
     }
 
     /// Returns the saved tokens that the cluster must add or revoke.
     fn changed_tokens(&self) -> impl Iterator<Item = &BearerToken> {
         self.saved.tokens.iter().filter(|token| {
-            match self.before.tokens.iter().find(|it| it.hash == token.hash) {
-                Some(present) => token.is_revoked && !present.is_revoked,
-                // A revoked token from a token file (it has no creation time) is sent too, because
-                // this cluster may get that token file later.
+            match self.before.tokens.iter().find(|existing| existing.hash == token.hash) {
+                Some(existing) => token.is_revoked && !existing.is_revoked,
+                // The cluster does not know the token, so add it if it is valid. Also record the
+                // revocation of a token that came from a token file, because this cluster may be
+                // given that file later. Such a token has no creation time.
                 None => !token.is_revoked || token.created.is_none(),
             }
         })
@@ -157,22 +177,29 @@ impl CredentialPlan {
     /// Sets `effects`, by simulating what the cluster will do with the saved keys and tokens.
     fn predict(&mut self) {
         let before = &self.before;
+
+        // Start with the saved keys and tokens that the cluster will accept.
         let mut after = self.saved.clone();
         after.keys.retain(|key| self.cluster.refusal_of_key(key).is_none());
         after.tokens.retain(|token| self.cluster.refusal_of_token(token).is_none());
+
+        // A key or token is renamed if its name is taken, and a revoked token stays revoked.
         for key in &mut after.keys {
-            if before.keys.iter().any(|it| it.label == key.label && it.id != key.id) {
-                key.label += RENAMED;
+            let is_name_taken =
+                before.keys.iter().any(|old| old.label == key.label && old.id != key.id);
+            if is_name_taken {
+                key.label += RENAME_SUFFIX;
             }
         }
         for token in &mut after.tokens {
-            let is_new = before.tokens.iter().all(|it| it.hash != token.hash);
-            if is_new && before.tokens.iter().any(|it| it.name == token.name && !it.is_revoked) {
-                token.name += RENAMED;
+            let is_new = before.tokens.iter().all(|old| old.hash != token.hash);
+            if is_new && before.tokens.iter().any(|old| old.name == token.name && !old.is_revoked) {
+                token.name += RENAME_SUFFIX;
             }
             token.is_revoked |=
-                before.tokens.iter().any(|it| it.hash == token.hash && it.is_revoked);
+                before.tokens.iter().any(|old| old.hash == token.hash && old.is_revoked);
         }
+
         self.effects =
             [self.notes.clone(), differences(&self.saved, &self.before, &after)].concat();
     }
@@ -185,7 +212,8 @@ impl Client {
         &self,
         consistency: Consistency,
     ) -> Result<Option<Credentials>, Error> {
-        // Only a leader can answer, and there may be none.
+        // Only a leader can answer this request. A backup with stale reads must work without a
+        // leader.
         if consistency == Consistency::Stale {
             return Ok(None);
         }
@@ -202,7 +230,8 @@ impl Client {
         }
     }
 
-    /// Returns what the cluster has revoked, as far as it keeps records and this client may read them.
+    /// Returns the cluster's records of revoked access. The result is empty if the cluster keeps no
+    /// such records, or this client may not read them.
     pub(super) async fn revocations(&self) -> Result<Revocations, Error> {
         match if_available(self.call_recent_route(Request::get(REVOCATIONS)).await)? {
             Some(answer) => answer.json(),
@@ -212,20 +241,22 @@ impl Client {
 
     /// Asks the cluster for its capabilities. `present` are the credentials that it has now.
     async fn capabilities(&self, present: &Credentials) -> Result<Capabilities, Error> {
-        let settings = if_available(self.checkup().await)?.map(|it| it.shared_settings);
+        let settings = if_available(self.checkup().await)?.map(|checkup| checkup.shared_settings);
         let secrets = settings.as_ref().map(|settings| {
             let secrets = ["s3-secret", "s3-previous-secret"].map(|name| settings.get(name));
             secrets.into_iter().flatten().cloned().collect()
         });
-        let token_file = settings.as_ref().and_then(|it| it.get("tokens"));
-        let own_name = self.overview().await?.and_then(|it| it.token);
-        let mut valid = present.tokens.iter().filter(|token| !token.is_revoked);
-        let own_token = valid.find(|token| Some(&token.name) == own_name.as_ref());
+        let token_file = settings.as_ref().and_then(|settings| settings.get("tokens"));
+
+        // Find the token that this client uses, by the name that the server reports for it.
+        let own_name = self.overview().await?.and_then(|overview| overview.token);
+        let mut valid_tokens = present.tokens.iter().filter(|token| !token.is_revoked);
+        let own_token = valid_tokens.find(|token| Some(&token.name) == own_name.as_ref());
 
         Ok(Capabilities {
             level: FeatureLevel::new(self.level().await?.level),
             secrets,
-            has_authentication: token_file.is_none_or(|it| it != "none"),
+            has_authentication: token_file.is_none_or(|value| value != "none"),
             own_token: own_token.map(|token| token.hash.clone()),
         })
     }
@@ -267,13 +298,15 @@ impl Client {
             self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
         let mut limit_notes = Vec::new();
         let mut limits = manifest.left_out().limits;
-        limits.take_if(|it| *it == Default::default());
+        if limits == Some(NewLimits::default()) {
+            limits = None;
+        }
         if let Some(limits) = limits {
-            let old = self.limits().await?;
+            let current = self.limits().await?;
             for (name, old, new) in [
-                ("file-size", old.file_bytes, limits.file_bytes),
-                ("store-size", old.store_bytes, limits.store_bytes),
-                ("files", old.files, limits.files),
+                ("file-size", current.file_bytes, limits.file_bytes),
+                ("store-size", current.store_bytes, limits.store_bytes),
+                ("files", current.files, limits.files),
             ] {
                 if let Some(new) = new
                     && new != old
@@ -283,12 +316,15 @@ impl Client {
             }
         }
 
-        // A restored key or token gets a new creation time, unless it is revoked. So an exact match
-        // shows that this is the cluster that was saved.
-        let mut valid = saved.tokens.iter().filter(|token| !token.is_revoked);
-        let is_origin =
-            saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
-                || valid.any(|it| it.created.is_some() && before.tokens.contains(it));
+        // Find out whether the backup was taken from this cluster. A restore gives each key and
+        // each valid token a new creation time. So if the cluster has one with the saved creation
+        // time, that is the original, and not a copy from an earlier restore.
+        let has_original_key =
+            saved.keys.iter().any(|key| key.created.is_some() && before.keys.contains(key));
+        let has_original_token = saved.tokens.iter().any(|token| {
+            !token.is_revoked && token.created.is_some() && before.tokens.contains(token)
+        });
+        let is_origin = has_original_key || has_original_token;
 
         let mut plan = CredentialPlan {
             cluster: self.capabilities(&before).await?,
@@ -319,6 +355,8 @@ impl Client {
             self.set_limits(&limits).await?;
         }
         let refused = self.on_all_servers(self.send_credentials(saved.clone()), None).await?;
+
+        // Read the credentials back, to report what has actually changed.
         if let Some(after) = self.credentials(Consistency::Linearizable).await? {
             effects.extend(differences(&saved, &before, &after));
         }
@@ -339,9 +377,10 @@ impl Client {
         let tokens = tokens.into_iter().map(|token| {
             (token.name.clone(), Credentials { keys: Vec::new(), tokens: vec![token] })
         });
+
         let mut failed = Vec::new();
-        for (name, one) in keys.chain(tokens) {
-            match self.call_recent_route(Request::idempotent(CREDENTIALS).json(&one)).await {
+        for (name, body) in keys.chain(tokens) {
+            match self.call_recent_route(Request::idempotent(CREDENTIALS).json(&body)).await {
                 Err(error)
                     if matches!(
                         error.code(),
@@ -360,13 +399,16 @@ impl Client {
 /// Describes what a restore of `saved` has changed between `before` and `after`, and names the
 /// saved tokens that stay revoked.
 fn differences(saved: &Credentials, before: &Credentials, after: &Credentials) -> Vec<String> {
-    let keys = after.keys.iter().filter(|key| before.keys.iter().all(|it| it.id != key.id));
-    let tokens = after.tokens.iter().filter_map(|token| {
-        let is_revoked_in = |all: &Credentials| {
-            all.tokens.iter().find(|it| it.hash == token.hash).map(|it| it.is_revoked)
+    let added_keys = after.keys.iter().filter(|key| before.keys.iter().all(|old| old.id != key.id));
+    let token_messages = after.tokens.iter().filter_map(|token| {
+        // Returns `None` if the credentials do not include the token.
+        let is_revoked_in = |credentials: &Credentials| {
+            let found = credentials.tokens.iter().find(|other| other.hash == token.hash)?;
+            Some(found.is_revoked)
         };
-        // Whether the token is revoked in the backup, before the restore (if it existed), and now.
-        let effect = match (is_revoked_in(saved)?, is_revoked_in(before), token.is_revoked) {
+        let is_revoked_in_backup = is_revoked_in(saved)?;
+        let was_revoked_before = is_revoked_in(before);
+        let effect = match (is_revoked_in_backup, was_revoked_before, token.is_revoked) {
             (_, None, false) => "is accepted again",
             (_, Some(false), true) => "is revoked, as in the backup",
             (false, _, true) => "stays revoked",
@@ -374,7 +416,8 @@ fn differences(saved: &Credentials, before: &Credentials, after: &Credentials) -
         };
         Some(format!("the token `{}` {effect}", token.name))
     });
-    keys.map(|key| format!("the access key `{}` is accepted again", key.label))
-        .chain(tokens)
+    added_keys
+        .map(|key| format!("the access key `{}` is accepted again", key.label))
+        .chain(token_messages)
         .collect()
 }

@@ -1,8 +1,12 @@
 //! Stores a backup in a local directory.
 //!
-//! An unfinished backup contains `manifest.new`, which tells a later attempt that it may reuse the
-//! contents that are already there. Like a data directory, the directory is accessible only to its
-//! owner.
+//! The traits `ReadFolder` and `WriteFolder` list the file operations that a backup needs, so that
+//! the simulation can replace the disk. `Directory` implements them on the real file system.
+//!
+//! A backup directory has a *manifest*, which lists the saved files, and a subdirectory `contents`,
+//! which has their data. Until the backup is finished, the manifest is named `manifest.new`. That
+//! name tells a later attempt that it may reuse the contents that are already there. Like a data
+//! directory, a backup directory is accessible only to its owner.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Debug;
@@ -25,27 +29,27 @@ use crate::error::Error;
 /// A *content* is the data of a saved file. It is stored in the subdirectory `contents`, under its
 /// hash.
 pub trait ReadFolder: Debug + Send + Sync + RefUnwindSafe {
-    /// Its path, for messages.
+    /// Returns the path of the directory, for use in messages.
     fn path(&self) -> &Path;
 
     /// Reads the manifest of a finished backup.
     fn manifest(&self) -> io::Result<String>;
 
-    /// Whether a backup was started here, and has not finished.
+    /// Returns whether a backup was started here, and has not finished.
     fn is_unfinished(&self) -> bool;
 
     /// Opens a file in the subdirectory `contents`.
     fn open(&self, name: &OsStr) -> io::Result<Box<dyn Read + Send + Sync>>;
 
-    /// Opens a content for an upload.
+    /// Opens the saved data with this hash, so that a restore can upload it.
     fn content(&self, hash: &str) -> Result<Content, Error>;
 }
 
 /// A directory to which a backup is written.
 pub trait WriteFolder: ReadFolder {
-    /// Keeps other processes from writing a backup to the folder.
+    /// A guard that keeps other processes from writing a backup to the directory.
     type Lock;
-    /// A content that is being written.
+    /// A temporary file into which the data of one file is downloaded.
     type Draft: Write + Send;
 
     /// Begins a backup, or continues an unfinished one.
@@ -55,13 +59,14 @@ pub trait WriteFolder: ReadFolder {
     /// backup.
     fn names(&self) -> io::Result<Names>;
 
-    /// Whether the content with this hash is already stored.
+    /// Returns whether the content with this hash is already stored.
     fn has(&self, hash: &str) -> bool;
 
     /// Creates a temporary file for a content whose hash is not known yet.
     fn create(&self) -> io::Result<Self::Draft>;
 
-    /// Renames a finished draft to its hash. It is not durable until `sync` is called.
+    /// Renames a finished temporary file to the hash of its data. The file is not durable until
+    /// `sync` is called.
     fn keep(&self, draft: Self::Draft, hash: &str) -> io::Result<()>;
 
     /// Removes a file from the subdirectory `contents`.
@@ -90,7 +95,7 @@ pub(super) struct Directory(pub(super) PathBuf);
 pub(super) const UNFINISHED_MANIFEST: &str = "manifest.new";
 /// The entries that a new ext4, NetApp or ZFS volume has. A directory with only these counts as
 /// empty.
-const OF_A_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
+const FRESH_VOLUME_ENTRIES: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
 
 impl Directory {
     fn contents(&self) -> PathBuf {
@@ -105,7 +110,8 @@ impl ReadFolder for Directory {
 
     fn manifest(&self) -> io::Result<String> {
         let path = self.0.join(MANIFEST);
-        // Only checks that the manifest is a regular file.
+        // Open the manifest once only to check that it is a regular file. Reading a pipe would
+        // block.
         open_regular(&path)?;
         Ok(jangada_text::read(&path, MAX_MANIFEST_BYTES)?)
     }
@@ -160,12 +166,13 @@ impl WriteFolder for Directory {
 
     async fn sync(&self) -> io::Result<()> {
         let directory = fs::File::open(self.contents())?;
-        // Syncing the whole file system is ten times as fast as syncing each file. Only Linux can
-        // do it.
+        // Syncing the whole file system with one call is ten times as fast as syncing each file.
+        // Only Linux has that call.
         #[cfg(target_os = "linux")]
         rustix::fs::syncfs(&directory)?;
         for entry in fs::read_dir(self.contents())? {
-            // On Linux, `syncfs` has left nothing to write, but this call reports a failed write.
+            // Sync each file on Linux too. After `syncfs` there is nothing left to write, but only
+            // this call reliably reports whether writing the file has failed.
             fs::File::open(entry?.path())?.sync_all()?;
             yield_now().await;
         }
@@ -183,13 +190,14 @@ impl WriteFolder for Directory {
     }
 }
 
+/// Creates a directory, and any missing parents, with access for the owner only.
 fn create_private(directory: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
 /// Opens and locks the manifest of a new backup, or of an unfinished one.
 pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
-    let local = |error: io::Error| Error::local(folder, error);
+    let local_error = |error: io::Error| Error::local(folder, error);
     let shown = folder.display();
     let not_empty = || {
         Error::Conflict(format!(
@@ -197,23 +205,27 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
         ))
     };
 
-    create_private(folder).map_err(local)?;
-    let is_of_volume = |entry: fs::DirEntry| OF_A_VOLUME.iter().any(|it| entry.file_name() == *it);
-    let is_new = fs::read_dir(folder).map_err(local)?.all(|entry| entry.is_ok_and(is_of_volume));
+    create_private(folder).map_err(local_error)?;
+    let is_ignored =
+        |entry: fs::DirEntry| FRESH_VOLUME_ENTRIES.iter().any(|name| entry.file_name() == *name);
+    let is_new =
+        fs::read_dir(folder).map_err(local_error)?.all(|entry| entry.is_ok_and(is_ignored));
 
-    // Refuse symbolic links, because another user may have prepared the directory. Their targets
-    // would be overwritten, or deleted as corrupted contents.
+    // Refuse symbolic links, which another user may have planted in the directory. The backup would
+    // overwrite the target of a linked manifest. It would delete the files in a linked `contents`,
+    // because their names are not their hashes.
     let is_link = |name: &str| folder.join(name).is_symlink();
     if is_link(UNFINISHED_MANIFEST) || is_link(CONTENTS) {
         return Err(not_empty());
     }
 
-    // Only an empty directory gets a new manifest. Any other must already have an unfinished one.
+    // Create the manifest only in an empty directory. A directory that is not empty is accepted
+    // only if it already has an unfinished manifest.
     let mut options = fs::OpenOptions::new();
     options.write(true).create(is_new).truncate(false).mode(0o600);
     let manifest = match options.open(folder.join(UNFINISHED_MANIFEST)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(not_empty()),
-        manifest => manifest.map_err(local)?,
+        manifest => manifest.map_err(local_error)?,
     };
     match manifest.try_lock() {
         Ok(()) => {}
@@ -232,8 +244,8 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
     if folder.join(MANIFEST).exists() { Err(not_empty()) } else { Ok(manifest) }
 }
 
-/// Opens `path`, but only if it is a regular file. Opening a pipe would block this thread, which
-/// could then not be interrupted, and reading a device may never end.
+/// Opens `path`, but only if it is a regular file. Opening a pipe could block this thread
+/// indefinitely, with no way to cancel the call, and reading a device may never end.
 fn open_regular(path: &Path) -> io::Result<fs::File> {
     if fs::metadata(path)?.is_file() {
         fs::File::open(path)

@@ -1,8 +1,12 @@
 //! Writes and reads a backup in a directory. An interrupted backup resumes with the contents that
 //! it has already saved.
 //!
-//! The directory is accessed through two traits, which both [`Directory`] and the simulation
-//! implement.
+//! A *content* is the data of a saved file. It is stored in the subdirectory `contents`, with its
+//! hash as the file name. The *manifest* lists the saved files with their hashes, and is written
+//! last.
+//!
+//! The directory is accessed through the traits `ReadFolder` and `WriteFolder`, which both
+//! [`Directory`] and the simulation implement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -26,7 +30,7 @@ struct Contents<'a, F>(&'a F);
 
 /// How many bytes of a local file are hashed before yielding to other tasks, such as the Ctrl+C
 /// handler.
-const HASHED_AT_ONCE: usize = 64 << 10;
+const HASH_BUFFER_BYTES: usize = 64 << 10;
 
 impl Client {
     /// Writes all files, as they were at one log index, to a directory that is new or empty. If
@@ -48,24 +52,28 @@ impl Client {
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] that only jangada's own crates use. They are not part of the public API.
 #[ext(ClientFolderExt)]
 pub impl Client {
-    /// Does what [`backup`](Client::backup) does, with any kind of folder.
+    /// Like [`backup`](Client::backup), but writes to any `WriteFolder`, such as a simulated one.
     async fn backup_to(
         &self,
         folder: &impl WriteFolder,
         consistency: Consistency,
         progress: impl Fn(usize, usize),
     ) -> Result<Backup, Error> {
-        let local = |error: io::Error| Error::local(folder.path(), error);
+        let local_error = |error: io::Error| Error::local(folder.path(), error);
         let lock = folder.begin()?;
-        remove_corrupted(folder).await.map_err(local)?;
-        let gathered = self.gather(&Contents(folder), consistency, progress).await?;
-        remove_others(folder, &gathered.backup).map_err(local)?;
-        folder.sync().await.map_err(local)?;
-        folder.finish(lock, |manifest| gathered.write(manifest)).map_err(local)?;
-        Ok(gathered.backup)
+
+        // Download the contents that an earlier attempt has not already saved intact.
+        remove_corrupted(folder).await.map_err(local_error)?;
+        let manifest = self.gather(&Contents(folder), consistency, progress).await?;
+        remove_unlisted(folder, &manifest.backup).map_err(local_error)?;
+
+        // Make the contents durable before the manifest marks the backup as finished.
+        folder.sync().await.map_err(local_error)?;
+        folder.finish(lock, |file| manifest.write(file)).map_err(local_error)?;
+        Ok(manifest.backup)
     }
 }
 
@@ -75,12 +83,12 @@ impl<F: WriteFolder> Target for Contents<'_, F> {
     }
 
     async fn keep(&self, download: &mut Download<'_>) -> Result<(), Error> {
-        let local = |error: io::Error| Error::local(&self.0.path().join(CONTENTS), error);
-        let mut draft = self.0.create().map_err(local)?;
+        let local_error = |error: io::Error| Error::local(&self.0.path().join(CONTENTS), error);
+        let mut draft = self.0.create().map_err(local_error)?;
         while let Some(bytes) = download.next().await? {
-            draft.write_all(&bytes).map_err(local)?;
+            draft.write_all(&bytes).map_err(local_error)?;
         }
-        self.0.keep(draft, &download.hash().to_string()).map_err(local)
+        self.0.keep(draft, &download.hash().to_string()).map_err(local_error)
     }
 }
 
@@ -104,10 +112,11 @@ impl BackupSource {
     }
 }
 
-/// The methods of [`BackupSource`] that are for the other crates, and not for programs.
+/// Methods of [`BackupSource`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(BackupSourceFolderExt)]
 pub impl BackupSource {
-    /// Does what [`folder`](BackupSource::folder) does, with any kind of folder.
+    /// Like [`folder`](BackupSource::folder), but reads any `ReadFolder`, such as a simulated one.
     async fn read(folder: Arc<impl ReadFolder + 'static>) -> Result<BackupSource, Error> {
         Ok(Self { manifest: Manifest::open(&*folder).await?, place: Place::Folder(folder) })
     }
@@ -123,10 +132,12 @@ impl Verification {
     }
 }
 
-/// The methods of [`Verification`] that are for the other crates, and not for programs.
+/// Methods of [`Verification`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(VerificationExt)]
 pub impl Verification {
-    /// Does what [`of_folder`](Verification::of_folder) does, with any kind of folder.
+    /// Like [`of_folder`](Verification::of_folder), but checks any `ReadFolder`, such as a
+    /// simulated one.
     async fn read(folder: &impl ReadFolder) -> Result<Verification, Error> {
         Manifest::open(folder).await.map(Self::of)
     }
@@ -136,9 +147,9 @@ impl Manifest {
     /// Reads the manifest in `folder`, and verifies every content that it lists.
     async fn open(folder: &impl ReadFolder) -> Result<Self, Error> {
         let path = folder.path().join(MANIFEST);
-        let wrong = |reason: String| Error::local(&path, io::Error::other(reason));
+        let manifest_error = |reason: String| Error::local(&path, io::Error::other(reason));
         let text = folder.manifest().map_err(|error| {
-            let what = match error.kind() {
+            let explanation = match error.kind() {
                 io::ErrorKind::PermissionDenied => {
                     "a backup is readable only by the user who created it"
                 }
@@ -148,20 +159,21 @@ impl Manifest {
                 }
                 _ => "this is not a backup",
             };
-            wrong(format!("{error}; {what}"))
+            manifest_error(format!("{error}; {explanation}"))
         })?;
-        let mut manifest = Self::parse(&text).map_err(wrong)?;
+        let mut manifest = Self::parse(&text).map_err(manifest_error)?;
+        // The text can take gigabytes, so free it before the slow check of the contents.
         drop(text);
 
         // Hash each content once. A corrupted or unreadable content affects only the files that
         // have it, but a permission error fails the whole backup.
         let path_of = |hash: &str| folder.path().join(CONTENTS).join(hash);
         let hashes: BTreeSet<_> = manifest.sound_files().map(|entry| entry.hash.clone()).collect();
-        let mut sizes = BTreeMap::new();
+        let mut intact_sizes = BTreeMap::new();
         for hash in hashes {
             match hash_file(folder, hash.as_ref()).await {
-                Ok((size, found)) if *found.to_hex() == *hash => {
-                    sizes.insert(hash, size);
+                Ok((size, actual_hash)) if *actual_hash.to_hex() == *hash => {
+                    intact_sizes.insert(hash, size);
                 }
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     return Err(Error::local(&path_of(&hash), error));
@@ -170,7 +182,7 @@ impl Manifest {
             }
         }
         let place_of = |hash: &str| path_of(hash).display().to_string();
-        manifest.check_contents(|hash| sizes.get(hash).copied(), place_of);
+        manifest.check_contents(|hash| intact_sizes.get(hash).copied(), place_of);
         Ok(manifest)
     }
 }
@@ -179,13 +191,13 @@ impl Manifest {
 async fn hash_file(folder: &impl ReadFolder, name: &OsStr) -> io::Result<(u64, blake3::Hash)> {
     let mut file = folder.open(name)?;
     let mut hasher = blake3::Hasher::new();
-    let mut piece = vec![0; HASHED_AT_ONCE];
+    let mut buffer = vec![0; HASH_BUFFER_BYTES];
     loop {
-        let count = file.read(&mut piece)?;
+        let count = file.read(&mut buffer)?;
         if count == 0 {
             return Ok((hasher.count(), hasher.finalize()));
         }
-        hasher.update(&piece[..count]);
+        hasher.update(&buffer[..count]);
         yield_now().await;
     }
 }
@@ -204,11 +216,11 @@ async fn remove_corrupted(folder: &impl WriteFolder) -> io::Result<()> {
 }
 
 /// Removes contents that the manifest does not list.
-fn remove_others(folder: &impl WriteFolder, backup: &Backup) -> io::Result<()> {
-    let named: BTreeSet<_> = backup.files.iter().map(|file| file.hash.as_str()).collect();
+fn remove_unlisted(folder: &impl WriteFolder, backup: &Backup) -> io::Result<()> {
+    let listed_hashes: BTreeSet<_> = backup.files.iter().map(|file| file.hash.as_str()).collect();
     for name in folder.names()? {
         let name = name?;
-        if name.to_str().is_none_or(|name| !named.contains(name)) {
+        if name.to_str().is_none_or(|name| !listed_hashes.contains(name)) {
             folder.remove(&name)?;
         }
     }

@@ -1,11 +1,19 @@
 //! Reads all files as of one log index, from a cluster that stays in use.
 //!
-//! The servers keep changes and old versions only for a while, and a backup may take much longer.
-//! The backup therefore tracks all changes since the first page of its listing in a [`Mirror`].
-//! Then it makes a pass over the files at one index, and immediately fetches any file that changes
-//! during the pass, while the servers still have the old version. If an old version is already
-//! gone, another pass at a later index fetches only what has changed. If changes were missed,
-//! because all servers were restarted for example, the files are listed again.
+//! The servers keep a *history* of recent changes and old file versions, but a backup may take much
+//! longer than that history lasts. So the backup cannot simply read every file at a fixed index.
+//! Instead, it works in these steps:
+//!
+//! 1. It lists the files into a [`Mirror`], the client's copy of the cluster's file list. From the
+//!    first page on, a watch feeds every change into the mirror.
+//! 2. It makes a *pass*: it fixes the mirror's state at one log index, and downloads each file that
+//!    is not saved yet. A file that changes during the pass is fetched immediately, while the
+//!    history still has its old version.
+//! 3. If an old version was already gone, it makes another pass at a later index. That pass fetches
+//!    only what has changed.
+//!
+//! If the watch has missed changes, for example because all servers were restarted, the backup
+//! starts a new *attempt* at step 1. It keeps the contents that it has saved.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -47,11 +55,12 @@ struct Gathering<'a, T, P> {
     /// The number of passes and listings that have failed, in all attempts together.
     failures: &'a AtomicU32,
     mirror: Mutex<Mirror>,
-    /// The latest error of the watch that feeds the mirror. It matters only to a task that waits
-    /// for changes: a cluster without a leader refuses watches, but has no changes either.
-    trouble: Mutex<Option<Error>>,
-    /// Notified when `mirror` or `trouble` has changed.
-    news: Notify,
+    /// The latest error of the watch that feeds the mirror. The error does not end the backup
+    /// unless a task needs changes that the mirror lacks. For example, a cluster without a leader
+    /// refuses watches, but its files cannot change either, so the backup can still succeed.
+    watch_error: Mutex<Option<Error>>,
+    /// Notified when `mirror` or `watch_error` has changed.
+    updated: Notify,
     /// Whether the user was warned that a server does not report layouts (the part sizes of a
     /// file).
     has_warned: AtomicBool,
@@ -63,12 +72,12 @@ const WORKERS: usize = 8;
 /// How long to wait for the mirror to reach an index before opening a second watch. An open watch
 /// reports only occasionally that the log has advanced without changes, but a new watch reports
 /// that at once.
-const QUIET: Duration = Duration::from_millis(200);
+const SECOND_WATCH_DELAY: Duration = Duration::from_millis(200);
 /// The pause after a watch has failed.
-const PAUSE: Duration = Duration::from_secs(1);
+const WATCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The error codes which mean that a file has changed. Its old version may still be in the servers'
 /// history.
-const CHANGED: [&str; 3] = ["precondition_failed", "no_such_file", "changed"];
+const FILE_CHANGED_CODES: [&str; 3] = ["precondition_failed", "no_such_file", "changed"];
 
 impl Client {
     /// Saves the contents of all files, as of one log index, in `target`, and returns the manifest.
@@ -78,17 +87,17 @@ impl Client {
         consistency: Consistency,
         progress: impl Fn(usize, usize),
     ) -> Result<Manifest, Error> {
-        // Stay with one cluster. If it is bootstrapped again meanwhile, the same log indexes mean
-        // different states.
-        let all = self.in_one_cluster();
+        // Reject responses with another bootstrap ID. If the cluster were bootstrapped again during
+        // the backup, the same log indexes would mean different states.
+        let cluster_client = self.in_one_cluster();
         // Stale reads use a single server, because different servers may have different states.
-        let one = match consistency {
-            Consistency::Stale => Some(all.pinned_to_one().await?),
+        let pinned_client = match consistency {
+            Consistency::Stale => Some(cluster_client.pinned_to_one().await?),
             _ => None,
         };
-        let client = one.as_ref().unwrap_or(&all);
-        let incomplete = match &one {
-            Some(one) => one.unready_reason().await?,
+        let client = pinned_client.as_ref().unwrap_or(&cluster_client);
+        let staleness = match &pinned_client {
+            Some(pinned) => pinned.unready_reason().await?,
             None => None,
         };
 
@@ -99,7 +108,7 @@ impl Client {
         let mut files = Files::new();
         let index = loop {
             let mut list = client.list("", consistency);
-            let first = list.next_page().await?;
+            let first_page = list.next_page().await?;
             let gathering = Gathering {
                 client,
                 target,
@@ -107,26 +116,26 @@ impl Client {
                 progress: &progress,
                 failures: &failures,
                 mirror: Mutex::new(Mirror::new(index_of(&list))),
-                trouble: Mutex::default(),
-                news: Notify::new(),
+                watch_error: Mutex::default(),
+                updated: Notify::new(),
                 has_warned: AtomicBool::new(false),
             };
-            let done = tokio::select! {
+            let outcome = tokio::select! {
                 biased;
                 never = gathering.follow() => match never {},
-                done = gathering.list_and_save(list, first, &mut files) => done,
+                outcome = gathering.list_and_save(list, first_page, &mut files) => outcome,
             };
-            let (index, mut found) =
+            let (index, mut mirrored_files) =
                 mem::replace(&mut *locked(&gathering.mirror), Mirror::new(0)).into_files();
-            match done {
+            match outcome {
                 Ok(()) => {
-                    files = found;
+                    files = mirrored_files;
                     break index;
                 }
                 Err(error) if error.is_history_gone() => gathering.count_failure()?,
                 Err(error) => return Err(error),
             }
-            files.append(&mut found);
+            files.append(&mut mirrored_files);
         };
 
         // Separate the saved files from those that the backup lacks.
@@ -141,7 +150,7 @@ impl Client {
                 _ => unreachable!("invariant: a pass succeeds only if it has done all files"),
             }
         }
-        let reasons = Vec::from_iter(incomplete.into_iter().chain(describe_corrupted(&corrupted)));
+        let reasons = Vec::from_iter(staleness.into_iter().chain(describe_corrupted(&corrupted)));
         let incomplete = if reasons.is_empty() { None } else { Some(reasons.join("; ")) };
 
         // Read the rest of the store's state.
@@ -149,7 +158,9 @@ impl Client {
         let buckets = client.configured_buckets(consistency).await?.into_iter();
         let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
         let credentials = client.credentials(consistency).await?;
-        // Only an administrator gets the credentials, and no administrator has a scope.
+        // A token's scope is the name prefixes that it is limited to. If the credentials could be
+        // read, the token is an administrator's. Such a token has no scope, so there is no need to
+        // ask.
         let scope = if credentials.is_some() { Vec::new() } else { client.scope().await? };
         let revocations =
             if credentials.is_some() { client.revocations().await? } else { Default::default() };
@@ -159,8 +170,8 @@ impl Client {
         Ok(manifest.with_revocations(revocations))
     }
 
-    /// Returns why the server is not ready, if it is not. It may be far behind the others, or still
-    /// be applying its own log.
+    /// Returns why the server is not ready, or `None` if it is ready. For example, it may be far
+    /// behind the other servers, or still be applying its own log.
     async fn unready_reason(&self) -> Result<Option<String>, Error> {
         match self.call(Request::get("/readyz")).await {
             Err(Error::Refused(refusal)) if refusal.code == "not_ready" => Ok(Some(refusal.detail)),
@@ -175,13 +186,13 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     async fn follow(&self) -> Infallible {
         loop {
             let Err(error) = self.read_changes().await;
-            let is_final = error.is_history_gone();
-            *locked(&self.trouble) = Some(error);
-            self.news.notify_waiters();
-            if is_final {
+            let is_permanent = error.is_history_gone();
+            *locked(&self.watch_error) = Some(error);
+            self.updated.notify_waiters();
+            if is_permanent {
                 return pending().await;
             }
-            sleep(PAUSE).await;
+            sleep(WATCH_RETRY_PAUSE).await;
         }
     }
 
@@ -197,30 +208,36 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             // Apply the changes of a log entry together, so that the mirror never has half of them.
             if !watch.is_within_entry() {
                 locked(&self.mirror).follow(changes.drain(..), watch.last_index);
-                self.news.notify_waiters();
+                self.updated.notify_waiters();
             }
         }
     }
 
-    /// Waits until the mirror has the changes up to an index.
+    /// Waits until the mirror has all changes up to the log index `index`. Fails if the watch that
+    /// feeds the mirror fails first.
     async fn catch_up(&self, index: u64) -> Result<(), Error> {
-        // Forget an earlier error, which may have been temporary. Lost history is permanent.
-        locked(&self.trouble).take_if(|error| !error.is_history_gone());
+        // Forget an earlier error of the watch, because the watch may have recovered since. Keep
+        // only the error that the history is gone, from which the watch cannot recover.
+        locked(&self.watch_error).take_if(|error| !error.is_history_gone());
+
         let reached = async {
             loop {
-                let news = self.news.notified();
+                let next_update = self.updated.notified();
                 if locked(&self.mirror).position() >= index {
                     return Ok(());
                 }
-                let trouble = locked(&self.trouble).take();
-                if let Some(error) = trouble {
+                let watch_error = locked(&self.watch_error).take();
+                if let Some(error) = watch_error {
                     return Err(error);
                 }
-                news.await;
+                next_update.await;
             }
         };
+
+        // If the log has advanced without changing any file, the open watch may take long to say
+        // so. A new watch says so at once.
         let second_watch = async {
-            sleep(QUIET).await;
+            sleep(SECOND_WATCH_DELAY).await;
             // Ignore a failure, because the first watch may still deliver the changes.
             let _ = self.read_changes().await;
             pending().await
@@ -242,33 +259,39 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     ) -> Result<(), Error> {
         while let Some(ListPage { files, .. }) = page {
             locked(&self.mirror).add_page(files, earlier);
-            let first = locked(&self.mirror).position();
+            let mirror_position = locked(&self.mirror).position();
             page = list.next_page().await?;
-            if index_of(&list) < first {
-                // The server of stale reads was restarted, and is applying its log again.
-                return Err(Error::Gone { first });
+            if index_of(&list) < mirror_position {
+                // The page is older than the mirror. That happens with stale reads, if the server
+                // was restarted and is applying its log again. `Gone` makes the caller start over.
+                return Err(Error::Gone { first: mirror_position });
             }
             if page.is_some() {
                 // Give up early if the watch has lost changes that the listing needs.
-                let lost_history = locked(&self.trouble).take_if(|it| it.is_history_gone());
+                let lost_history =
+                    locked(&self.watch_error).take_if(|error| error.is_history_gone());
                 if let Some(error) = lost_history {
                     return Err(error);
                 }
             }
         }
         earlier.clear();
+
+        // The pages may reflect different log indexes. The mirror is consistent once it has all
+        // changes up to the last page. After a failed pass, move on to the cluster's latest index.
         self.catch_up(index_of(&list)).await?;
         while !self.pass().await? {
             self.count_failure()?;
-            let now = self.client.watch(None, "").await?.last_index;
-            self.catch_up(now).await?;
+            let latest_index = self.client.watch(None, "").await?.last_index;
+            self.catch_up(latest_index).await?;
         }
         Ok(())
     }
 
     /// Counts a failed pass or listing, and fails the backup once there have been `PASSES` of them.
     fn count_failure(&self) -> Result<(), Error> {
-        if self.failures.fetch_add(1, Relaxed) + 1 < PASSES {
+        let failure_count = self.failures.fetch_add(1, Relaxed) + 1;
+        if failure_count < PASSES {
             return Ok(());
         }
         Err(Error::Unavailable(format!(
@@ -282,11 +305,11 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     /// Saves the files that the mirror has now, except those that are saved already. Returns
     /// `false` if the servers no longer had some version. The other files are saved even then.
     async fn pass(&self) -> Result<bool, Error> {
-        let (done, count) = locked(&self.mirror).begin_pass();
-        let done = AtomicUsize::new(done);
+        let (already_done, total) = locked(&self.mirror).begin_pass();
+        let done = AtomicUsize::new(already_done);
         let work = async |only_urgent| {
             while let Some((name, version)) = self.next_file(only_urgent).await {
-                locked(self.progress)(done.load(Relaxed), count);
+                locked(self.progress)(done.load(Relaxed), total);
                 match self.save(&name, &version).await {
                     Ok(known) => {
                         *locked(&version.known) = known;
@@ -297,7 +320,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
                     Err(error) if error.is_history_gone() || error.code() == "changed" => {}
                     Err(error) => {
                         locked(&self.mirror).abandon_pass();
-                        self.news.notify_waiters();
+                        self.updated.notify_waiters();
                         return Err(error);
                     }
                 }
@@ -305,34 +328,37 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             Ok(())
         };
 
-        // A second set of workers takes only files that have changed, because large contents may
-        // keep the first set busy for longer than the history lasts. The futures are boxed, because
-        // together they would overflow the stack of a thread in a debug build.
-        let (all, urgent) = tokio::join!(
+        // Run two sets of workers. The first set takes any file, and large downloads may keep it
+        // busy for longer than the servers keep old versions. So the second set is reserved for
+        // files that change during the pass. The futures are boxed, because together they would
+        // overflow the stack of a thread in a debug build.
+        let (regular_outcome, urgent_outcome) = tokio::join!(
             for_each_index(WORKERS, |_| Box::pin(work(false))),
             for_each_index(WORKERS, |_| Box::pin(work(true)))
         );
-        all.and(urgent).map(|()| done.load(Relaxed) == count)
+        regular_outcome.and(urgent_outcome).map(|()| done.load(Relaxed) == total)
     }
 
     /// Waits for the next file of the pass. With `only_urgent`, waits for one that has changed
     /// since the pass began. Returns `None` when all files have been handed out.
     async fn next_file(&self, only_urgent: bool) -> Option<(Arc<str>, Version)> {
         loop {
-            let news = self.news.notified();
+            let next_update = self.updated.notified();
             let next = locked(&self.mirror).next_file(only_urgent);
             if !locked(&self.mirror).has_more() {
-                self.news.notify_waiters();
+                // Wake the workers that are waiting for a changed file, so that they can stop.
+                self.updated.notify_waiters();
                 return next;
             }
             if next.is_some() {
                 return next;
             }
-            news.await;
+            next_update.await;
         }
     }
 
-    /// Saves a version of a file, unless it has a time to live, which makes it a lock.
+    /// Saves a version of a file, and returns the version's new state. Skips a lock, which is a
+    /// file with a time to live, and a file that is corrupted on the server.
     async fn save(&self, name: &str, version: &Version) -> Result<Known, Error> {
         let known = locked(&version.known).clone();
         let FileDetails { file, ttl_ms, attributes, parts, .. } = match known {
@@ -343,6 +369,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             return Ok(Known::Lock);
         }
 
+        // For a file from a multipart upload, also fetch the list of its parts.
         let layout = match parts {
             0 => Vec::new(),
             _ => self.describe(name, version, true).await?.layout,
@@ -369,22 +396,24 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     }
 
     /// Fetches the metadata of one version of a file. Asks for the current version first, and reads
-    /// the history only if the file has changed again.
+    /// the history only if the file has changed again. With `with_layout`, the result includes the
+    /// list of the file's parts. Fails with `Error::Gone` if the history no longer has the version.
     async fn describe(
         &self,
         name: &str,
         version: &Version,
         with_layout: bool,
     ) -> Result<Described, Error> {
-        let is_wanted = |it: &FileInfo| (it.uuid, it.revision) == (version.uuid, version.revision);
+        let is_wanted =
+            |file: &FileInfo| (file.uuid, file.revision) == (version.uuid, version.revision);
         match self.stat(name, None, with_layout).await {
-            Ok(now) if is_wanted(&now.details.file) => return Ok(now),
+            Ok(current) if is_wanted(&current.details.file) => return Ok(current),
             Err(error) if error.code() != "no_such_file" => return Err(error),
             _ => {}
         }
         let at = locked(&self.mirror).last_seen(name);
         match self.stat(name, Some(at), with_layout).await? {
-            then if is_wanted(&then.details.file) => Ok(then),
+            historic if is_wanted(&historic.details.file) => Ok(historic),
             _ => Err(Error::Gone { first: at }),
         }
     }
@@ -402,13 +431,13 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             consistency_parameter(self.consistency),
         ];
         let target = with_query(&target(name, "/stat")?, &parameters);
-        let mut other_servers = self.client.endpoints().len() - 1;
+        let mut untried_servers = self.client.endpoints().len() - 1;
         loop {
             match self.client.call_recent_route(Request::get(&target)).await {
-                // This server is too old. Try the others: the one that listed the file knows
-                // layouts.
-                Err(error) if error.code() == "needs_upgrade" && other_servers > 0 => {
-                    other_servers -= 1;
+                // This server is too old to report layouts, so try the next server. At least one
+                // server is new enough: the one that reported that the file has parts.
+                Err(error) if error.code() == "needs_upgrade" && untried_servers > 0 => {
+                    untried_servers -= 1;
                 }
                 answer => return answer?.json(),
             }
@@ -426,10 +455,13 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     ) -> Result<(u64, String), Error> {
         let version = Some((version.uuid, version.revision));
         let consistency = self.consistency;
-        let keep = async |at| -> Result<_, Error> {
+        let download_at = async |at| -> Result<_, Error> {
             let options = ReadOptions { at, version, consistency, range: None };
             let mut download = self.client.read(name, options).await?;
-            if parts == 0 && download.is_joined() && !self.has_warned.swap(true, Relaxed) {
+            // Warn, once per attempt, if the file came from a multipart upload although the server
+            // reported no parts for it.
+            let has_unreported_parts = parts == 0 && download.is_joined();
+            if has_unreported_parts && !self.has_warned.swap(true, Relaxed) {
                 log::warn!(
                     "the servers are too old to report part boundaries, so the backup stores \
                      `{name}` and all other files from multipart uploads in one piece"
@@ -438,17 +470,19 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             self.target.keep(&mut download).await?;
             Ok((download.length(), download.hash().to_string()))
         };
-        match keep(None).await {
-            Err(error) if CHANGED.contains(&error.code()) => {
+
+        // Read the current file first. If it has changed, read the old version from the history.
+        match download_at(None).await {
+            Err(error) if FILE_CHANGED_CODES.contains(&error.code()) => {
                 let at = locked(&self.mirror).last_seen(name);
-                keep(Some(at)).await
+                download_at(Some(at)).await
             }
-            kept => kept,
+            outcome => outcome,
         }
     }
 }
 
-/// The answer to `stat`.
+/// The response to a `/stat` request: the metadata of a file, and its parts if they were requested.
 #[derive(Deserialize)]
 struct Described {
     #[serde(flatten)]

@@ -9,7 +9,7 @@ use crate::call::Client;
 use crate::error::Error;
 use crate::{NewLimits, StoreLimits};
 
-/// What a cluster had when it was saved, and a restore does not bring back.
+/// The state of a backed-up cluster that a plain restore does not bring back.
 ///
 /// Locks and uploads are left out because nobody would renew or finish them. Access keys and limits
 /// are left out because a restore requires only the right to write files: it must neither bring
@@ -32,19 +32,27 @@ pub struct LeftOut {
 }
 
 impl Client {
-    /// Asks the cluster for what a backup leaves out. If it does not answer, the backup still
-    /// succeeds.
+    /// Asks the cluster for its unfinished uploads, access keys and limits, and combines them with
+    /// the names of the `locks` that the backup has skipped. A failed request only leaves its field
+    /// as `None`, so that the backup still succeeds.
     pub(super) async fn left_out(&self, locks: Vec<String>, consistency: Consistency) -> LeftOut {
         let locks = Some(locks);
-        // Only a leader can answer, and there may be none.
+        // Only a leader can answer these requests. A backup with stale reads must work without a
+        // leader.
         if consistency == Consistency::Stale {
             return LeftOut { locks, ..LeftOut::default() };
         }
+
         let (uploads, keys, limits) = tokio::join!(self.uploads(""), self.keys(), self.limits());
         let uploads = uploads.map(|all| all.into_iter().map(|upload| upload.name).collect());
         let keys = keys.map(|all| all.into_iter().map(|key| key.name).collect());
         let limits = limits.map(|it| changed_limits(it.file_bytes, it.store_bytes, it.files));
-        LeftOut { locks, uploads: known(uploads), keys: known(keys), limits: known(limits) }
+        LeftOut {
+            locks,
+            uploads: if_known(uploads),
+            keys: if_known(keys),
+            limits: if_known(limits),
+        }
     }
 }
 
@@ -58,9 +66,10 @@ impl LeftOut {
     }
 }
 
-/// Returns the answer, or `None` if the request has failed. A cluster that is too old for the
-/// request cannot have any such items, so it gets the empty default.
-fn known<T: Default>(answer: Result<T, Error>) -> Option<T> {
+/// Returns the answer to a request, or `None` if the request has failed. If the cluster is too old
+/// for the request, returns an empty value instead: a cluster that does not support access keys,
+/// for example, is known to have none.
+fn if_known<T: Default>(answer: Result<T, Error>) -> Option<T> {
     match answer {
         Err(error) if matches!(error.code(), "needs_upgrade" | "no_such_route") => {
             Some(T::default())
@@ -72,12 +81,12 @@ fn known<T: Default>(answer: Result<T, Error>) -> Option<T> {
 /// Returns the limits that an operator has changed: those that equal neither the default from
 /// feature level 3 on, nor the older default.
 pub(super) fn changed_limits(file_bytes: u64, store_bytes: u64, files: u64) -> NewLimits {
-    let new = Capacity::default();
-    let old = Limits::default();
+    let new_defaults = Capacity::default();
+    let old_defaults = Limits::default();
     let changed = |limit, defaults: [u64; 2]| (!defaults.contains(&limit)).then_some(limit);
     NewLimits {
-        file_bytes: changed(file_bytes, [new.file_bytes, old.file_bytes]),
-        store_bytes: changed(store_bytes, [new.store_bytes, old.store_bytes]),
-        files: changed(files, [new.files, old.files as u64]),
+        file_bytes: changed(file_bytes, [new_defaults.file_bytes, old_defaults.file_bytes]),
+        store_bytes: changed(store_bytes, [new_defaults.store_bytes, old_defaults.store_bytes]),
+        files: changed(files, [new_defaults.files, old_defaults.files as u64]),
     }
 }

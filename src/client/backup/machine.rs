@@ -31,10 +31,17 @@ impl Client {
         progress: impl Fn(u64),
     ) -> Result<MachineBackup, Error> {
         let failed = |error| Error::local(folder, error);
+
+        // This backup has no manifest. It is written into the file that a backup of the file store
+        // uses for its unfinished manifest, because `open_manifest` checks and locks the directory.
+        // The file gets its final name once the backup is complete.
         let file = open_manifest(folder)?;
-        let to = file.set_len(0).and_then(|()| file.try_clone()).map_err(failed)?;
-        let backup =
-            self.backup_machine_to(to, &folder.to_string_lossy(), consistency, progress).await?;
+        file.set_len(0).map_err(failed)?;
+        let writer = file.try_clone().map_err(failed)?;
+        let backup = self
+            .backup_machine_to(writer, &folder.to_string_lossy(), consistency, progress)
+            .await?;
+
         // An earlier attempt to back up a file store may have left an empty `contents` directory.
         let _ = fs::remove_dir(folder.join(CONTENTS));
         replace_durably(&file, &folder.join(UNFINISHED_MANIFEST), &folder.join(FILE))
@@ -58,42 +65,44 @@ impl Client {
         let target = with_query(MACHINE_BACKUP, &[consistency_parameter(consistency)]);
         let mut answer = self.call_node(|| Request::read(Media::Content, &target)).await?;
 
-        // A separate thread verifies and writes the pieces, because a write may block.
-        let (pieces, mut queue) = mpsc::channel(4);
-        let (done, written) = oneshot::channel();
+        // A separate thread verifies and writes the downloaded bytes, because a write may block.
+        // The channel is bounded, so a slow destination slows down the download.
+        let (piece_sender, mut piece_receiver) = mpsc::channel(4);
+        let (result_sender, result_receiver) = oneshot::channel();
         let name = what.to_owned();
         let failed = |error| Error::Local { what: what.to_owned(), error };
         let write = move || {
-            // The receiver is gone if the download has failed.
-            let _ =
-                done.send(MachineBackup::copy(iter::from_fn(|| queue.blocking_recv()), to, &name));
+            let pieces = iter::from_fn(|| piece_receiver.blocking_recv());
+            let result = MachineBackup::copy(pieces, to, &name);
+            // If the download has failed, nobody waits for the result any more.
+            let _ = result_sender.send(result);
         };
         thread::Builder::new().name("jangada-backup".to_owned()).spawn(write).map_err(failed)?;
 
         // Pass the download to that thread. If the thread stops early, its result has the reason.
         let endpoint = answer.endpoint.clone();
-        let mut bytes = 0;
-        let broken = |why| {
+        let mut received_bytes = 0;
+        let interrupted = |why| {
             Error::Unavailable(format!(
                 "the backup from {endpoint} was interrupted ({why}): run it again"
             ))
         };
-        while let Some(piece) = answer.chunk(self.timeout).await.map_err(broken)? {
-            bytes += piece.len() as u64;
-            progress(bytes);
-            if pieces.send(Ok(piece)).await.is_err() {
+        while let Some(piece) = answer.chunk(self.timeout).await.map_err(interrupted)? {
+            received_bytes += piece.len() as u64;
+            progress(received_bytes);
+            if piece_sender.send(Ok(piece)).await.is_err() {
                 break;
             }
         }
 
         // Closing the channel tells the thread that the download has ended.
-        drop(pieces);
-        written.await.unwrap_or_else(|panicked| Err(failed(io::Error::other(panicked))))
+        drop(piece_sender);
+        result_receiver.await.unwrap_or_else(|panicked| Err(failed(io::Error::other(panicked))))
     }
 
     /// Replaces the state of a cluster of nodes with a backup, at a single entry of its log.
-    /// Without `replace`, the state machine must never have applied a command. `progress` is called
-    /// with the number of bytes sent so far.
+    /// Unless `replace` is set, the restore is refused if the state machine has ever applied a
+    /// command. `progress` is called with the number of bytes sent so far.
     ///
     /// # Errors
     /// See [`Error`]. Refused, with the reason, unless every member is running and can read the

@@ -7,7 +7,12 @@
 //!
 //! A length is a 32-bit little-endian number, and is 1 MiB at most. A check is the BLAKE3 hash of
 //! the whole file before it, so each frame can be trusted before the next is read. The description
-//! is JSON. Only a node can interpret the type descriptions (shapes) in it, or the state.
+//! is a JSON `MachineBackup`. It also describes the machine's data types (their *shapes*). Only a
+//! node, which runs the machine's code, can interpret those or the state, so this file treats both
+//! as opaque.
+//!
+//! A *piece* here is any slice of the file's bytes, as it arrives from a disk or the network.
+//! Pieces need not line up with frames.
 
 use std::io::{self, Read, Write};
 use std::iter;
@@ -72,12 +77,17 @@ impl FrameWriter {
     /// Encodes `bytes` as the next frame. The first call also emits the file's first line. An empty
     /// frame ends the backup.
     pub fn frame(&mut self, bytes: &[u8]) -> Bytes {
+        // The 64 extra bytes cover the first line, the length and the check.
         let mut frame = Vec::with_capacity(bytes.len() + 64);
-        if self.0.count() == 0 {
+        let is_first_frame = self.0.count() == 0;
+        if is_first_frame {
             frame.put_slice(FIRST_LINE);
         }
         frame.put_u32_le(bytes.len() as u32);
         frame.put_slice(bytes);
+
+        // The check is the hash of everything so far. It also goes into the hash for the next
+        // check.
         let check = self.0.update(&frame).finalize();
         self.0.update(check.as_bytes());
         frame.put_slice(check.as_bytes());
@@ -98,6 +108,7 @@ impl FrameReader {
             return Err("the backup is corrupted: there is extra data after its end".to_owned());
         }
 
+        // At the start of the file, check and consume the first line.
         if self.hasher.count() == 0 {
             let Some(line) = self.unread.get(..FIRST_LINE.len()) else { return Ok(None) };
             check_first_line(line)?;
@@ -105,8 +116,9 @@ impl FrameReader {
         }
 
         // Wait until a whole frame and its check have arrived.
-        let at = self.hasher.count();
-        let corrupted = || format!("the backup is corrupted in the part that begins at byte {at}");
+        let offset = self.hasher.count();
+        let corrupted =
+            || format!("the backup is corrupted in the part that begins at byte {offset}");
         let Some((length, rest)) = self.unread.split_first_chunk() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > MAX_FRAME_BYTES {
@@ -125,20 +137,22 @@ impl FrameReader {
         self.hasher.update(&check);
         frame.advance(LENGTH_BYTES);
 
-        // The first frame is the description. An empty frame is the last, and nothing may follow
-        // it.
+        // The first frame is the description.
         if self.backup.is_none() {
             let parsed = serde_json::from_slice(&frame);
             self.backup = Some(
                 parsed.map_err(|why| format!("the backup's description is malformed: {why}"))?,
             );
         }
+
+        // An empty frame ends the backup, and is not returned. The recursive call fails if data
+        // follows that frame, and otherwise returns `None`.
         self.has_ended = frame.is_empty();
         if self.has_ended { self.next_frame() } else { Ok(Some(frame)) }
     }
 
-    /// Checks that the backup was complete. Call it when there are no more bytes and no more
-    /// frames.
+    /// Checks that the backup was complete, and returns its description. Call it after all bytes
+    /// were fed, and `next_frame` has returned `None`.
     pub fn finish(&self) -> Result<MachineBackup, String> {
         let bytes = self.hasher.count() + self.unread.len() as u64;
         if self.has_ended
@@ -158,7 +172,7 @@ fn check_first_line(line: &[u8]) -> Result<(), &'static str> {
             Err("the backup is corrupted, or was written by a later release of jangada")
         }
         // A tar backup of the file store begins with an entry named `format`.
-        _ if line.starts_with(b"format\0") => Err(OF_FILES),
+        _ if line.starts_with(b"format\0") => Err(FILE_STORE_BACKUP_ERROR),
         _ if line.starts_with(b"SQLite format 3") => {
             Err("this is a SQLite database, not a backup: import it with `Node::import_database`")
         }
@@ -168,7 +182,8 @@ fn check_first_line(line: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-const OF_FILES: &str = "this is a backup of the file store, not of a custom state machine";
+const FILE_STORE_BACKUP_ERROR: &str =
+    "this is a backup of the file store, not of a custom state machine";
 
 impl MachineBackup {
     /// Reads a backup to its end and checks it, without a cluster. Blocks until that is done.
@@ -180,7 +195,8 @@ impl MachineBackup {
         let pieces = iter::from_fn(|| {
             let mut piece = Vec::with_capacity(PIECE_BYTES);
             match input.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece) {
-                Ok(length) => (length > 0).then(|| Ok(piece.into())),
+                Ok(0) => None,
+                Ok(_) => Some(Ok(piece.into())),
                 Err(error) => Some(Err(Error::Local { what: what.to_owned(), error })),
             }
         });
@@ -200,6 +216,7 @@ impl MachineBackup {
         for piece in pieces {
             let piece = piece?;
             reader.feed(&piece);
+            // Decode the frames only to verify them. The bytes are copied unchanged.
             while reader.next_frame().map_err(corrupted)?.is_some() {}
             to.write_all(&piece).map_err(failed)?;
         }
@@ -208,10 +225,11 @@ impl MachineBackup {
     }
 }
 
-/// The methods of [`MachineBackup`] that are for the other crates, and not for programs.
+/// Methods of [`MachineBackup`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(MachineBackupExt)]
 pub impl MachineBackup {
-    /// The first bytes of such a backup, in every version of the format.
+    /// The first bytes of the backup of a custom state machine, in every version of the format.
     const BEGINNING: &[u8] = b"jangada-machine-backup-";
 
     /// Returns the backup's file inside `path` if that is a directory, and otherwise `path` itself.
@@ -219,7 +237,7 @@ pub impl MachineBackup {
         if path.is_dir() { Self::file_in(path) } else { path.to_owned() }
     }
 
-    /// Returns the file of a backup in a folder, which need not exist yet.
+    /// Returns the path of the backup's file in the directory `folder`, which need not exist yet.
     fn file_in(folder: &Path) -> PathBuf {
         folder.join(FILE)
     }
@@ -232,7 +250,7 @@ pub impl MachineBackup {
     ) -> Result<MachineBackup, Error> {
         let path = &Self::file_at(path);
         let failed = |error| Error::local(path, error);
-        if path.metadata().is_ok_and(|there| !there.is_file()) {
+        if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Err(failed(io::Error::other("it is not a regular file")));
         }
         // A temporary file has the mode 0600, so only its owner can read the backup.
@@ -244,19 +262,19 @@ pub impl MachineBackup {
 }
 
 impl MachineSource {
-    /// Reads and checks the backup in a file, or in a folder of `jangada backup`. Blocks until that
-    /// is done.
+    /// Reads and checks the backup in a file, or in a directory that `jangada backup` has written.
+    /// Blocks until that is done.
     ///
     /// # Errors
     /// Fails for the same reasons as [`MachineBackup::verify`].
     pub fn open(path: &Path) -> Result<Self, Error> {
         if path.join(super::MANIFEST).exists() && !path.join(FILE).exists() {
-            return Err(Error::Damaged(format!("{}: {OF_FILES}", path.display())));
+            return Err(Error::Damaged(format!("{}: {FILE_STORE_BACKUP_ERROR}", path.display())));
         }
         Self::new(Content::from_file(&MachineBackup::file_at(path))?)
     }
 
-    /// Reads and checks the backup in a content. Blocks until that is done.
+    /// Reads and checks the backup whose bytes `content` provides. Blocks until that is done.
     ///
     /// # Errors
     /// Fails for the same reasons as [`MachineBackup::verify`].
@@ -271,7 +289,8 @@ impl MachineSource {
     }
 }
 
-/// The methods of [`MachineSource`] that are for the other crates, and not for programs.
+/// Methods of [`MachineSource`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(MachineSourceExt)]
 pub impl MachineSource {
     /// Reads the backup again, piece by piece. Each step of the iterator blocks.
@@ -284,7 +303,7 @@ fn pieces_of(content: &Content) -> impl Iterator<Item = Result<Bytes, Error>> {
     let failed = |error| Error::Local { what: content.what().to_owned(), error };
     (0..content.size())
         .step_by(PIECE_BYTES)
-        .map(move |at| content.read(at, PIECE_BYTES).map_err(failed))
+        .map(move |offset| content.read(offset, PIECE_BYTES).map_err(failed))
 }
 
 #[cfg(test)]

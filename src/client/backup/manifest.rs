@@ -1,23 +1,38 @@
 //! Writes and checks the manifest of a backup, the JSON file that lists each saved file with the
 //! hash of its content.
 //!
-//! Format 1 lists names and contents. Format 2 adds `attributes`, by name, and allows the names of
-//! feature level 3. A backup that needs neither is written in format 1, for older releases.
+//! # Formats
 //!
-//! A minor version adds fields that a reader may ignore, so that older releases still restore the
-//! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format.
-//! Minor version 2 adds the settings of `buckets`, by name, and `credentials`. It is used only if
-//! the backup has one of those two.
+//! A release refuses a format that it does not know, so a backup uses the oldest format that it
+//! can.
 //!
-//! A token with a *scope* can read only names with certain prefixes. Its backup has these fields
-//! too, but is marked as minor version 0, so that every release knows that bucket settings may be
-//! missing from it.
+//! - Format 1 lists names and contents.
+//! - Format 2 adds the `attributes` of each file, and allows the file names of feature level 3,
+//!   such as names that end in `/`.
 //!
-//! A manifest with access keys or public buckets also has its cluster's bootstrap ID, in
-//! `founding`. A backup by a token with a scope has the prefixes in `scope`. `revocations` has the
-//! IDs of revoked access keys, and the buckets that were made private and then deleted. These fields
-//! are only hints. The checksum does not cover them, so that a release that does not know them still
-//! considers the backup intact.
+//! # Minor versions
+//!
+//! A minor version adds fields to either format. A reader may ignore them, so older releases still
+//! restore the files.
+//!
+//! - Minor version 1 adds `layouts` (the parts of each file from a multipart upload), `left_out`
+//!   (what a restore does not bring back) and `checksum`.
+//! - Minor version 2 adds `buckets` (the settings of each bucket) and `credentials`. It is used
+//!   only if the backup has one of those two.
+//!
+//! A token with a *scope* can read only names with certain prefixes. A backup made with such a
+//! token has the fields above too, but is marked as minor version 0. That tells every release that
+//! bucket settings may be missing from the backup.
+//!
+//! # Hints
+//!
+//! Three more fields are only hints. The checksum does not cover them, so that a release that does
+//! not know them still considers the backup intact.
+//!
+//! - `founding` is the cluster's bootstrap ID, if the backup has access keys or public buckets.
+//! - `scope` has the prefixes of the token that made the backup, if the token has a scope.
+//! - `revocations` has the IDs of revoked access keys, and the buckets that were made private and
+//!   then deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -40,8 +55,8 @@ pub struct Backup {
     pub index: u64,
     /// The files, by name.
     pub files: Vec<BackupEntry>,
-    /// Set if acknowledged changes may be missing, and says why: the only server read from was not
-    /// ready, or some files are corrupted.
+    /// Why the backup may lack acknowledged changes, or `None` if it is complete. Either it was
+    /// read from a single server that was not ready, or some files were corrupted in the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
 }
@@ -57,7 +72,7 @@ pub struct BackupEntry {
     pub hash: String,
     /// Its uuid in the cluster.
     pub uuid: Uuid,
-    /// Its revision at that index.
+    /// Its revision at the log index of the backup.
     pub revision: u64,
 }
 
@@ -120,24 +135,27 @@ struct Additions {
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Fields(#[serde(with = "attributes")] Attributes);
 
-/// Disables the expiry rules under which `file` has already expired at `now`. Returns whether there
-/// were any.
+/// Disables the expiry rules under which `file` has already expired at `now`. Returns whether any
+/// rule was disabled.
 pub(super) fn disable_due_rules(
     settings: &mut BucketSettings,
     file: &PlannedFile,
     now: Timestamp,
 ) -> bool {
-    let mut has_any = false;
+    // `apply_rules` reports only one expiry rule at a time, so repeat until no rule is due.
+    let mut has_disabled_any = false;
     while let Some(expiry) = apply_rules(settings, file, now).expiry
         && expiry.date <= now.seconds()
     {
         settings.expiry[expiry.rule].disabled = true;
-        has_any = true;
+        has_disabled_any = true;
     }
-    has_any
+    has_disabled_any
 }
 
+/// The values of the field `format`, for formats 1 and 2.
 const FORMATS: [&str; 2] = ["jangada-backup-1", "jangada-backup-2"];
+/// The newest minor version that this release reads and writes.
 const MINOR_VERSION: u32 = 2;
 
 impl Manifest {
@@ -145,7 +163,9 @@ impl Manifest {
         Self { backup, additions, faults: BTreeMap::new(), doubt: None, lacks_settings: false }
     }
 
-    /// The manifest of these files, which are sorted by name.
+    /// Creates the manifest of the state at the log index `index`. `saved` has each file's name,
+    /// version and details, and must be sorted by name. `incomplete` says why changes may be
+    /// missing.
     pub(super) fn new(
         index: u64,
         saved: Vec<(String, Version, Saved)>,
@@ -158,6 +178,7 @@ impl Manifest {
             if buckets.is_empty() && credentials.is_none() { 1 } else { MINOR_VERSION };
         let mut additions =
             Additions { minor_version, left_out, buckets, credentials, ..Additions::default() };
+
         let mut files = Vec::new();
         for (name, (uuid, revision), Saved { size, hash, attributes, layout }) in saved {
             if attributes != Attributes::default() {
@@ -168,9 +189,13 @@ impl Manifest {
             }
             files.push(BackupEntry { name, size, hash, uuid, revision });
         }
-        let has_new_names = files.iter().any(|entry| FileName::new(&entry.name).is_err());
-        let needs_format_2 = has_new_names || !additions.attributes.is_empty();
+
+        // Use format 1 if possible. `FileName::new` accepts only names that are valid below feature
+        // level 3.
+        let has_extended_names = files.iter().any(|entry| FileName::new(&entry.name).is_err());
+        let needs_format_2 = has_extended_names || !additions.attributes.is_empty();
         let format = if needs_format_2 { FORMATS[1] } else { FORMATS[0] }.into();
+
         let backup = Backup { format, index, files, incomplete };
         let mut manifest = Self::from_parts(backup, additions);
         manifest.additions.checksum = Some(manifest.checksum());
@@ -180,8 +205,10 @@ impl Manifest {
     /// Records the scope of the token that has made the backup, if it has one.
     pub(super) fn with_scope(mut self, scope: Vec<String>) -> Self {
         if !scope.is_empty() {
-            // A restore must not remove the settings of a bucket that the token could not read.
+            // Minor version 0 tells a restore that the bucket settings may be incomplete. Otherwise
+            // it could remove the settings of a bucket that the token was not allowed to read.
             self.additions.minor_version = 0;
+            // The minor version is part of the checksum, but the old checksum must not be.
             self.additions.checksum = None;
             self.additions.checksum = Some(self.checksum());
             self.additions.scope = scope;
@@ -203,14 +230,16 @@ impl Manifest {
     /// Records which cluster was saved, if the backup grants any access. A restore into that same
     /// cluster can then tell which access was revoked after the backup.
     pub(super) fn with_bootstrap_id(mut self, founding: Option<Uuid>) -> Self {
-        let grants_access =
-            self.credentials().is_some_and(|it| !it.keys.is_empty()) || self.has_public_bucket();
+        let has_access_keys =
+            self.credentials().is_some_and(|credentials| !credentials.keys.is_empty());
+        let grants_access = has_access_keys || self.has_public_bucket();
         self.additions.founding =
-            if grants_access { founding.map(|it| it.to_string()) } else { None };
+            if grants_access { founding.map(|id| id.to_string()) } else { None };
         self
     }
 
-    /// Records what the saved cluster had revoked, so that no older backup brings it back.
+    /// Records the access that the saved cluster had revoked. A cluster that is restored from this
+    /// backup can then keep that access revoked, even if an older backup is restored into it later.
     pub(super) fn with_revocations(mut self, revocations: Revocations) -> Self {
         self.additions.revocations = revocations;
         self
@@ -230,6 +259,7 @@ impl Manifest {
         self.buckets().values().any(BucketSettings::is_public)
     }
 
+    /// Returns the bootstrap ID of the cluster that was saved, if the manifest records it.
     pub(super) fn founding(&self) -> Option<Uuid> {
         self.additions.founding.as_ref()?.parse().ok()
     }
@@ -247,11 +277,13 @@ impl Manifest {
         self.additions.attributes.get(name).map(|fields| &fields.0)
     }
 
+    /// Returns the parts of the file `name` if it came from a multipart upload, and else an empty
+    /// list.
     pub(super) fn layout(&self, name: &str) -> &[FilePart] {
         self.additions.layouts.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether the manifest records which files were joined from parts.
+    /// Returns whether the manifest records which files came from multipart uploads.
     pub(super) fn has_layouts(&self) -> bool {
         self.additions.minor_version > 0
     }
@@ -266,7 +298,8 @@ impl Manifest {
         self.lacks_settings = true;
     }
 
-    /// Whether the saved settings are complete, so that a bucket without an entry had no settings.
+    /// Returns whether the saved bucket settings are complete. Only then does a missing entry mean
+    /// that the bucket had no settings.
     pub(super) fn has_all_settings(&self) -> bool {
         self.additions.minor_version > 0 && !self.lacks_settings
     }
@@ -319,6 +352,8 @@ impl Manifest {
         let read = |text: &str| -> serde_json::Result<(Backup, Additions)> {
             Ok((serde_json::from_str(text)?, serde_json::from_str(text)?))
         };
+        // If the text is not valid JSON, try again with non-ASCII blanks, which JSON rejects,
+        // replaced by spaces.
         let parsed = read(text).or_else(|_| read(&jangada_text::plain_blanks(text)));
         let (backup, additions) =
             parsed.map_err(|error| format!("the manifest is invalid: {error}"))?;
@@ -328,7 +363,8 @@ impl Manifest {
             return Err(format!("the manifest has format `{found}`; this version reads {known}"));
         }
 
-        // A wrong checksum casts doubt on the manifest, but does not make it unusable.
+        // A wrong checksum is not an error, so that the files can still be restored. It is recorded
+        // in `doubt`, and reported to the user.
         let mut manifest = Self::from_parts(backup, additions);
         for entry in &mut manifest.backup.files {
             entry.hash.make_ascii_lowercase();
@@ -337,17 +373,24 @@ impl Manifest {
         manifest.warn_of_scope();
 
         // Record the fault of each invalid entry by its position in the list.
-        let mut names = BTreeSet::new();
+        let mut seen_names = BTreeSet::new();
         let mut faults = BTreeMap::new();
-        for (place, entry) in manifest.backup.files.iter().enumerate() {
+        for (position, entry) in manifest.backup.files.iter().enumerate() {
             let fault = match manifest.check_entry(entry) {
-                Ok(()) if names.insert(&entry.name) => continue,
-                Ok(()) => "it is listed twice".to_owned(),
+                Ok(()) => {
+                    let is_first_occurrence = seen_names.insert(&entry.name);
+                    if is_first_occurrence {
+                        continue;
+                    }
+                    "it is listed twice".to_owned()
+                }
                 Err(fault) => fault,
             };
             let name = entry.name.escape_debug();
-            faults
-                .insert(place, format!("the manifest has an invalid entry for `{name}`: {fault}"));
+            faults.insert(
+                position,
+                format!("the manifest has an invalid entry for `{name}`: {fault}"),
+            );
         }
         Ok(Self { faults, ..manifest })
     }
@@ -355,17 +398,17 @@ impl Manifest {
     /// Verifies the checksum. Only minor version 0 may lack one.
     fn check_checksum(&mut self) -> Result<(), String> {
         // Take out the fields that the checksum does not cover, and put them back afterwards.
-        let found = self.additions.checksum.take();
+        let stored_checksum = self.additions.checksum.take();
         let founding = self.additions.founding.take();
         let scope = std::mem::take(&mut self.additions.scope);
         let revocations = std::mem::take(&mut self.additions.revocations);
-        let is_right = found.as_ref().map(|found| *found == self.checksum());
-        self.additions.checksum = found;
+        let checksum_matches = stored_checksum.as_ref().map(|stored| *stored == self.checksum());
+        self.additions.checksum = stored_checksum;
         self.additions.founding = founding;
         self.additions.scope = scope;
         self.additions.revocations = revocations;
 
-        match (self.additions.minor_version, is_right) {
+        match (self.additions.minor_version, checksum_matches) {
             (_, Some(true)) | (0, None) => Ok(()),
             (0..=MINOR_VERSION, _) => {
                 Err("the manifest does not match its checksum: it was edited or is corrupted, so \
@@ -385,12 +428,15 @@ impl Manifest {
         BackupEntry { name, size, hash, .. }: &BackupEntry,
     ) -> Result<(), String> {
         FileName::extended(name).map_err(|why| format!("that is not a valid file name: {why}"))?;
-        // It is used as a file name, so it must be a hash and not a path.
+        // The hash is used as a local file name, so it must not be a path such as `../secret`.
         blake3::Hash::from_hex(hash).map_err(|error| format!("its hash is invalid: {error}"))?;
-        self.attributes(name).map_or(Ok(()), Attributes::check).map_err(|it| it.to_string())?;
+        if let Some(attributes) = self.attributes(name) {
+            attributes.check().map_err(|error| error.to_string())?;
+        }
+
         let layout = self.layout(name);
-        let sum = layout.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size));
-        if layout.is_empty() || (sum == Some(*size) && layout.len() <= MAX_PARTS) {
+        let total_size = layout.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size));
+        if layout.is_empty() || (total_size == Some(*size) && layout.len() <= MAX_PARTS) {
             Ok(())
         } else {
             Err(format!("its {} parts cannot add up to {size} bytes", layout.len()))
@@ -405,10 +451,11 @@ impl Manifest {
         size_of: impl Fn(&str) -> Option<u64>,
         place_of: impl Fn(&str) -> String,
     ) {
-        for (place, BackupEntry { name, size, hash, .. }) in self.backup.files.iter().enumerate() {
-            if !self.faults.contains_key(&place) && size_of(hash) != Some(*size) {
+        for (position, BackupEntry { name, size, hash, .. }) in self.backup.files.iter().enumerate()
+        {
+            if !self.faults.contains_key(&position) && size_of(hash) != Some(*size) {
                 let fault = format!("the content of `{name}` is corrupted or missing");
-                self.faults.insert(place, format!("{}: {fault}", place_of(hash)));
+                self.faults.insert(position, format!("{}: {fault}", place_of(hash)));
             }
         }
     }
@@ -420,21 +467,22 @@ impl Manifest {
         self.backup.files.push(BackupEntry { name, size: 0, hash: String::new(), uuid, revision });
     }
 
-    /// The files in which no fault has been found.
+    /// Returns the files that can be restored: their entries are valid, and their contents are not
+    /// known to be corrupted or missing.
     pub(super) fn sound_files(&self) -> impl Iterator<Item = &BackupEntry> {
         let files = self.backup.files.iter().enumerate();
-        files.filter(|(place, _)| !self.faults.contains_key(place)).map(|(_, entry)| entry)
+        files.filter(|(position, _)| !self.faults.contains_key(position)).map(|(_, entry)| entry)
     }
 
-    /// The files that have a fault.
+    /// Returns the files whose entries are invalid, or whose contents are corrupted or missing.
     pub(super) fn damaged_files(&self) -> impl Iterator<Item = &BackupEntry> {
-        self.faults.keys().map(|place| &self.backup.files[*place])
+        self.faults.keys().map(|position| &self.backup.files[*position])
     }
 
     /// Returns the files that cannot be restored, each with the reason.
     pub(super) fn corrupted(&self) -> Vec<FailedFile> {
-        let failed = |(place, fault): (&usize, &String)| FailedFile {
-            name: self.backup.files[*place].name.clone(),
+        let failed = |(position, fault): (&usize, &String)| FailedFile {
+            name: self.backup.files[*position].name.clone(),
             error: Error::Damaged(fault.clone()),
         };
         self.faults.iter().map(failed).collect()

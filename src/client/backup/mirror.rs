@@ -6,6 +6,10 @@
 //! or more *passes*. A pass fixes the state at one log index, and hands out each file that is not
 //! saved yet. A file that changes during the pass becomes *urgent*, because the servers keep its
 //! old version only for a while.
+//!
+//! The mirror therefore has two log indexes. `index` is the state that the pass saves, and
+//! `position` is how far the watch has got. The mirror does no I/O: the module `gather` feeds it,
+//! and downloads the files that it hands out.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -40,15 +44,15 @@ pub(super) enum Known {
     Listed(Box<FileDetails>),
     /// The content is saved.
     Saved(Box<Saved>),
-    /// It has a time to live, and is left out.
+    /// The file is a lock (it has a time to live), so the backup skips it.
     Lock,
-    /// The server cannot read it, so it is left out.
+    /// The server cannot read the content, so the backup skips the file.
     Corrupted,
 }
 
-/// What has happened to a name after the mirror's `index`.
+/// The combined effect of all changes to one file name after the mirror's `index`.
 struct Later {
-    /// The log index of the first such change.
+    /// The log index of the first of those changes.
     since: u64,
     /// The version that has the name now, or `None` if the file was deleted or renamed.
     version: Option<Version>,
@@ -59,12 +63,14 @@ pub(super) struct Mirror {
     /// The files at the log index `index`. During the listing, each page may reflect a different
     /// index.
     files: Files,
+    /// The log index of the state in `files`. It stays fixed during a pass.
     index: u64,
-    /// The changes after `index`, up to `position`.
+    /// The changes after `index`, up to `position`, by file name.
     later: BTreeMap<Arc<str>, Later>,
+    /// The log index up to which the watch has delivered all changes.
     position: u64,
-    /// Whether the listing is still running, so that a later page may contain a file that was
-    /// deleted.
+    /// Whether the listing is still running. If so, even the deletion of an unknown file must be
+    /// remembered, because a page that has yet to arrive may still contain that file.
     is_listing: bool,
     /// The files that are still to be saved in this pass, by the index of their last change.
     waiting: BTreeSet<(u64, Arc<str>)>,
@@ -73,13 +79,15 @@ pub(super) struct Mirror {
 }
 
 impl Version {
+    /// Returns whether the backup has saved this version, or has decided to skip it.
     fn is_done(&self) -> bool {
         matches!(*locked(&self.known), Known::Saved(_) | Known::Lock | Known::Corrupted)
     }
 
     /// Returns the shared progress of this version, if it has the given UUID and revision.
     fn known_as(&self, uuid: Uuid, revision: u64) -> Option<Arc<Mutex<Known>>> {
-        ((self.uuid, self.revision) == (uuid, revision)).then(|| Arc::clone(&self.known))
+        let is_same_version = self.uuid == uuid && self.revision == revision;
+        is_same_version.then(|| Arc::clone(&self.known))
     }
 }
 
@@ -102,7 +110,8 @@ impl Mirror {
         self.position
     }
 
-    /// Adds a page of the listing. Versions that an `earlier` mirror has already saved stay saved.
+    /// Adds a page of the listing. `earlier` has the files of previous attempts at this backup. A
+    /// version that one of them has saved is not saved again.
     ///
     /// The page must be at least as recent as the mirror's position was when the previous page was
     /// added.
@@ -112,52 +121,66 @@ impl Mirror {
             let revision = details.file.revision;
             let name = Arc::from(details.file.name.as_str());
             let index = details.file.index;
-            let done = earlier.remove(&name).filter(Version::is_done);
-            let known = done.and_then(|version| version.known_as(uuid, revision));
-            let known = known.unwrap_or_else(|| Arc::new(Known::Listed(Box::new(details)).into()));
+
+            let earlier_progress = match earlier.remove(&name) {
+                Some(version) if version.is_done() => version.known_as(uuid, revision),
+                _ => None,
+            };
+            let known = earlier_progress
+                .unwrap_or_else(|| Arc::new(Mutex::new(Known::Listed(Box::new(details)))));
             self.files.insert(name, Version { uuid, revision, index, known });
         }
-        // The merged changes may be older than the page. The changes that arrive later correct
-        // that.
+
+        // If the watch is behind the page, merging may replace a listed version with an older one.
+        // That is harmless, because the watch has yet to deliver the newer change, which undoes it.
         self.merge_changes();
     }
 
     /// Adds the changes of whole log entries, up to the index `position`. Changes that the mirror
     /// already has are ignored.
     pub(super) fn follow(&mut self, changes: impl IntoIterator<Item = Change>, position: u64) {
-        let known_up_to = self.position;
-        let news = changes.into_iter().filter(|change| change.index > known_up_to);
-        for Change { name, from, kind, uuid, revision, index, .. } in news {
-            // Keep the progress if this is a version that is already known, or a rename of one.
-            let known_as = |name: &str, revision| self.current(name)?.known_as(uuid, revision);
-            let known = known_as(&name, revision)
-                .or_else(|| known_as(from.as_deref()?, revision.checked_sub(1)?))
-                .unwrap_or_else(|| Arc::new(Known::Nothing.into()));
+        let old_position = self.position;
+        let new_changes = changes.into_iter().filter(|change| change.index > old_position);
+        for Change { name, from, kind, uuid, revision, index, .. } in new_changes {
+            // Avoid a second download: reuse the progress if the listing already had this version.
+            // A rename keeps the content too, so also try the previous revision under the old name.
+            let progress_of = |name: &str, revision| self.current(name)?.known_as(uuid, revision);
+            let known = progress_of(&name, revision)
+                .or_else(|| progress_of(from.as_deref()?, revision.checked_sub(1)?))
+                .unwrap_or_else(|| Arc::new(Mutex::new(Known::Nothing)));
+
             if let Some(old_name) = from {
                 self.change(&old_name, None, index);
             }
-            let version = Version { uuid, revision, index, known };
-            self.change(&name, (kind != "deleted").then_some(version), index);
+            if kind == "deleted" {
+                self.change(&name, None, index);
+            } else {
+                self.change(&name, Some(Version { uuid, revision, index, known }), index);
+            }
         }
-        self.position = position.max(known_up_to);
+        self.position = position.max(old_position);
     }
 
     /// Returns the version that has `name` at the mirror's position.
     fn current(&self, name: &str) -> Option<&Version> {
-        self.later.get(name).map_or_else(|| self.files.get(name), |later| later.version.as_ref())
+        match self.later.get(name) {
+            Some(later) => later.version.as_ref(),
+            None => self.files.get(name),
+        }
     }
 
     /// Records that `name` has `version` from the log index `index` on. `None` means no file.
     fn change(&mut self, name: &str, version: Option<Version>, index: u64) {
         // If the current pass has yet to save the old version, that file is now urgent.
-        let old = self.files.get_key_value(name);
-        if let Some((name, old)) = old
-            && let Some((_, name)) = self.waiting.take(&(old.index, Arc::clone(name)))
-        {
-            self.urgent.push_back(name);
+        let old_entry = self.files.get_key_value(name);
+        if let Some((shared_name, old_version)) = old_entry {
+            let waiting_key = (old_version.index, Arc::clone(shared_name));
+            if let Some((_, waiting_name)) = self.waiting.take(&waiting_key) {
+                self.urgent.push_back(waiting_name);
+            }
         }
 
-        if version.is_none() && old.is_none() && !self.is_listing {
+        if version.is_none() && old_entry.is_none() && !self.is_listing {
             // The file was created and removed after the pass's index, so nothing need be
             // remembered.
             self.later.remove(name);
@@ -206,7 +229,7 @@ impl Mirror {
         Some((name, version))
     }
 
-    /// Whether the pass has files that were not handed out yet.
+    /// Returns whether the pass has files that were not handed out yet.
     pub(super) fn has_more(&self) -> bool {
         !self.waiting.is_empty() || !self.urgent.is_empty()
     }
@@ -217,9 +240,11 @@ impl Mirror {
         self.urgent.clear();
     }
 
-    /// Returns the latest log index at which the file `name` is known to have had its version of
-    /// this pass. The servers' history still covers that index long after it has lost the pass's
-    /// own index.
+    /// Returns the latest log index at which the file `name` still had the version that this pass
+    /// saves. Read the old version at that index, because the servers keep only recent history.
+    ///
+    /// For example, if the pass is at index 100 and the file changed at index 5,000, this returns
+    /// 4,999. The servers still have that state long after they have forgotten index 100.
     pub(super) fn last_seen(&self, name: &str) -> u64 {
         self.later.get(name).map_or(self.position, |later| later.since.saturating_sub(1))
     }

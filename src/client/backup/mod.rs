@@ -1,9 +1,10 @@
 //! Backups: a consistent copy of all files, in a local directory or a tar file.
 //!
 //! A backup has a `manifest.json`, which lists the files and the hashes of their contents, and a
-//! directory `contents`, which has each distinct content under its hash. So any file names work on
-//! any file system, and `b3sum` can check a content. The manifest is written last: without it,
-//! there is no backup.
+//! directory `contents`, which has each distinct *content* (the data of a file) under its hash. The
+//! names of the saved files appear only in the manifest, so the local file system need not support
+//! them. `b3sum` can check a content. The manifest is written last, so a backup without a manifest
+//! is unfinished.
 //!
 //! [`gather`] reads the files from a cluster that stays in use, into a [`folder`] or a
 //! [`tar`](self::tar) file. [`source`] checks what was saved, [`plan`] works out what a restore
@@ -45,9 +46,9 @@ pub use tar::Archive;
 use super::download::Download;
 use super::error::Error;
 
-/// Where a backup puts the contents.
+/// The destination for the data of the saved files: a directory or a tar file.
 trait Target: Sync {
-    /// Whether the content with this hash is already saved.
+    /// Returns whether the content with this hash is already saved.
     fn has(&self, hash: &str) -> bool;
 
     /// Reads a download to its end, and keeps it under its hash.
@@ -57,6 +58,7 @@ trait Target: Sync {
 const MANIFEST: &str = "manifest.json";
 /// The size limit of a manifest. Ten million files take about 4 GiB.
 const MAX_MANIFEST_BYTES: u64 = 16 << 30;
+/// The subdirectory of a backup that holds the data of the saved files.
 const CONTENTS: &str = "contents";
 /// How many passes over the files may fail, because files change too fast, before a backup gives
 /// up.

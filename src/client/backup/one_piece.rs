@@ -9,8 +9,9 @@
 //!    checksum.
 //! 3. Setting the attributes brings back the original time, ETag and checksum.
 //!
-//! The file's revision tells how many of these writes were made, and a [`Mark`] in its UUID tells
-//! that a restore made the first. So an interrupted restore can continue after any of them.
+//! The file's revision shows how many of these writes were made. The restore also embeds a tag, a
+//! [`Mark`], in the file's UUID, which shows that the upload came from a restore. So an interrupted
+//! restore can continue after any of the writes.
 
 use jangada_engine::Consistency;
 use jangada_files::Attributes;
@@ -28,31 +29,37 @@ const UPLOADED: u64 = 1;
 /// The revision of the file after the empty append.
 const APPENDED: u64 = 2;
 
-/// The mark of the upload that restores an entry with this layout.
+/// Returns the tag that a restore embeds in the ID of its upload of `entry`. Every run derives the
+/// same tag, so a later run recognizes the upload, and the file that it created.
 pub(super) fn mark(entry: &BackupEntry, layout: &[FilePart]) -> Mark {
     Mark::of(&["restore", &entry.name, &entry.hash, &layout.len().to_string()])
 }
 
-/// Whether the saved file has no parts, but is so large that it will be uploaded in parts.
+/// Returns whether `entry` needs the extra writes: the saved file had no parts (`layout` is empty),
+/// but it is so large that it will be uploaded in parts.
 pub(super) fn is_needed(entry: &BackupEntry, layout: &[FilePart]) -> bool {
     layout.is_empty() && entry.size > PutOptions::default().part_bytes
 }
 
-/// Whether an interrupted restore of `entry` has left `file` between two of the three writes, and
-/// nobody has changed the file since. `parts` is the file's current number of parts.
+/// Returns whether an interrupted restore of `entry` has left `file` between two of the three
+/// writes, and nobody has changed the file since. `parts` is the file's current number of parts.
 pub(super) fn is_unfinished(
     file: &FileInfo,
     parts: u32,
     entry: &BackupEntry,
     layout: &[FilePart],
 ) -> bool {
+    let awaits_append = file.revision == UPLOADED && parts > 0;
+    let awaits_attributes = file.revision == APPENDED && parts == 0;
     is_needed(entry, layout)
-        && matches!((file.revision, parts), (UPLOADED, 1..) | (APPENDED, 0))
+        && (awaits_append || awaits_attributes)
         && file.hash.as_ref() == Some(&entry.hash)
         && mark(entry, layout).is_on(file.uuid)
 }
 
-/// Makes the writes that a file still needs after its upload.
+/// Makes the writes that `file` still needs after its upload: the empty append, unless that is
+/// already done, and then setting the saved `attributes`. Each write fails if somebody else has
+/// changed the file.
 pub(super) async fn finish(
     client: &Client,
     file: &FileInfo,
@@ -63,7 +70,8 @@ pub(super) async fn finish(
     if file.revision == UPLOADED {
         // Every multipart upload gives the file an ETag. Without one, the cluster is below feature
         // level 3, so the file was sent in one request, and is already finished.
-        if client.details(name, None, Consistency::Linearizable).await?.attributes.etag.is_none() {
+        let details = client.details(name, None, Consistency::Linearizable).await?;
+        if details.attributes.etag.is_none() {
             return Ok(());
         }
         let appended = client.append(name, &Content::from_bytes(""), version, |_| {}).await?;

@@ -4,6 +4,16 @@
 //! that is not carried out. A server checks the plan, because the client's token may not be allowed
 //! to read the bucket rules and the limits that apply to its files. An *obstacle* is a reason why
 //! the cluster would refuse part of the plan.
+//!
+//! `plan_restore` makes the plan in these steps, and `carry_out` executes it:
+//!
+//! 1. Compare the backup's files with the cluster's, to find the files that must be written.
+//! 2. Decide whether this cluster is the *origin*, the cluster that the backup was taken from. If
+//!    it is, a saved key or public access that it lacks must have been revoked since.
+//! 3. Plan the credentials, and the settings of the buckets.
+//! 4. Ask a server whether it would accept each file, and work out what the buckets' *rules*
+//!    (public access and expiry) would do to the files.
+//! 5. Ask a server whether all of the files fit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,13 +64,14 @@ pub struct RestoreOptions {
 pub enum Expired {
     /// The restore is refused.
     Refuse,
-    /// The restore disables such rules. It is still refused if the rules are not from the backup.
+    /// The restore keeps the files by disabling such rules. It can disable only rules from the
+    /// backup, so it is still refused if the cluster's own rules would delete files.
     Keep,
     /// The restore lets the rules delete the files.
     Delete,
 }
 
-/// All that a restore is going to do.
+/// Everything that a restore is going to do.
 pub struct RestorePlan<'a> {
     source: &'a BackupSource,
     files: Vec<(&'a BackupEntry, Step)>,
@@ -68,11 +79,12 @@ pub struct RestorePlan<'a> {
     credentials: Option<CredentialPlan>,
     /// The report so far: the files that the cluster already has, and all that cannot be restored.
     pub report: RestoreReport,
-    /// What the rules of buckets are going to do to the restored files, and to other files in buckets
-    /// that get new settings.
+    /// What the rules of buckets are going to do to the restored files, and to other files in
+    /// buckets that get new settings.
     pub effects: RuleEffects,
     /// Why the cluster is going to refuse some files, settings or credentials, and what to do.
     pub obstacles: Vec<String>,
+    /// Whether the restore goes ahead in spite of obstacles.
     partial: bool,
     /// Whether this is the cluster that the backup was taken from.
     is_origin: bool,
@@ -84,7 +96,8 @@ struct MissingFiles<'a> {
     steps: Vec<(&'a BackupEntry, Step)>,
     /// The sizes of the cluster's files that have the same name as a saved file.
     present_sizes: BTreeMap<&'a str, u64>,
-    /// Whether the cluster has a file with the same name and UUID as a saved file.
+    /// Whether the cluster has a file with the same name and UUID as a saved file. A restored file
+    /// gets a new UUID, so this shows that the backup was taken from this cluster.
     has_originals: bool,
 }
 
@@ -93,19 +106,22 @@ pub(super) enum Step {
     /// Store the file. The precondition names the version to replace, or requires that there is
     /// none.
     Store(Precondition),
-    /// Finish a file whose content an interrupted restore has already uploaded; see `one_piece`.
+    /// Finish a large file whose content an interrupted restore has already uploaded. The file
+    /// still needs the follow-up writes in the module `one_piece`, which restore its original
+    /// metadata.
     Finish(Box<FileInfo>),
 }
 
 impl<'a> RestorePlan<'a> {
-    /// Returns the files that are to be stored, each with whether it replaces another.
+    /// Returns the files that are to be stored. The flag is `true` if the file overwrites an
+    /// existing file.
     pub fn files(&self) -> impl Iterator<Item = (&'a BackupEntry, bool)> {
         let replaces = |step: &Step| matches!(step, Step::Store(Precondition::Version(..)));
         self.files.iter().map(move |(entry, step)| (*entry, replaces(step)))
     }
 
-    /// For a dry run: moves the files whose contents the archive is known to have lost from the
-    /// plan to the report's failures.
+    /// Finds the planned files whose contents the archive is known to have lost, and moves them to
+    /// the report's failures. A dry run calls this, because it does not fetch the contents.
     ///
     /// # Errors
     /// If the archive's object store fails.
@@ -138,12 +154,13 @@ impl<'a> RestorePlan<'a> {
         Err(Refusal::predicted(409, "incomplete_restore", detail))
     }
 
-    /// Returns the buckets whose settings are to change, with their present and their new ones.
+    /// Returns the buckets whose settings are to change, each with `[current settings, new
+    /// settings]`.
     pub fn changed_buckets(&self) -> impl Iterator<Item = (&str, [BucketSettings; 2])> {
         self.buckets.changed().map(|name| (name, self.buckets.before_and_after(name)))
     }
 
-    /// Returns those of the obstacles that concern keys, tokens and limits.
+    /// Returns only the obstacles that concern keys, tokens and limits.
     pub fn credential_obstacles(&self) -> Vec<String> {
         self.credentials.iter().flat_map(CredentialPlan::obstacles).collect()
     }
@@ -153,8 +170,8 @@ impl<'a> RestorePlan<'a> {
         &self.buckets.republished
     }
 
-    /// Returns whether credentials or public access come from another cluster, which may have revoked
-    /// them after the backup.
+    /// Returns whether the restore adds credentials or public access from another cluster's backup.
+    /// That cluster may have revoked them after the backup, and this cluster has no way to know.
     pub fn may_undo_revocations(&self) -> bool {
         let publishes = self.changed_buckets().any(|(_, [old, new])| new.grants_more_than(&old));
         let adds_credentials = self.credentials.as_ref().is_some_and(CredentialPlan::adds_any);
@@ -163,11 +180,11 @@ impl<'a> RestorePlan<'a> {
 
     /// Returns a sentence for each key, token or limit that is to change, or is to stay revoked.
     pub fn credential_effects(&self) -> &[String] {
-        self.credentials.as_ref().map_or(&[], |it| &it.effects)
+        self.credentials.as_ref().map_or(&[], |plan| &plan.effects)
     }
 }
 
-/// The methods of [`Client`] that are for the other crates, and not for programs.
+/// Methods of [`Client`] that only jangada's own crates use. They are not part of the public API.
 #[ext(ClientRestoreExt)]
 pub impl Client {
     /// Compares a backup with the cluster, and changes nothing.
@@ -185,16 +202,20 @@ pub impl Client {
         let client = restorer.in_one_cluster();
         let missing = client.missing_files(source, options.replace, &mut report).await?;
 
-        // Find out whether this is the saved cluster, which knows what it has revoked since.
+        // Find out whether the backup was taken from this cluster. If so, a saved key that the
+        // cluster lacks was revoked since. That does not follow after a salvage, which may have
+        // lost the key.
         let mut is_origin = missing.has_originals
             || options.is_origin
-            || manifest.founding().is_some_and(|it| Some(it) == client.founding());
+            || manifest.founding().is_some_and(|saved_id| Some(saved_id) == client.founding());
         let mut credentials = None;
         if options.credentials {
             let plan = credentials.insert(restorer.plan_credentials(manifest).await?);
             is_origin |= plan.is_origin;
         }
-        is_origin &= !options.is_after_salvage;
+        if options.is_after_salvage {
+            is_origin = false;
+        }
         if !options.replace
             && let Some(plan) = &mut credentials
         {
@@ -203,18 +224,20 @@ pub impl Client {
 
         // Plan the settings of the buckets. An empty plan request returns the server's time, and
         // whether the token may change settings.
-        let own_time = options.expiry.map_or(Timestamp::from_seconds(0), |(now, _)| now);
-        let rights = restorer.plan(&PlanRequest::default(), own_time).await?;
-        let now = Timestamp::from_seconds(rights.now);
+        let client_time = options.expiry.map_or(Timestamp::from_seconds(0), |(now, _)| now);
+        let empty_plan = restorer.plan(&PlanRequest::default(), client_time).await?;
+        let now = Timestamp::from_seconds(empty_plan.now);
         let expiry = options.expiry.map(|(_, expired)| (now, expired));
         let options = RestoreOptions { expiry, ..options };
         let mut buckets = restorer.plan_buckets(manifest, options, is_origin, &mut report).await?;
         let mut obstacles = Vec::new();
-        if let Some(refusal) = rights.settings_refusal {
+        if let Some(refusal) = empty_plan.settings_refusal {
             if !missing.steps.is_empty() {
                 buckets.require_no_loss_of_rules()?;
             }
-            obstacles.extend(buckets.leave_unchanged(&refusal, &mut report));
+            if let Some(obstacle) = buckets.leave_unchanged(&refusal, &mut report) {
+                obstacles.push(obstacle);
+            }
         }
 
         let mut plan = RestorePlan {
@@ -228,9 +251,14 @@ pub impl Client {
             partial: options.partial,
             is_origin,
         };
-        restorer.judge_files(&mut plan, now).await?;
+
+        // Drop the files that the cluster would refuse. Then check whether the buckets' rules would
+        // publish or delete any of the remaining files.
+        restorer.drop_refused_files(&mut plan, now).await?;
         let stored = Vec::from_iter(plan.files.iter().map(|(entry, _)| *entry));
-        plan.obstacles.extend(plan.buckets.exposure_of(&stored));
+        if let Some(warning) = plan.buckets.exposure_of(&stored) {
+            plan.obstacles.push(warning);
+        }
         if let Some(expiry) = expiry {
             let effects = &mut plan.effects;
             restorer.check_rules(&mut plan.buckets, manifest, &stored, expiry, effects).await?;
@@ -249,12 +277,13 @@ pub impl Client {
         Ok(plan)
     }
 
-    /// Carries out a plan. `progress` is called before each file with the number of files done and
-    /// their total.
+    /// Carries out a plan. Returns the report, and the outcome for the credentials if the plan
+    /// includes them. `progress` is called before each file with the number of files done and their
+    /// total.
     ///
     /// # Errors
-    /// If the plan has [an obstacle](RestorePlan::require_no_obstacle), or the cluster fails before the
-    /// first file. The report has all later failures.
+    /// If the plan has [an obstacle](RestorePlan::require_no_obstacle), or the cluster fails before
+    /// the first file. The report has all later failures.
     async fn carry_out(
         &self,
         plan: RestorePlan<'_>,
@@ -263,11 +292,13 @@ pub impl Client {
         plan.require_no_obstacle()?;
         let RestorePlan { source, files, mut buckets, credentials, mut report, .. } = plan;
         let restorer = self.for_restore();
+
         // Restore the credentials and limits first, because the files may need the higher limits.
         let credentials = match credentials {
             Some(plan) => Some(restorer.apply_credentials(plan).await?),
             None => None,
         };
+
         if !files.is_empty() {
             restorer.prepare_buckets(&mut buckets).await?;
         }
@@ -292,24 +323,32 @@ pub impl Client {
 impl Client {
     /// Asks a server whether it would accept each file of a plan. A file that it would refuse is
     /// moved to the report's failures, so that it cannot stop a partial restore of the others.
-    async fn judge_files(&self, plan: &mut RestorePlan<'_>, now: Timestamp) -> Result<(), Error> {
+    /// For each accepted file, this records what the current rules of its bucket would do to it,
+    /// unless the restore gives the bucket its saved rules.
+    async fn drop_refused_files(
+        &self,
+        plan: &mut RestorePlan<'_>,
+        now: Timestamp,
+    ) -> Result<(), Error> {
         let manifest = &plan.source.manifest;
         let mut refused = BTreeMap::new();
         for request in in_batches(plan.files.iter().map(|(entry, _)| manifest.planned(entry))) {
-            let judged = self.plan(&request, now).await?;
-            for (file, verdict) in request.files.into_iter().zip(&judged.files) {
+            let response = self.plan(&request, now).await?;
+            for (file, verdict) in request.files.into_iter().zip(&response.files) {
                 if let Some(refusal) = &verdict.refusal {
                     refused.insert(file.name, refusal.clone());
-                } else if !bucket_of(&file.name).is_some_and(|it| plan.buckets.decides_rules_of(it))
-                {
-                    plan.effects.add_from(&judged, &file.name, verdict);
+                    continue;
+                }
+                let gets_saved_rules = bucket_of(&file.name)
+                    .is_some_and(|bucket| plan.buckets.decides_rules_of(bucket));
+                if !gets_saved_rules {
+                    plan.effects.add_from(&response, &file.name, verdict);
                 }
             }
         }
         plan.files.retain(|(entry, _)| !refused.contains_key(&entry.name));
 
-        // Add one obstacle for each distinct reason.
-
+        // Report each refused file, and add one obstacle for each distinct reason.
         let mut by_reason = BTreeMap::<String, FileSample>::new();
         for (name, refusal) in refused {
             by_reason.entry(refusal.detail.clone()).or_default().add_if(true, &name);
@@ -331,29 +370,36 @@ impl Client {
         report: &mut RestoreReport,
     ) -> Result<MissingFiles<'a>, Error> {
         // Assume that all files are missing, and then read the cluster's listing page by page,
-        // because it may be far longer than the backup's.
+        // because it may be far longer than the backup's. Each missing file has the precondition
+        // for writing it: either its name is still free, or the version to overwrite is still
+        // there.
         let mut missing = BTreeMap::new();
         for entry in manifest.sound_files() {
             missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
         }
-        // An archive may have lost the content of a version that the cluster still has.
-        let lost = manifest.damaged_files().filter(|_| matches!(place, Place::Remote(_)));
-        let lost = BTreeMap::from_iter(lost.map(|it| (it.name.as_str(), (it.uuid, it.revision))));
+
+        // Note the versions whose contents the archive has lost. The cluster may still have them.
+        let is_from_archive = matches!(place, Place::Remote(_));
+        let mut lost = BTreeMap::new();
+        if is_from_archive {
+            for entry in manifest.damaged_files() {
+                lost.insert(entry.name.as_str(), (entry.uuid, entry.revision));
+            }
+        }
 
         // List only the deepest folder that contains all of the names.
-        let names = missing.keys().chain(lost.keys()).copied();
-        let [first, last] = [names.clone().min(), names.max()].map(Option::unwrap_or_default);
-        let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
-        let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
+        let folder = common_folder(missing.keys().chain(lost.keys()).copied());
         let mut list = self.list(folder, Consistency::Linearizable);
         let mut steps = Vec::new();
 
-        // An undo is a restore from the archive without `replace`. It expects that the store has
-        // changed since, so it reports the changed files and restores the rest. Changed attributes
-        // count only if the cluster's feature level can store all attributes.
-        let is_undo = !replace && matches!(place, Place::Remote(_));
-        let reports_attributes =
+        // A restore from the archive without `replace` is an "undo", for example of a deletion.
+        // Other files are expected to have changed since the restore point, so an undo reports the
+        // changed files and restores the rest. Changed attributes count only if the cluster's
+        // feature level can store all attributes.
+        let is_undo = !replace && is_from_archive;
+        let reports_changed_attributes =
             is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
+
         let mut has_originals = false;
         // The files that the archive has lost, but that the cluster still has intact.
         let mut survivors = BTreeSet::new();
@@ -362,11 +408,13 @@ impl Client {
             let mut present = Vec::new();
             for listed in page.files {
                 let FileDetails { file, attributes, parts, ttl_ms, .. } = listed.clone();
-                if lost.get(file.name.as_str()) == Some(&(file.uuid, file.revision))
-                    && !self.is_corrupted(&listed).await?
-                {
+                let is_lost_in_archive =
+                    lost.get(file.name.as_str()) == Some(&(file.uuid, file.revision));
+                if is_lost_in_archive && !self.is_corrupted(&listed).await? {
                     survivors.insert(file.name.clone());
                 }
+
+                // Skip the cluster's files that the backup does not have.
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
                 has_originals |= file.uuid == entry.uuid;
                 present_sizes.insert(entry.name.as_str(), file.size);
@@ -390,18 +438,20 @@ impl Client {
                     continue;
                 }
 
-                // Compare the attributes and the content. An older backup has no layouts, and may
-                // have no attributes.
+                // Compare the attributes, the layout (the parts of a multipart upload) and the
+                // content. An older backup has no layouts, and may have no attributes.
                 let saved = manifest.attributes(&entry.name);
                 let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, &attributes));
                 if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
                     lacks.push("layout");
                 }
-                let must_overwrite =
-                    (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await?;
+                let replaces_attributes = replace && !lacks.is_empty();
+                let must_overwrite = replaces_attributes || !self.has_content(&file, entry).await?;
+
+                // An undo leaves a changed file alone, and reports what has changed.
                 let changes = if must_overwrite {
                     vec!["content"]
-                } else if reports_attributes {
+                } else if reports_changed_attributes {
                     changed_attributes(&file.name, &lacks, &attributes)
                 } else {
                     Vec::new()
@@ -415,46 +465,53 @@ impl Client {
                     report.failed.push(FailedFile { name: file.name, error: Error::Conflict(why) });
                     continue;
                 }
+
                 if must_overwrite {
-                    let seen = Precondition::Version(file.uuid, file.revision);
-                    missing.insert(&entry.name, (entry, seen));
+                    let listed_version = Precondition::Version(file.uuid, file.revision);
+                    missing.insert(&entry.name, (entry, listed_version));
                     continue;
                 }
                 present.push(PresentFile { entry, listed, lacks });
             }
+
+            // The files that match the backup may still be corrupted on the servers' disks.
             steps.extend(self.plan_repairs(present, report).await?);
         }
 
         // A file that the archive has lost is no failure if the cluster still has that version.
-        report.failed.retain(|it| !survivors.contains(&it.name));
+        report.failed.retain(|failed| !survivors.contains(&failed.name));
         report.present += survivors.len();
-        report.doubts.extend(survivors.first().map(|name| {
-            format!(
+        if let Some(name) = survivors.first() {
+            report.doubts.push(format!(
                 "`{name}` cannot be read from the restore point, but the cluster still has the \
                  file: run `jangada archive verify`"
-            )
-        }));
+            ));
+        }
 
         // Without `replace`, refuse the whole restore if it would have to overwrite any file.
-        let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
-        if !replace && let Some((first, _)) = others.next() {
-            let first = &first.name;
-            let count = 1 + others.count();
+        let mut overwrites =
+            missing.values().filter(|(_, precondition)| *precondition != Precondition::Absent);
+        if !replace && let Some((first_entry, _)) = overwrites.next() {
+            let first = &first_entry.name;
+            let count = 1 + overwrites.count();
             return Err(Error::Conflict(format!(
                 "{count} of the files exist with other contents, such as `{first}`; nothing was \
                  restored. Use --replace to overwrite them"
             )));
         }
 
-        steps.extend(missing.into_values().map(|(entry, over)| (entry, Step::Store(over))));
-        // The sort is stable, so an unfinished file comes before the files with the same content,
-        // which can then be copied from it.
+        steps.extend(
+            missing.into_values().map(|(entry, precondition)| (entry, Step::Store(precondition))),
+        );
+        // Put the largest files first, and files with equal contents next to each other. The sort
+        // is stable, so a file that an interrupted restore has already uploaded stays ahead of the
+        // files with the same content. Those can then be copied from it.
         steps.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
         Ok(MissingFiles { steps, present_sizes, has_originals })
     }
 
-    /// Whether `file` has the same content as `entry`. A file without a hash is downloaded to
-    /// compute one. If it turns out to be corrupted, it matches only if it is exactly the saved
+    /// Returns whether `file` has the same content as `entry`. A file without a hash is downloaded
+    /// to compute one. If it turns out to be corrupted, it matches only if it is exactly the saved
     /// version.
     async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
         if file.hash.is_some() || file.size != entry.size {
@@ -475,14 +532,26 @@ impl Client {
     }
 }
 
-/// Returns those of the saved attributes that a file `lacks` because a user has changed them.
-/// `found` are the file's current attributes.
+/// Returns the deepest folder that contains all of the `names`, with its trailing `/`. Returns an
+/// empty string if they have no folder in common.
+fn common_folder<'a>(names: impl Iterator<Item = &'a str> + Clone) -> &'a str {
+    // A prefix of both the first and the last name in sorted order is a prefix of all names.
+    let first = names.clone().min().unwrap_or_default();
+    let last = names.max().unwrap_or_default();
+    let mut folders_of_first = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
+    folders_of_first.find(|folder| last.starts_with(folder)).unwrap_or_default()
+}
+
+/// Returns the names of the attributes that a user has changed on the file `name` since the backup.
+/// `lacks` names all attributes that differ from the backup, and `found` has the file's current
+/// attributes.
 fn changed_attributes(name: &str, lacks: &[&'static str], found: &Attributes) -> Vec<&'static str> {
-    // A folder or bucket that was merely created again has a marker without user-chosen attributes.
-    // That does not count as a change.
+    // A folder or bucket is marked by an empty file whose name ends in `/`. If such a marker has no
+    // user-chosen attributes, the folder was merely created again, which does not count as a
+    // change.
     let is_bare = !differences(&Attributes::default(), found).into_iter().any(is_chosen);
     if is_bare && name.ends_with('/') {
         return Vec::new();
     }
-    lacks.iter().copied().filter(|it| is_chosen(it)).collect()
+    lacks.iter().copied().filter(|attribute| is_chosen(attribute)).collect()
 }

@@ -35,9 +35,14 @@ pub struct StoreSettings {
     pub is_complete: bool,
 }
 
-/// Returns a backup of these files, which must be sorted by name and have known hashes. A restore
-/// reports the `lost` files as failed, unless the cluster still has them. Each lost file is given
-/// by its version, its name and the reason.
+/// Presents the state at the log index `index` of a restore point as a backup, so that the ordinary
+/// restore code can restore it.
+///
+/// - `files` must be sorted by name, and have known hashes.
+/// - `lost` yields `((uuid, revision), name, reason)` for each file whose content is lost. A
+///   restore reports these files as failed, unless the cluster still has them.
+/// - `settings` is the rest of the store's state, or `None` to restore only files.
+/// - `contents` fetches the data of a file when the restore needs it.
 pub fn remote_backup(
     index: u64,
     files: &[ArchivedFile],
@@ -47,8 +52,9 @@ pub fn remote_backup(
 ) -> BackupSource {
     let saved = files.iter().map(|ArchivedFile { details, layout, .. }| {
         let FileDetails { info, attributes, .. } = details.clone();
-        let layout =
-            layout.iter().map(|it| FilePart { size: it.size, s3_checksum: it.checksum.clone() });
+        let layout = layout
+            .iter()
+            .map(|part| FilePart { size: part.size, s3_checksum: part.checksum.clone() });
         let saved = Saved {
             size: info.size,
             hash: info.hash.to_string(),
@@ -57,7 +63,7 @@ pub fn remote_backup(
         };
         (info.name.to_string(), (info.uuid, info.revision), saved)
     });
-    let source = |buckets, credentials, left_out| {
+    let build_source = |buckets, credentials, left_out| {
         let mut manifest =
             Manifest::new(index, saved.collect(), buckets, credentials, left_out, None);
         for (version, name, why) in lost {
@@ -77,25 +83,26 @@ pub fn remote_backup(
         is_complete,
     }) = settings
     else {
-        let nothing = LeftOut {
+        let nothing_left_out = LeftOut {
             locks: Some(Vec::new()),
             uploads: Some(Vec::new()),
             keys: Some(Vec::new()),
             limits: Some(Default::default()),
         };
-        return source(BTreeMap::new(), None, nothing).without_settings();
+        return build_source(BTreeMap::new(), None, nothing_left_out).without_settings();
     };
 
     let keys = Some(credentials.keys.iter().map(|key| key.label.clone()).collect());
     let limits = Some(changed_limits(capacity.file_bytes, capacity.store_bytes, capacity.files));
     let left_out = LeftOut { locks: Some(locks), uploads: Some(uploads), keys, limits };
-    let mut source = source(buckets, Some(credentials), left_out);
+    let mut source = build_source(buckets, Some(credentials), left_out);
     source.manifest.lacks_settings = !is_complete;
     source.manifest = source.manifest.with_revocations(revocations);
     source
 }
 
-/// Wraps a temporary file of `size` bytes as a content for an upload. `what` names it in errors.
+/// Wraps a temporary file of `size` bytes so that it can be uploaded. `what` names the file in
+/// error messages.
 pub fn spooled_content(file: File, size: u64, what: &str) -> Content {
     Content::from_part(Arc::new(file), 0, size, what.to_owned())
 }

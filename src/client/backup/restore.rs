@@ -1,5 +1,14 @@
 //! Stores the files of a backup in a cluster. Files that the cluster already has are skipped, so an
 //! interrupted restore can be run again. A report lists everything that could not be restored.
+//!
+//! The module `plan` decides which files to write, and then calls `store_files` here, which writes
+//! them concurrently. Two things make that more than a plain upload:
+//!
+//! - If several files have the same content, only the first, their *original*, is uploaded. The
+//!   cluster then copies it.
+//! - An older cluster cannot store all of a file's *shape*: its attributes, and its layout (the
+//!   parts of its multipart upload). The upload is then retried with less, and the report says what
+//!   was lost.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -64,8 +73,8 @@ pub struct RestoreReport {
     pub left_out: LeftOut,
     /// Why the backup may differ from what the saved cluster had, if it may.
     pub doubts: Vec<String>,
-    /// Whether the manifest or the archive around it was corrupted or edited, as one of the doubts
-    /// says.
+    /// Whether the manifest, or the tar file that contains it, was corrupted or edited. If so,
+    /// `doubts` has the details.
     pub is_altered: bool,
 }
 
@@ -78,7 +87,8 @@ pub struct Loss {
     /// Some of `modified`, `mode`, `content_type`, `metadata`, `s3_headers`, `s3_etag`,
     /// `s3_checksum`, `tags`, `acl`, `layout` and `part_checksums`.
     pub lacks: Vec<&'static str>,
-    /// Whether the file existed already, and was left as it is. Otherwise, the cluster is too old.
+    /// Why the attributes are missing: `true` if the file existed already and was left as it is,
+    /// and `false` if the cluster is too old to store them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_present: bool,
 }
@@ -90,22 +100,45 @@ struct Shape {
     layout: Vec<FilePart>,
 }
 
-/// A restore that is storing files.
+/// The result of restoring one file, if there was no error.
+enum FileOutcome {
+    /// The file is stored. `lacks` names the saved attributes that the cluster could not store.
+    Stored { lacks: Vec<&'static str> },
+    /// The file only marks a folder, and was skipped because the cluster is too old for such
+    /// markers.
+    SkippedMarker,
+}
+
+impl FileOutcome {
+    /// Returns the outcome for a file that is stored with all its saved attributes.
+    fn complete() -> Self {
+        Self::Stored { lacks: Vec::new() }
+    }
+
+    /// Returns whether the file is stored with all its saved attributes.
+    fn is_complete(&self) -> bool {
+        matches!(self, Self::Stored { lacks } if lacks.is_empty())
+    }
+}
+
+/// The state that the concurrent uploads of one restore share.
 struct Restoring<'a> {
     client: &'a Client,
     source: &'a BackupSource,
     /// For each hash that several files share: the first of those files that was restored with all
     /// its attributes. The others are copied from it.
     originals: BTreeMap<&'a str, AsyncMutex<Option<&'a BackupEntry>>>,
-    /// Whether the cluster has turned out to be below feature level 3.
+    /// Whether the cluster has turned out to be below feature level 3, where it stores neither
+    /// attributes nor layouts.
     keeps_only_contents: AtomicBool,
     /// Whether the object store of an archive has refused all reads, as with expired credentials.
     is_source_refused: AtomicBool,
     /// Lets only one large content at a time be fetched into a temporary file.
-    large_turn: AsyncMutex<()>,
+    large_fetch_lock: AsyncMutex<()>,
 }
 
-/// A content of an archive counts as large above this size.
+/// Files above this size are restored from the archive one at a time, because each is first fetched
+/// into a temporary file on the local disk.
 const LARGE_BYTES: u64 = 128 << 20;
 
 /// A restore gives up after this many consecutive failures that are not specific to a file. That is
@@ -177,52 +210,63 @@ impl Client {
     ) -> (RestoreReport, bool) {
         // Equal contents are adjacent in `missing`. Each repeated one is uploaded once if possible,
         // and then copied.
-        let repeated = missing.windows(2).filter(|pair| pair[0].0.hash == pair[1].0.hash);
-        let originals = repeated.map(|pair| (&*pair[0].0.hash, AsyncMutex::default())).collect();
+        let mut originals = BTreeMap::new();
+        for pair in missing.windows(2) {
+            let (entry, _) = &pair[0];
+            let (next_entry, _) = &pair[1];
+            if entry.hash == next_entry.hash {
+                originals.insert(entry.hash.as_str(), AsyncMutex::default());
+            }
+        }
+
         let restoring = Restoring {
             client: self,
             source,
             originals,
             keeps_only_contents: AtomicBool::new(false),
             is_source_refused: AtomicBool::new(false),
-            large_turn: AsyncMutex::default(),
+            large_fetch_lock: AsyncMutex::default(),
         };
-        let count = source.manifest.backup.files.len();
-        let in_a_row = AtomicUsize::new(0);
+        let total = source.manifest.backup.files.len();
+        let failures_in_a_row = AtomicUsize::new(0);
         report.not_tried = missing.len();
         // The mutex lets the callback be shared even if it is only `Send`, and not `Sync`.
         let progress = Mutex::new(progress);
-        let shared = Mutex::new(report);
+        let shared_report = Mutex::new(report);
 
         // Restore the files concurrently, and give up after too many consecutive failures that are
         // not specific to a file.
-        let all = for_each_index(missing.len(), async |number| {
-            let (entry, step) = &missing[number];
-            let left = locked(&shared).not_tried;
-            locked(&progress)(count - left, count);
+        let restore_all = for_each_index(missing.len(), async |position| {
+            let (entry, step) = &missing[position];
+            let remaining = locked(&shared_report).not_tried;
+            locked(&progress)(total - remaining, total);
+
             let outcome = restoring.restore_file(entry, step).await;
-            let is_general_failure = outcome.as_ref().is_err_and(|it| restoring.is_general(it));
+            let is_general_failure =
+                outcome.as_ref().is_err_and(|error| restoring.affects_all_files(error));
             if is_general_failure {
-                in_a_row.fetch_add(1, Relaxed);
+                failures_in_a_row.fetch_add(1, Relaxed);
             } else {
-                in_a_row.store(0, Relaxed);
+                failures_in_a_row.store(0, Relaxed);
             }
 
-            // Keep the downloaded data of a file until the cluster has the file.
+            // A file from the archive has a temporary local copy. Delete that copy once the cluster
+            // has the file. After a failure, keep it for the next run. If only this file has
+            // failed, the restore goes on, so `set_aside` limits the space that such copies take.
             match source.remote() {
                 Some(contents) if outcome.is_ok() => contents.release(&entry.name),
                 Some(contents) if !is_general_failure => contents.set_aside(&entry.name),
                 _ => {}
             }
 
-            locked(&shared).record(&entry.name, outcome);
-            if in_a_row.load(Relaxed) < MAX_FAILURES_IN_A_ROW { Ok(()) } else { Err(()) }
+            locked(&shared_report).record(&entry.name, outcome);
+            if failures_in_a_row.load(Relaxed) < MAX_FAILURES_IN_A_ROW { Ok(()) } else { Err(()) }
         });
 
-        let has_given_up = all.await.is_err();
-        let mut report = std::mem::take(&mut *locked(&shared));
-        report.failed.sort_by(|one, other| one.name.cmp(&other.name));
-        report.losses.sort_by(|one, other| one.name.cmp(&other.name));
+        let has_given_up = restore_all.await.is_err();
+        let mut report = std::mem::take(&mut *locked(&shared_report));
+        report.failed.sort_by(|a, b| a.name.cmp(&b.name));
+        report.losses.sort_by(|a, b| a.name.cmp(&b.name));
         report.skipped_markers.sort();
         if let Some(contents) = source.remote()
             && report.failed.is_empty()
@@ -234,8 +278,8 @@ impl Client {
 }
 
 impl<'a> Restoring<'a> {
-    /// Whether the other files will fail with the same error.
-    fn is_general(&self, error: &Error) -> bool {
+    /// Returns whether the other files will fail with the same error.
+    fn affects_all_files(&self, error: &Error) -> bool {
         let is_refusal = matches!(error, Error::InvalidRequest(_));
         !is_about_the_file(error) || (is_refusal && self.is_source_refused.load(Relaxed))
     }
@@ -243,8 +287,8 @@ impl<'a> Restoring<'a> {
     /// Fetches the saved content of `entry`, and notes if the object store refuses all reads.
     async fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
         let content = self.source.content(entry).await;
-        // `InvalidRequest` means that all reads are refused. A single bad object is
-        // `Error::Damaged`.
+        // The archive returns `InvalidRequest` if its object store refuses all reads. If only one
+        // object is bad, it returns `Error::Damaged`.
         if self.source.remote().is_some() && matches!(content, Err(Error::InvalidRequest(_))) {
             self.is_source_refused.store(true, Relaxed);
         }
@@ -257,21 +301,23 @@ impl<'a> Restoring<'a> {
         &self,
         entry: &'a BackupEntry,
         step: &Step,
-    ) -> Result<Option<Vec<&'static str>>, Error> {
+    ) -> Result<FileOutcome, Error> {
         // An empty or unique content is simply uploaded.
-        let Some(original) = self.originals.get(&*entry.hash).filter(|_| entry.size > 0) else {
-            return self.run_step(entry, step).await;
+        let original_lock = match self.originals.get(&*entry.hash) {
+            Some(lock) if entry.size > 0 => lock,
+            _ => return self.run_step(entry, step).await,
         };
 
         // The first file with this content is uploaded while the others wait for the lock. It
         // becomes their original only if it was restored with all its attributes.
         let original = {
-            let mut original = original.lock().await;
-            let Some(original) = *original else {
-                let lacks = self.run_step(entry, step).await?;
-                let is_complete = lacks.as_ref().is_some_and(Vec::is_empty);
-                *original = is_complete.then_some(entry);
-                return Ok(lacks);
+            let mut original_slot = original_lock.lock().await;
+            let Some(original) = *original_slot else {
+                let outcome = self.run_step(entry, step).await?;
+                if outcome.is_complete() {
+                    *original_slot = Some(entry);
+                }
+                return Ok(outcome);
             };
             original
         };
@@ -279,30 +325,27 @@ impl<'a> Restoring<'a> {
         // Copy the original, and fall back to an upload if that does not work.
         let Step::Store(mut precondition) = *step else { return self.run_step(entry, step).await };
         if let Some(copy) = self.copy(original, entry, precondition).await? {
-            // Check the hash: an older server copies whichever file has the original's name by
-            // then.
+            // Check the hash of the copy. An older server cannot copy a specific version, so it
+            // copies the wrong content if somebody has just replaced the original.
             if copy.hash.as_ref() == Some(&entry.hash) {
                 // A failure does not matter, because abandoned uploads expire.
                 let _ = self.abort_own_uploads(entry).await;
-                return Ok(Some(Vec::new()));
+                return Ok(FileOutcome::complete());
             }
             precondition = Precondition::Version(copy.uuid, copy.revision);
         }
         self.send(entry, precondition).await
     }
 
-    /// Carries out the planned step for `entry`. Returns the same as [`send`](Self::send).
-    async fn run_step(
-        &self,
-        entry: &BackupEntry,
-        step: &Step,
-    ) -> Result<Option<Vec<&'static str>>, Error> {
+    /// Carries out the planned step for `entry`. This uploads the file, or finishes an earlier
+    /// upload.
+    async fn run_step(&self, entry: &BackupEntry, step: &Step) -> Result<FileOutcome, Error> {
         match step {
             Step::Store(precondition) => self.send(entry, *precondition).await,
             Step::Finish(file) => {
                 let saved = Shape::of(&self.source.manifest, entry);
                 one_piece::finish(self.client, file, &saved.attributes).await?;
-                Ok(Some(Vec::new()))
+                Ok(FileOutcome::complete())
             }
         }
     }
@@ -311,7 +354,8 @@ impl<'a> Restoring<'a> {
     /// instead. They could never complete, because the copy has invalidated their preconditions.
     async fn abort_own_uploads(&self, entry: &BackupEntry) -> Result<(), Error> {
         let layout = self.source.manifest.layout(&entry.name);
-        if layout.is_empty() && !one_piece::is_needed(entry, layout) {
+        let is_sent_in_parts = !layout.is_empty() || one_piece::is_needed(entry, layout);
+        if !is_sent_in_parts {
             return Ok(());
         }
         for upload in self.client.uploads(&entry.name).await? {
@@ -322,16 +366,20 @@ impl<'a> Restoring<'a> {
         Ok(())
     }
 
-    /// Stores an entry as a copy of a restored file. Returns `None` if a copy would lack something
-    /// that was saved of the entry, or if the cluster refuses it.
+    /// Stores `entry` as a copy of `original`, an already restored file with the same content.
+    /// Returns the new file. Returns `None` if the copy would not get all of the entry's saved
+    /// metadata, if the original has changed, or if the cluster refuses to copy.
     async fn copy(
         &self,
         original: &BackupEntry,
         entry: &BackupEntry,
         precondition: Precondition,
     ) -> Result<Option<FileInfo>, Error> {
-        let [from, to] = [original, entry].map(|it| Shape::of(&self.source.manifest, it));
-        if from.inherited() != to.inherited() || self.keeps_only_contents.load(Relaxed) {
+        let original_shape = Shape::of(&self.source.manifest, original);
+        let entry_shape = Shape::of(&self.source.manifest, entry);
+        if original_shape.inherited() != entry_shape.inherited()
+            || self.keeps_only_contents.load(Relaxed)
+        {
             return Ok(None);
         }
 
@@ -344,18 +392,18 @@ impl<'a> Restoring<'a> {
             found => found?,
         };
         if found.file.hash.as_ref() != Some(&entry.hash)
-            || !differences(&from.attributes, &found.attributes).is_empty()
+            || !differences(&original_shape.attributes, &found.attributes).is_empty()
         {
             return Ok(None);
         }
 
-        // Copy exactly the version that was checked, if the cluster supports that. The copy
-        // inherits its ETag and its checksum.
-        let mut attributes = to.attributes;
-        let from = &original.name;
-        let to = &entry.name;
+        // Copy exactly the version that was checked, if the cluster supports that. Do not send an
+        // ETag or a checksum, because the copy inherits both from the original.
+        let mut attributes = entry_shape.attributes;
         attributes.etag = None;
         attributes.checksum = None;
+        let from = &original.name;
+        let to = &entry.name;
         let copy =
             |version| self.client.copy_version(from, version, to, Some(&attributes), precondition);
         let copied = match copy(Some(found.file.version())).await {
@@ -369,53 +417,56 @@ impl<'a> Restoring<'a> {
         }
     }
 
-    /// Stores a file with as many of its attributes as the cluster supports. Returns the names of
-    /// those that the file lacks, or `None` for a folder marker that the cluster cannot store.
+    /// Uploads a file with as many of its saved attributes as the cluster supports.
     async fn send(
         &self,
         entry: &BackupEntry,
         precondition: Precondition,
-    ) -> Result<Option<Vec<&'static str>>, Error> {
+    ) -> Result<FileOutcome, Error> {
         // Only one large content at a time is fetched into a temporary file.
         let is_large = self.source.remote().is_some() && entry.size > LARGE_BYTES;
-        let _turn = if is_large { Some(self.large_turn.lock().await) } else { None };
+        let _fetch_guard = if is_large { Some(self.large_fetch_lock.lock().await) } else { None };
         let saved = Shape::of(&self.source.manifest, entry);
         let content = self.content(entry).await?;
         let store = |shape| self.store(entry, &content, shape, precondition);
-        let bare = Shape::default();
+        let content_only = Shape::default();
 
         if is_on(Bug::RestoreNeedsAttributes) {
-            return store(&saved).await.map(|()| Some(Vec::new()));
+            return store(&saved).await.map(|()| FileOutcome::complete());
         }
 
         // Try with everything that was saved, and then with what an older server accepts.
-        let has_old_name = FileName::new(&entry.name).is_ok();
+        let is_name_valid_below_level_3 = FileName::new(&entry.name).is_ok();
         let mut shapes = vec![saved.clone(), saved.for_older_server()];
         shapes.dedup();
         if !self.keeps_only_contents.load(Relaxed) {
             for shape in &shapes {
                 match store(shape).await {
                     Err(error) if error.code() == "needs_upgrade" => {}
-                    Err(error) if error.code() == "bad_name" && !has_old_name => {}
-                    stored => return stored.map(|()| Some(saved.lacking_in(shape))),
+                    Err(error) if error.code() == "bad_name" && !is_name_valid_below_level_3 => {}
+                    Err(error) => return Err(error),
+                    Ok(()) => return Ok(FileOutcome::Stored { lacks: saved.lacking_in(shape) }),
                 }
             }
-            // A server may not know the feature level yet, if the cluster has just been
-            // bootstrapped or its level has just been raised.
+
+            // Every shape was refused. Ask for the feature level before giving up on attributes.
+            // The server may just not have known the level yet, if the cluster was bootstrapped or
+            // its level was raised a moment ago.
             if self.client.level().await?.level >= FeatureLevel::ATTRIBUTES.get() {
-                return store(&saved).await.map(|()| Some(Vec::new()));
+                return store(&saved).await.map(|()| FileOutcome::complete());
             }
             self.keeps_only_contents.store(true, Relaxed);
         }
 
-        // The cluster is below feature level 3, so it stores only contents, and only under names
-        // that were valid then.
-        if has_old_name {
-            store(&bare).await?;
-            return Ok(Some(saved.lacking_in(&bare)));
+        // The cluster is below feature level 3, so it stores only contents, and has stricter rules
+        // for names.
+        if is_name_valid_below_level_3 {
+            store(&content_only).await?;
+            return Ok(FileOutcome::Stored { lacks: saved.lacking_in(&content_only) });
         }
-        if entry.name.ends_with('/') && entry.size == 0 {
-            return Ok(None);
+        let is_folder_marker = entry.name.ends_with('/') && entry.size == 0;
+        if is_folder_marker {
+            return Ok(FileOutcome::SkippedMarker);
         }
         let detail = "a name that ends in `/` or has more than 1,024 bytes needs feature level 3";
         Err(Refusal::predicted(409, "needs_upgrade", detail))
@@ -435,10 +486,11 @@ impl<'a> Restoring<'a> {
         let options =
             PutOptions { precondition, attributes, layout, mark, ..PutOptions::default() };
         let stored = self.client.put_with(&entry.name, content, &options, |_| {}).await?;
+
         let hash = match stored.hash.clone() {
             Some(hash) => hash,
-            // The server has verified each part, but cannot combine the hashes of parts of these
-            // sizes.
+            // The server has verified each part, but for some part sizes it cannot derive the hash
+            // of the whole file. Hash the local content instead.
             None => content.hash().await?.to_string(),
         };
         if hash != entry.hash {
@@ -446,6 +498,8 @@ impl<'a> Restoring<'a> {
                 "the saved content changed on the local disk during the restore".to_owned(),
             ));
         }
+
+        // If the file was sent in parts only because it is large, remove the traces of those parts.
         if one_piece::is_needed(entry, &shape.layout) {
             one_piece::finish(self.client, &stored, &shape.attributes).await?;
         }
@@ -465,13 +519,14 @@ impl Shape {
         (&self.layout, [self.attributes.etag.as_deref(), self.attributes.checksum.as_deref()])
     }
 
-    /// Returns the part of this shape that the first release with feature level 3 accepts.
+    /// Returns this shape without what the oldest servers of feature level 3 refuse: the checksums
+    /// of the parts, and attributes that need newer query parameters.
     fn for_older_server(&self) -> Self {
         let layout = self.layout.iter().map(|part| FilePart { size: part.size, s3_checksum: None });
         Self { attributes: for_older_server(&self.attributes), layout: layout.collect() }
     }
 
-    /// Names what this shape has, and the `stored` shape lacks.
+    /// Returns the names of the attributes of this shape that the `stored` shape lacks.
     fn lacking_in(&self, stored: &Self) -> Vec<&'static str> {
         let mut lacks = differences(&self.attributes, &stored.attributes);
         if self.layout != stored.layout {
@@ -499,25 +554,27 @@ impl RestoreReport {
         }
     }
 
-    /// Counts what a restore has failed to bring back. A file or a bucket that somebody has changed
-    /// since does not count, because the cluster has its later state.
+    /// Returns the number of files and bucket settings that the restore has failed to bring back. A
+    /// conflict does not count: somebody has changed that file or bucket since the backup, so the
+    /// cluster has its later state.
     pub(crate) fn losses_of_data(&self) -> usize {
         let failed = self.failed.iter().chain(&self.unconfigured_buckets);
-        failed.filter(|it| !matches!(it.error, Error::Conflict(_))).count() + self.not_tried
+        failed.filter(|failure| !matches!(failure.error, Error::Conflict(_))).count()
+            + self.not_tried
     }
 
-    /// Adds the outcome of one file, as returned by `Restoring::send`.
-    fn record(&mut self, name: &str, outcome: Result<Option<Vec<&'static str>>, Error>) {
+    /// Adds the outcome of restoring the file `name` to the report.
+    fn record(&mut self, name: &str, outcome: Result<FileOutcome, Error>) {
         let name = name.to_owned();
         self.not_tried -= 1;
         match outcome {
-            Ok(Some(lacks)) => {
+            Ok(FileOutcome::Stored { lacks }) => {
                 self.stored += 1;
                 if !lacks.is_empty() {
                     self.losses.push(Loss { name, lacks, was_present: false });
                 }
             }
-            Ok(None) => self.skipped_markers.push(name),
+            Ok(FileOutcome::SkippedMarker) => self.skipped_markers.push(name),
             Err(error) => {
                 self.failed.push(FailedFile { error: with_name_and_advice(&name, error), name });
             }
@@ -546,8 +603,8 @@ impl RestoreReport {
     }
 }
 
-/// Names the attributes in which `found` differs from `saved`. A time or an ETag that was not saved
-/// is no difference, because the cluster may assign those itself.
+/// Returns the names of the attributes in which `found` differs from `saved`. The time and the ETag
+/// are compared only if `saved` has them, because the cluster may assign those itself.
 pub(super) fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
     let all = [
         ("modified", saved.modified.is_some() && saved.modified != found.modified),
@@ -571,13 +628,20 @@ fn other_headers(attributes: &Attributes) -> BTreeMap<String, String> {
     rest.headers
 }
 
-/// Whether `error` concerns only one file, so that other files may still succeed. That is not the
-/// case if no server answers, if the client is not accepted, or if the client's lock is lost.
+/// Returns whether `error` concerns only one file, so that other files may still succeed. That is
+/// not the case if no server answers, if the client is not accepted, or if the client's lock is
+/// lost.
 fn is_about_the_file(error: &Error) -> bool {
     match error {
-        // A proxy may have limits for bodies and URLs.
-        Error::Refused(it) if it.code.starts_with("http_") => matches!(it.status, 413 | 414 | 431),
-        Error::Refused(it) => it.code != "lock_lost" && !matches!(it.status, 401 | 403 | 421),
+        // A code such as `http_413` comes from a proxy, and not from jangada. Only the proxy's
+        // size limits depend on the file: for the body (413), the URL (414) and the headers (431).
+        Error::Refused(refusal) if refusal.code.starts_with("http_") => {
+            matches!(refusal.status, 413 | 414 | 431)
+        }
+        // Unauthorized (401), Forbidden (403) and Misdirected Request (421) concern the client.
+        Error::Refused(refusal) => {
+            refusal.code != "lock_lost" && !matches!(refusal.status, 401 | 403 | 421)
+        }
         Error::Local { .. } | Error::Damaged(_) | Error::Conflict(_) | Error::InvalidRequest(_) => {
             true
         }
@@ -585,7 +649,8 @@ fn is_about_the_file(error: &Error) -> bool {
     }
 }
 
-/// Adds the name of the file to a refusal, and what to do about it.
+/// Adds the name of the file to the message of a refusal or of a corruption error. If the file is
+/// too large, also adds advice. Returns any other error unchanged.
 pub(super) fn with_name_and_advice(name: &str, error: Error) -> Error {
     let advice = match error.code() {
         "too_large" => {
