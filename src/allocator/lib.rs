@@ -1,8 +1,11 @@
 //! Configures mimalloc, the allocator of the `jangada` binary. Freed memory is returned to the
 //! operating system quickly, except while a server streams large files and will soon reuse it.
 //!
-//! Only the binary uses this crate, and its API is not stable. It is a separate crate so that it is
-//! compiled with optimizations even when the binary's own code is not.
+//! To *purge* is to return freed memory to the operating system. A server counts as *streaming*
+//! while it allocates many buffers of at least `CHUNK_BYTES`, the size of a chunk of a file.
+//!
+//! Only the binary uses this crate, and the crate's API is not stable. The crate is separate so
+//! that the allocator is compiled with optimizations even when the binary's own code is not.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_long;
@@ -15,10 +18,11 @@ use jangada_whole::internal::count_block;
 use libmimalloc_sys::{mi_collect, mi_malloc, mi_option_set_default, mi_option_t, mi_thread_init};
 use mimalloc::MiMalloc;
 
-/// `mi_option_purge_delay`, which the crate does not define.
+/// The number of mimalloc's option `mi_option_purge_delay`, which `libmimalloc_sys` does not
+/// define.
 const PURGE_DELAY: mi_option_t = 15;
-/// How long freed memory is kept. The allocator's default of 1000 ms takes up to a fifth more
-/// memory, and is not faster.
+/// How long a process that is not a server keeps freed memory. With mimalloc's default of 1000 ms,
+/// the process uses up to a fifth more memory, and is not faster.
 const PURGE_DELAY_MS: c_long = 100;
 /// How long a server keeps freed memory while it is streaming large contents.
 const SERVER_DELAY_MS: c_long = 10_000;
@@ -27,13 +31,13 @@ const SERVER_DELAY_MS: c_long = 10_000;
 const TICK: Duration = Duration::from_millis(100);
 /// A server counts as streaming once it allocates this many chunks within one tick.
 const STREAMING_CHUNKS: usize = 8;
-/// For how many ticks the server then keeps counting as streaming.
+/// For how many ticks a server counts as streaming after it has reached `STREAMING_CHUNKS`.
 const STREAMING_TICKS: u32 = 5;
 
 /// The total size of the large allocations of the current tick, in units of `CHUNK_BYTES`.
 static NEW_CHUNKS: AtomicUsize = AtomicUsize::new(0);
 
-/// mimalloc, with a count of the chunks that are allocated.
+/// A wrapper around mimalloc that counts large allocations, to detect that a server is streaming.
 struct Allocator;
 
 #[global_allocator]
@@ -45,7 +49,8 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count_chunks(layout.size());
         count_block(layout, 1);
-        // `MiMalloc` always takes the slower way for blocks with a special alignment.
+        // `MiMalloc::alloc` always calls mimalloc's slower function for aligned allocations. Call
+        // the plain `mi_malloc` directly if word alignment is enough.
         if layout.align() <= align_of::<usize>() {
             unsafe { mi_malloc(layout.size()).cast() }
         } else {
@@ -60,10 +65,10 @@ unsafe impl GlobalAlloc for Allocator {
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         if cfg!(feature = "museum")
-            && let Ok(new) = Layout::from_size_align(size, layout.align())
+            && let Ok(new_layout) = Layout::from_size_align(size, layout.align())
         {
             count_block(layout, -1);
-            count_block(new, 1);
+            count_block(new_layout, 1);
         }
         count_chunks(size);
         unsafe { MiMalloc.realloc(block, layout, size) }
@@ -82,8 +87,9 @@ fn count_chunks(bytes: usize) {
     }
 }
 
-/// Does nothing. Allocations are counted only with the feature `museum`, for the simulation of
-/// whole servers.
+/// Does nothing. With the feature `museum`, this function is replaced by one that measures the heap
+/// for the simulation of whole servers: `change` is 1 for an allocated block, and -1 for a freed
+/// block.
 #[cfg(not(feature = "museum"))]
 fn count_block(_: Layout, _change: i64) {}
 
@@ -112,14 +118,18 @@ pub unsafe fn configure(is_server: bool) {
 #[expect(clippy::disallowed_methods, reason = "it has no part in what servers do")]
 #[expect(unsafe_code, reason = "the allocator is written in C")]
 fn purge_unless_streaming() {
-    // SAFETY: it has no preconditions. Without it, `mi_collect` does nothing on this thread.
+    // `mi_collect` does nothing on a thread that mimalloc has not initialized.
+    // SAFETY: `mi_thread_init` has no preconditions.
     unsafe { mi_thread_init() };
+
     let mut streaming_ticks_left = 0_u32;
     loop {
         std::thread::sleep(TICK);
-        streaming_ticks_left = match NEW_CHUNKS.swap(0, Ordering::Relaxed) {
-            STREAMING_CHUNKS.. => STREAMING_TICKS,
-            _ => streaming_ticks_left.saturating_sub(1),
+        let new_chunks = NEW_CHUNKS.swap(0, Ordering::Relaxed);
+        streaming_ticks_left = if new_chunks >= STREAMING_CHUNKS {
+            STREAMING_TICKS
+        } else {
+            streaming_ticks_left.saturating_sub(1)
         };
         if streaming_ticks_left == 0 {
             // SAFETY: any thread may call `mi_collect`, which releases only unused memory.

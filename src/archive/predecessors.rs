@@ -10,11 +10,13 @@ use crate::Result;
 use crate::format::Archive;
 use crate::read::Point;
 
-/// Once a cluster has been in use for this long, its small size no longer suggests that a restore
-/// is missing. Its larger restore points may also have expired by then.
+/// A new cluster that holds much less data than its predecessor has probably not been restored yet.
+/// This conclusion is not drawn once the new cluster has been in use for this long. By then, any
+/// larger restore points that would prove a restore may also have expired.
 const SETTLING_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// What other clusters of file servers have left in an archive.
+/// The restore points that other clusters have left in an archive. Clusters with a custom state
+/// machine are left out.
 #[derive(Default)]
 pub struct Predecessors {
     /// The last restore point of each cluster, beginning with the newest.
@@ -33,10 +35,11 @@ impl Archive {
     /// restore points itself has none.
     pub async fn predecessors(&self, identity: &str) -> Result<Predecessors> {
         let points = self.points().await?;
-        let mut own = Vec::from_iter(self.all_series().await?.into_keys());
-        own.retain(|name| self.is_series_of(name, identity));
+        let mut own_series = Vec::from_iter(self.all_series().await?.into_keys());
+        own_series.retain(|name| self.is_series_of(name, identity));
 
-        let is_own = |point: &Point| own.iter().any(|name| name.starts_with(point.series()));
+        // `Point::series` returns the short name of the series, which is a prefix of the full name.
+        let is_own = |point: &Point| own_series.iter().any(|name| name.starts_with(point.series()));
         if points.iter().any(is_own) {
             return Ok(Predecessors::default());
         }
@@ -44,11 +47,12 @@ impl Archive {
         let last_points = points.series.iter().rev().filter_map(|series| series.last());
         Ok(Predecessors {
             last_points: last_points.filter(|it| it.machine().is_none()).cloned().collect(),
-            may_be_incomplete: points.faults.iter().any(|(name, _)| !own.contains(name)),
+            may_be_incomplete: points.faults.iter().any(|(name, _)| !own_series.contains(name)),
         })
     }
 
-    /// Returns the last restore point of the cluster with this `identity`, or else of any cluster.
+    /// Returns the last restore point of the cluster with this `identity`, or of any cluster if
+    /// `identity` is `None`.
     pub async fn last_point(&self, identity: Option<&str>) -> Result<Option<Point>> {
         let mut names = Vec::from_iter(self.all_series().await?.into_keys());
         names.retain(|name| identity.is_none_or(|identity| self.is_series_of(name, identity)));
@@ -62,36 +66,48 @@ impl Archive {
     /// restored into the cluster with this `identity`. The decision is based on the sizes of all
     /// later restore points.
     pub async fn unrestored_point(&self, identity: &str) -> Result<Option<ArchivePoint>> {
-        let mut others = Vec::from_iter(self.all_series().await?.into_keys());
-        others.retain(|name| !self.is_series_of(name, identity));
-        if others.is_empty() {
+        let mut other_series = Vec::from_iter(self.all_series().await?.into_keys());
+        other_series.retain(|name| !self.is_series_of(name, identity));
+        if other_series.is_empty() {
             return Ok(None);
         }
 
         let points = self.points().await?;
-        let is_other = |point: &Point| others.iter().any(|name| name.starts_with(point.series()));
-        let own = Vec::from_iter(points.iter().filter(|point| !is_other(point)));
-        let began = own.iter().map(|point| point.summary.time_ms).min().unwrap_or(i64::MAX);
+        let is_other =
+            |point: &Point| other_series.iter().any(|name| name.starts_with(point.series()));
+        let own_points = Vec::from_iter(points.iter().filter(|point| !is_other(point)));
+        let first_own_time =
+            own_points.iter().map(|point| point.summary.time_ms).min().unwrap_or(i64::MAX);
 
-        // Find the predecessor whose files this cluster should have. A cluster that ran at the same
-        // time as this one is not a predecessor. A later cluster replaces the candidate only if it
-        // received the candidate's files.
-        let mut wanted = None;
+        // Find the last point of the predecessor whose files this cluster should have. The series
+        // are sorted by the time of their last points.
+        let mut candidate: Option<&Point> = None;
         for series in &points.series {
             let Some(last) = series.last() else { continue };
-            let is_earlier =
-                is_other(last) && last.machine().is_none() && last.summary.time_ms < began;
-            if is_earlier && wanted.is_none_or(|it| series.iter().any(|point| succeeds(point, it)))
-            {
-                wanted = Some(last);
+
+            // A cluster that ran at the same time as this one is not a predecessor.
+            let is_file_store = last.machine().is_none();
+            let ended_before_own = last.summary.time_ms < first_own_time;
+            let is_predecessor = is_other(last) && is_file_store && ended_before_own;
+            if !is_predecessor {
+                continue;
+            }
+
+            // A later predecessor replaces the candidate only if it received the candidate's files.
+            let replaces_candidate = candidate
+                .is_none_or(|earlier| series.iter().any(|point| has_taken_over(point, earlier)));
+            if replaces_candidate {
+                candidate = Some(last);
             }
         }
 
-        // Nothing is missing if this cluster has received those files.
-        if wanted.is_some_and(|earlier| own.iter().any(|point| succeeds(point, earlier))) {
+        let Some(predecessor) = candidate else { return Ok(None) };
+
+        // Nothing is missing if this cluster has received the predecessor's files.
+        if own_points.iter().any(|point| has_taken_over(point, predecessor)) {
             return Ok(None);
         }
-        Ok(wanted.map(|point| point.summary.clone()))
+        Ok(Some(predecessor.summary.clone()))
     }
 }
 
@@ -103,8 +119,9 @@ pub fn is_most_of(point: &ArchivePoint, files: u64, bytes: u64) -> bool {
 }
 
 /// Returns whether `point` shows that its cluster has taken over from the cluster that wrote
-/// `earlier`: it holds most of that data, or has been in use for `SETTLING_TIME`.
-fn succeeds(point: &Point, earlier: &Point) -> bool {
+/// `earlier`: either `point` holds more than half as much data as `earlier`, or its cluster has
+/// been in use for `SETTLING_TIME`.
+fn has_taken_over(point: &Point, earlier: &Point) -> bool {
     point.age_of_series() >= SETTLING_TIME
         || is_most_of(&earlier.summary, point.summary.files, point.summary.bytes)
 }

@@ -1,5 +1,9 @@
 //! A catalogue lists all restore points that a series retains, and all of its packs. Each new
 //! catalogue replaces the previous one.
+//!
+//! Restore points are numbered from 1. The catalogue does not list the packs of each point.
+//! Instead, it gives each pack a *lifetime*: the range of the numbers of the points that need the
+//! pack.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +18,16 @@ pub(crate) const SHORT_DIGITS: usize = 8;
 /// The state of a series. It is encoded by postcard.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Catalogue {
-    /// The name of the state machine, unless it is the file store.
+    /// The name of the custom state machine, or `None` for the file store.
     pub(crate) machine: Option<String>,
     /// The total time for which leaders have maintained the series, in milliseconds. Ages are
     /// measured on this clock, so that a wrong wall clock cannot cause a deletion.
     pub(crate) elapsed: u64,
-    /// The checksum of the last point's state, unless that point is known to be corrupted.
+    /// The checksum of the last point's state, or `None` if that point is known to be corrupted.
     pub(crate) checksum: Option<u64>,
     /// The retained restore points, oldest first.
     pub(crate) points: Vec<PointRecord>,
+    /// The packs of the series, each with the range of restore points that need it.
     #[serde(serialize_with = "to_runs", deserialize_with = "from_runs")]
     pub(crate) packs: BTreeMap<PackId, Lifetime>,
 }
@@ -31,7 +36,7 @@ pub(crate) struct Catalogue {
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PointRecord {
     pub(crate) number: u64,
-    /// The date, in milliseconds of Unix time.
+    /// When the point was taken, in milliseconds of Unix time.
     pub(crate) time: u64,
     /// The value of [`Catalogue::elapsed`] when the point was taken.
     pub(crate) elapsed: u64,
@@ -65,12 +70,13 @@ impl Catalogue {
 
     /// Returns the packs that the point with this number needs, or may use.
     pub(crate) fn packs_of(&self, number: u64) -> Vec<PackId> {
-        self.packs.iter().filter(|(_, life)| life.includes(number)).map(|(id, _)| *id).collect()
+        let needed = self.packs.iter().filter(|(_, lifetime)| lifetime.includes(number));
+        needed.map(|(id, _)| *id).collect()
     }
 
     /// Returns the *kept packs*: the packs that a retained point needs, or may use.
     pub(crate) fn kept_packs(&self) -> Vec<PackId> {
-        let kept = self.packs.iter().filter(|(_, life)| life.serves_any(&self.points));
+        let kept = self.packs.iter().filter(|(_, lifetime)| lifetime.serves_any(&self.points));
         kept.map(|(id, _)| *id).collect()
     }
 }
@@ -79,18 +85,21 @@ impl Lifetime {
     /// The lifetime of a pack that no point needs or may use.
     pub(crate) const OVER: Self = Self { first: 0, end: Some(0), unneeded_since: None };
 
-    /// Whether any of `points`, which are sorted by number, falls within this lifetime.
+    /// Returns whether any of `points`, which are sorted by number, falls within this lifetime.
     pub(crate) fn serves_any(&self, points: &[PointRecord]) -> bool {
-        let first = points.get(points.partition_point(|it| it.number < self.first));
-        first.is_some_and(|it| self.includes(it.number))
+        // It is enough to test the oldest point that was not taken before the lifetime began.
+        let position = points.partition_point(|point| point.number < self.first);
+        points.get(position).is_some_and(|point| self.includes(point.number))
     }
 
+    /// Returns whether the point with this number falls within this lifetime.
     pub(crate) fn includes(&self, number: u64) -> bool {
         (self.first..self.end.unwrap_or(u64::MAX)).contains(&number)
     }
 }
 
 impl PointRecord {
+    /// Returns the summary of the point that users see. `series` is the full name of its series.
     pub(crate) fn describe(&self, series: &str) -> ArchivePoint {
         let mut point = ArchivePoint::default();
         point.id = format!("{}.{}", &series[..SHORT_DIGITS], self.number);
@@ -106,25 +115,37 @@ impl PointRecord {
 /// pack, the number of packs, and the lifetime.
 type Run = (PackId, u32, Lifetime);
 
-fn to_runs<S: Serializer>(packs: &BTreeMap<PackId, Lifetime>, to: S) -> Result<S::Ok, S::Error> {
+/// Serializes the packs of a catalogue as a list of runs.
+fn to_runs<S: Serializer>(
+    packs: &BTreeMap<PackId, Lifetime>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     let mut runs: Vec<Run> = Vec::new();
-    for (&id, &life) in packs {
+    for (&id, &lifetime) in packs {
         match runs.last_mut() {
-            Some((first, count, run_life)) if nth(*first, *count) == id && *run_life == life => {
+            // The pack continues the last run.
+            Some((first, count, run_lifetime))
+                if nth(*first, *count) == id && *run_lifetime == lifetime =>
+            {
                 *count += 1;
             }
-            _ => runs.push((id, 1, life)),
+            _ => runs.push((id, 1, lifetime)),
         }
     }
-    runs.serialize(to)
+    runs.serialize(serializer)
 }
 
-fn from_runs<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<PackId, Lifetime>, D::Error> {
-    let packs = |(first, count, life): Run| (0..count).map(move |place| (nth(first, place), life));
-    Ok(Vec::deserialize(from)?.into_iter().flat_map(packs).collect())
+/// Deserializes a list of runs, and expands each run into its packs.
+fn from_runs<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<PackId, Lifetime>, D::Error> {
+    let packs_of_run = |(first, count, lifetime): Run| {
+        (0..count).map(move |position| (nth(first, position), lifetime))
+    };
+    Ok(Vec::deserialize(deserializer)?.into_iter().flat_map(packs_of_run).collect())
 }
 
-/// Returns the ID of the pack at position `place`, from 0, in the run that begins with `first`.
-fn nth(first: PackId, place: u32) -> PackId {
-    PackId { number: first.number.wrapping_add(place), ..first }
+/// Returns the ID of the pack at `position`, counted from 0, in the run that begins with `first`.
+fn nth(first: PackId, position: u32) -> PackId {
+    PackId { number: first.number.wrapping_add(position), ..first }
 }

@@ -13,8 +13,11 @@ use ring::hmac;
 
 use crate::store::location::QUOTES;
 
+/// The size of the salt with which every encrypted object begins.
 pub(crate) const SALT_BYTES: usize = 16;
+/// The size of the authentication tag with which every encrypted part ends.
 pub(crate) const TAG_BYTES: usize = 16;
+/// The minimum length of the secret in a key file.
 const MIN_CHARACTERS: usize = 32;
 
 /// The secret of an archive.
@@ -31,17 +34,20 @@ impl FromStr for Key {
     fn from_str(text: &str) -> Result<Self, String> {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         let is_ignored = |it: char| it.is_whitespace() || is_blank(it) || QUOTES.contains(&it);
-        let mut text = String::from_iter(lines).replace(is_ignored, "");
-        if text.bytes().all(|it| it.is_ascii_hexdigit()) {
-            text.make_ascii_lowercase();
+        let mut secret = String::from_iter(lines).replace(is_ignored, "");
+
+        // A hexadecimal secret gives the same key in upper case and in lower case.
+        if secret.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            secret.make_ascii_lowercase();
         }
-        if text.chars().count() < MIN_CHARACTERS {
+
+        if secret.chars().count() < MIN_CHARACTERS {
             return Err(format!(
                 "the archive key must have at least {MIN_CHARACTERS} random characters: generate \
                  one with `openssl rand -hex 32`"
             ));
         }
-        Ok(Self(Salt::new(HKDF_SHA256, b"jangada-archive-1").extract(text.as_bytes())))
+        Ok(Self(Salt::new(HKDF_SHA256, b"jangada-archive-1").extract(secret.as_bytes())))
     }
 }
 
@@ -53,12 +59,14 @@ impl Key {
         tag.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Returns the key for the hashes of blobs.
+    /// Returns the key for the keyed hash that identifies a blob, which is a unit of deduplicated
+    /// data.
     pub(super) fn for_blobs(&self) -> [u8; blake3::KEY_LEN] {
         self.for_hashes(b"blobs")
     }
 
-    /// Returns the key for the salts of metadata copies.
+    /// Returns the key for the keyed hash that derives the salt of a pack's metadata copy from the
+    /// copy's content.
     pub(super) fn for_salts(&self) -> [u8; blake3::KEY_LEN] {
         self.for_hashes(b"salts")
     }
@@ -99,6 +107,8 @@ impl Cipher {
     }
 }
 
+/// Returns the nonce of the part with this number. It is never reused with the same key, because
+/// every object has its own key.
 fn nonce(number: u32) -> Nonce {
     let mut nonce = [0; 12];
     nonce[..4].copy_from_slice(&number.to_le_bytes());

@@ -1,5 +1,8 @@
-//! The object `format` marks a prefix as an archive, and names the format of that archive. It is
-//! the only object that is neither encrypted nor authenticated, so nothing may depend on it alone.
+//! Reads and writes the *marker*, and checks that an object store is usable for an archive.
+//!
+//! The marker is the object named `format`. It marks a prefix of a bucket as an archive, and names
+//! the format of that archive. It is the only object that is neither encrypted nor authenticated.
+//! It could be altered without notice, so no decision may depend on the marker alone.
 
 use std::time::Duration;
 
@@ -12,8 +15,10 @@ use crate::Result;
 use crate::store::WHOLE;
 
 pub(crate) const MARKER_NAME: &str = "format";
+/// The content of the marker in the current format.
 const CURRENT: &str = "jangada-archive-2\n";
-/// An archive of this format has no spliced chunks, and is otherwise the same.
+/// The content of the marker in format 1. That format is the current one without spliced chunks
+/// (chunks that are stored as slices of deduplicated data) and without hints.
 const FIRST: &str = "jangada-archive-1\n";
 
 /// The state of the object `format`.
@@ -39,7 +44,10 @@ impl Archive {
     /// No object is written twice, because some stores forbid or throttle overwrites. `unique` goes
     /// into the name of a test object.
     pub async fn check(&self, unique: Uuid) -> Result {
+        // Listing the series fails if the archive was written with another key.
         self.all_series().await?;
+
+        // If the marker has to be written anyway, use it as the test object.
         if matches!(self.marker().await?, Marker::Missing | Marker::Earlier) {
             self.write_marker().await?;
             return self.check_reads(MARKER_NAME, CURRENT).await;
@@ -59,8 +67,10 @@ impl Archive {
         if let Ok(checked) = timeout(limit, self.check(unique)).await {
             return checked;
         }
-        let silence = || format!("the object store did not respond within {limit:?}");
-        Err(Error::Unavailable(self.bucket.last_retried_error().unwrap_or_else(silence)))
+
+        // The check has timed out. If it was retrying a request, report why that request failed.
+        let no_response = || format!("the object store did not respond within {limit:?}");
+        Err(Error::Unavailable(self.bucket.last_retried_error().unwrap_or_else(no_response)))
     }
 
     /// Checks that a newly written object can be read in each way that a restore uses: as a whole,
@@ -99,10 +109,11 @@ impl Archive {
             Err(Error::Damaged(why)) => return Ok(Marker::Corrupted(why)),
             Err(error) => return Err(error),
         };
-        let number = text.trim_ascii().strip_prefix(b"jangada-archive-");
-        let number = number.and_then(|digits| str::from_utf8(digits).ok()?.parse::<u32>().ok());
-        // One flipped bit turns a 2 into a 3. So a later format counts only if a second object,
-        // such as `format-3`, confirms it.
+
+        // The marker is either corrupted or names a later format. One flipped bit turns a 2 into a
+        // 3, so believe in a later format only if a second object, such as `format-3`, confirms it.
+        let digits = text.trim_ascii().strip_prefix(b"jangada-archive-");
+        let number = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse::<u32>().ok());
         if let Some(later @ 3..) = number
             && self.bucket.get(&format!("{MARKER_NAME}-{later}"), 0..1).await?.is_some()
         {

@@ -1,6 +1,9 @@
 //! The objects of an archive, as `src/archive/FORMAT.md` specifies them. This file names series and
 //! catalogues, and finds the latest catalogue of a series.
 //!
+//! A catalogue is named by its *version*: the term of the leader that wrote it, and a sequence
+//! number within that term. The catalogue with the highest version is the current one.
+//!
 //! An object store's listing may be stale, so the search for the latest catalogue probes names with
 //! GET requests. The catalogues of a term are numbered 1, 2, 3 and so on, which allows an
 //! exponential search and then a binary search. For example, to find catalogue 6, the search probes
@@ -35,9 +38,9 @@ use crate::store::{Bucket, WHOLE};
 
 /// The size limit of an object that is read as a whole.
 pub(crate) const MAX_OBJECT_BYTES: u64 = WHOLE.end;
-/// A catalogue is stored under this many consecutive sequence numbers before it is confirmed. No
-/// other object refers to the latest catalogue, so without a copy its loss would remove a restore
-/// point unnoticed.
+/// The leader stores each catalogue under this many consecutive sequence numbers before it treats
+/// the catalogue as written (*confirmed*). No other object refers to the latest catalogue, so if
+/// its only copy were lost, the latest restore point would disappear unnoticed.
 pub(crate) const COPIES: usize = 2;
 
 /// A handle to an archive: its bucket, and the key that encrypts its objects.
@@ -62,29 +65,36 @@ impl Version {
         Self { term, sequence: 0 }
     }
 
+    /// Parses the last component of a catalogue's name, which is `TERM-SEQUENCE`.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let (term, sequence) = name.split_once('-')?;
         Some(Self { term: term.parse().ok()?, sequence: sequence.parse().ok()? })
     }
 
+    /// Returns the name of the object that holds this version of the catalogue of `series`.
     pub(crate) fn name_in(self, series: &str) -> String {
         format!("catalogues/{series}/{}-{}", self.term, self.sequence)
     }
 
-    /// Whether [`Archive::last_sequence`] needs this catalogue to find `target` or a later one.
+    /// Returns whether [`Archive::last_sequence`] probes this catalogue on its way to the sequence
+    /// number `target`, or to a later one. Such a catalogue must not be deleted.
     pub(crate) fn leads_to(self, target: u64) -> bool {
         // The exponential search probes the powers of two. The binary search probes the numbers
-        // that result from clearing the low bits of the last sequence number.
+        // that result from clearing the low bits of the last sequence number. For example, it
+        // probes 12 (binary 1100, whose lowest set bit is 4) on the way to 12, 13, 14 and 15. So
+        // catalogue 12 is needed as long as `target` is less than 12 + 4.
         let lowest_bit = self.sequence & self.sequence.wrapping_neg();
         let is_power_of_two = self.sequence == lowest_bit;
         is_power_of_two || self.sequence.saturating_add(lowest_bit) > target
     }
 }
 
+/// Returns the message for an object that should exist, but does not.
 pub(crate) fn missing(name: &str) -> String {
     format!("the object {name} is missing")
 }
 
+/// Returns the error for an object that cannot be authenticated or decoded.
 pub(crate) fn altered(name: &str) -> Error {
     Error::Damaged(format!("the object {name} is corrupted or has been altered"))
 }
@@ -95,22 +105,27 @@ impl Archive {
         Self { bucket, key }
     }
 
-    /// Returns the full name of the series that begins with the digits `short`. The name contains
-    /// two HMACs: the first identifies `owner`, the cluster that began the series, and the second
-    /// identifies the key.
+    /// Returns the full name of a series. The name consists of:
+    ///
+    /// 1. the 8 random digits `short`;
+    /// 2. 8 digits of an HMAC that identifies `owner`, the cluster that began the series;
+    /// 3. a hyphen, and an HMAC of the preceding digits, which identifies the archive's key.
     pub(crate) fn series_name(&self, short: &str, owner: &str) -> String {
         let id = format!("{short}{:.8}", self.key.mark(&format!("{short} {owner}")));
         format!("{id}-{}", self.key.mark(&id))
     }
 
-    /// Whether the series `name`, which was written with this archive's key, was begun by `owner`.
+    /// Returns whether the cluster `owner` began the series `name`. The series must have been
+    /// written with this archive's key.
     pub(crate) fn is_series_of(&self, name: &str, owner: &str) -> bool {
         name == self.series_name(&name[..SHORT_DIGITS], owner)
     }
 
     /// Lists the catalogues of each series that was written with this archive's key.
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
+        // Fail if the archive has a later format than this binary can read.
         self.marker().await?;
+
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
         for name in self.bucket.list("catalogues").await?.keys() {
             if let Some((series, version)) = name.split_once('/')
@@ -123,11 +138,11 @@ impl Archive {
 
         // Ignore the series that were written with another key, but fail if there are only such
         // series.
-        let is_used = !all.is_empty();
+        let has_any_series = !all.is_empty();
         all.retain(|series, _| {
             series.split_once('-').is_some_and(|(id, mark)| self.key.mark(id) == mark)
         });
-        if is_used && all.is_empty() {
+        if has_any_series && all.is_empty() {
             let why = "the archive was written with another key: set `archive-key` \
                        (--archive-key) to the file with the original key, or use another prefix \
                        in the archive URL";
@@ -136,8 +151,9 @@ impl Archive {
         Ok(all)
     }
 
-    /// Returns the version of the latest catalogue whose term is at most `term`. The result is
-    /// never older than `known`, because leaders delete a catalogue only if a later one exists.
+    /// Returns the version of the latest catalogue whose term is at most `term`. `known` is a
+    /// version that the caller has already seen, for example in a listing. The result is never
+    /// older than `known`, because leaders delete a catalogue only if a later one exists.
     pub(crate) async fn latest(&self, series: &str, term: u64, known: Version) -> Result<Version> {
         if is_on(Bug::TrustsStaleListing) {
             return Ok(known);
@@ -156,14 +172,15 @@ impl Archive {
         let name = |sequence| Version { term, sequence }.name_in(series);
 
         // Exponential search: find the first power of two that is missing.
-        let mut bits = 0;
-        while bits < u64::BITS - 1 && self.has(&name(1 << bits)).await? {
-            bits += 1;
+        let mut exponent = 0;
+        while exponent < u64::BITS - 1 && self.has(&name(1 << exponent)).await? {
+            exponent += 1;
         }
 
-        // Binary search: decide each lower bit, from the highest to the lowest.
-        let mut last = (1 << bits) / 2;
-        for bit in (0..bits.saturating_sub(1)).rev() {
+        // Binary search: start at the last power of two that exists, and decide each lower bit,
+        // from the highest to the lowest.
+        let mut last = (1 << exponent) / 2;
+        for bit in (0..exponent.saturating_sub(1)).rev() {
             if self.has(&name(last | 1 << bit)).await? {
                 last |= 1 << bit;
             }
@@ -171,37 +188,42 @@ impl Archive {
         Ok(last)
     }
 
-    /// Whether an object exists, even if it cannot be read.
+    /// Returns whether an object exists, even if it cannot be read.
     pub(crate) async fn has(&self, name: &str) -> Result<bool> {
         match self.bucket.get(name, 0..1).await {
             Err(Error::Damaged(why)) => {
-                let (folder, last) = name.rsplit_once('/').unwrap_or_default();
-                let is_listed = self.bucket.list(folder).await?.contains_key(last);
+                // The failed read does not show whether the object exists, so look in the listing.
+                // A listing may be stale, so it can prove only that the object does exist.
+                let (folder, base_name) = name.rsplit_once('/').unwrap_or_default();
+                let is_listed = self.bucket.list(folder).await?.contains_key(base_name);
                 if is_listed { Ok(true) } else { Err(Error::Unavailable(why)) }
             }
             found => Ok(found?.is_some()),
         }
     }
 
-    /// Whether an object can be read, and has fewer bytes than this `size`.
+    /// Returns whether an object can be read, but has fewer than `size` bytes.
     pub(crate) async fn is_truncated(&self, name: &str, size: u64) -> bool {
-        matches!(self.bucket.get(name, size - 1..size).await, Ok(Some(end)) if end.is_empty())
+        let last_byte = self.bucket.get(name, size - 1..size).await;
+        matches!(last_byte, Ok(Some(bytes)) if bytes.is_empty())
     }
 
-    /// Whether the store fails to return an object. Unlike an alteration, such a failure may be
-    /// temporary.
+    /// Returns whether the store fails to return an object. Unlike an alteration, such a failure
+    /// may be temporary.
     pub(crate) async fn is_unreadable(&self, name: &str) -> bool {
         self.bucket.get(name, WHOLE).await.is_err()
     }
 
-    /// Encrypts an object that consists of one part.
+    /// Encrypts `plain` as a whole, and returns the bytes of the object: the salt, followed by the
+    /// ciphertext.
     fn seal(&self, name: &str, salt: &[u8; SALT_BYTES], plain: &[u8]) -> Bytes {
         let mut object = salt.to_vec();
         self.key.cipher(salt, name).seal(0, plain, &mut object);
         object.into()
     }
 
-    /// Reads and decodes an object that consists of one part; `None` if it does not exist.
+    /// Reads, decrypts and decodes an object that `seal` has encrypted. Returns `None` if the
+    /// object does not exist.
     async fn read_sealed<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
         let open = |object: Bytes| {
             let (salt, sealed) = object.split_at_checked(SALT_BYTES)?;
@@ -213,12 +235,13 @@ impl Archive {
         }
     }
 
+    /// Encodes and encrypts a catalogue, and returns the bytes to store under `name`.
     pub(crate) fn seal_catalogue(&self, name: &str, salt: Uuid, catalogue: &Catalogue) -> Bytes {
         let plain = postcard::to_stdvec(catalogue).expect("invariant: a catalogue serializes");
         self.seal(name, salt.as_bytes(), &plain)
     }
 
-    /// Reads a catalogue; `None` if it does not exist.
+    /// Reads a catalogue. Returns `None` if it does not exist.
     pub(crate) async fn catalogue(&self, name: &str) -> Result<Option<Catalogue>> {
         self.read_sealed(name).await
     }
@@ -227,11 +250,12 @@ impl Archive {
     pub(crate) async fn catalogue_at(&self, series: &str, version: Version) -> Result<Catalogue> {
         let name = version.name_in(series);
         match self.catalogue(&name).await {
-            // Fall back to the previous catalogue. A corrupted latest catalogue is either a copy of
-            // that one, or was never confirmed.
+            // Fall back to the previous sequence number, which loses nothing. Every catalogue is
+            // stored twice (see `COPIES`). So the corrupted object is either the second copy of the
+            // previous catalogue, or the first copy of a catalogue that was never confirmed.
             Err(corruption @ Error::Damaged(_)) if version.sequence > 1 => {
-                let before = Version { sequence: version.sequence - 1, ..version };
-                self.catalogue(&before.name_in(series)).await?.ok_or(corruption)
+                let previous = Version { sequence: version.sequence - 1, ..version };
+                self.catalogue(&previous.name_in(series)).await?.ok_or(corruption)
             }
             Ok(None) => {
                 if is_on(Bug::FalseNotFoundEmptiesSeries) {
@@ -247,14 +271,16 @@ impl Archive {
         }
     }
 
-    /// Reads the latest catalogue of the highest term in `listed`. The catalogue itself may be too
-    /// new to be listed.
+    /// Reads the latest catalogue of the highest term in `listed`, the versions that a listing of
+    /// the series has returned. That catalogue may be too new to appear in the listing. Returns an
+    /// empty catalogue if `listed` is empty.
     pub(crate) async fn listed_catalogue(
         &self,
         series: &str,
         listed: &BTreeSet<Version>,
     ) -> Result<Catalogue> {
         let Some(&known) = listed.last() else { return Ok(Catalogue::default()) };
-        self.catalogue_at(series, self.latest(series, known.term, known).await?).await
+        let latest = self.latest(series, known.term, known).await?;
+        self.catalogue_at(series, latest).await
     }
 }

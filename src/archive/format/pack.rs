@@ -1,6 +1,12 @@
-//! A pack is an object that contains an index and some chunks. Each of these is encrypted
-//! separately, so that it can be read with a range request. The index also lists the
-//! [spliced](super::splice) chunks and the [hints](super::hint).
+//! Encodes and decodes packs. A pack is an object that contains a header, an index and some chunks.
+//! The index and each chunk are encrypted (*sealed*) as separate, numbered *parts*, so that each
+//! can be read with a range request.
+//!
+//! The index has one entry for each chunk. It may end with two more lists:
+//!
+//! - The [spliced](super::splice) chunks. Such a chunk is not stored itself, but is joined from
+//!   slices of *blobs*: pieces of deduplicated data, which packs store like chunks.
+//! - The [hints](super::hint), which tell a reader which file names a block may contain.
 
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -25,9 +31,10 @@ const ENTRY_BYTES: usize = 36;
 const FIRST_READ: u64 = 4096;
 /// A pack is full when its index has this many bytes, however small its chunks are.
 const FULL_INDEX: usize = 2 << 20;
-/// The most entries that an index can have.
+/// The maximum number of entries in an index.
 const MAX_ENTRIES: usize = 1 << 16;
-/// After this entry, the rest of the index is the spliced chunks and the hints, in postcard.
+/// The separator entry. After it, the rest of the index holds the spliced chunks and the hints,
+/// encoded by postcard.
 const SPLICED_FOLLOW: [u8; ENTRY_BYTES] = [0; ENTRY_BYTES];
 
 /// The decrypted index of a stored pack.
@@ -49,7 +56,9 @@ pub(crate) struct OpenPack {
     chunks: Vec<(ChunkId, Bytes)>,
     spliced: Vec<(ChunkId, Splice)>,
     hints: Vec<(u32, Hint)>,
+    /// The total size of `chunks`.
     bytes: usize,
+    /// The estimated size of the encoded index.
     index_bytes: usize,
 }
 
@@ -67,10 +76,13 @@ impl OpenPack {
         self.index_bytes == 0
     }
 
+    /// Returns whether the chunks have reached the target size `pack_bytes`, or the index has
+    /// reached its own limit.
     pub(crate) fn is_full(&self, pack_bytes: usize) -> bool {
         self.bytes >= pack_bytes || self.index_bytes >= FULL_INDEX
     }
 
+    /// Adds a chunk or a blob. For a block of files, also adds a hint to the index.
     pub(crate) fn add(&mut self, id: ChunkId, chunk: Bytes) {
         self.bytes += chunk.len();
         self.index_bytes += ENTRY_BYTES;
@@ -87,12 +99,13 @@ impl OpenPack {
     }
 }
 
-/// Returns the offset at which an index with so many entries ends.
+/// Returns the offset in a pack at which an index with this number of `entries` ends.
 fn end_of_index(entries: usize) -> usize {
     HEADER_BYTES + entries * ENTRY_BYTES + TAG_BYTES
 }
 
-/// Returns the salt of a pack, and the offset at which its index ends.
+/// Parses the first bytes of a pack. Returns the pack's salt and the offset at which its index
+/// ends, or `None` if `front` is shorter than a header.
 fn parse_header(front: &[u8]) -> Option<([u8; SALT_BYTES], usize)> {
     let [salt @ .., a, b, c, d] = *front.first_chunk::<HEADER_BYTES>()?;
     let entries = u32::from_le_bytes([a, b, c, d]) as usize;
@@ -100,7 +113,8 @@ fn parse_header(front: &[u8]) -> Option<([u8; SALT_BYTES], usize)> {
 }
 
 impl Archive {
-    /// Encrypts a pack, and returns the future that stores it together with its metadata copy.
+    /// Encrypts a pack. Returns the pack's index, and a future that stores the pack together with
+    /// its metadata copy, a second object with everything in the pack except file contents.
     pub(crate) fn put_pack(
         &self,
         series: &str,
@@ -111,14 +125,17 @@ impl Archive {
         let name = id.name_in(series);
         let copy_name = id.copy_name_in(series);
         let archive = self.clone();
+
         let (sealed, index) = self.seal_pack(&name, salt, &open);
         let chunks = open.chunks.iter().map(|(id, chunk)| (id, chunk));
         let copy = MetadataCopy::new(&sealed[..index.start], chunks);
         let index = PackIndex { spliced: open.spliced, hints: open.hints, ..index };
-        (index, async move {
-            let copied = archive.put_metadata_copy(&copy_name, &copy);
-            try_join(archive.bucket.put(&name, sealed), copied).await.map(drop)
-        })
+
+        let upload = async move {
+            let put_copy = archive.put_metadata_copy(&copy_name, &copy);
+            try_join(archive.bucket.put(&name, sealed), put_copy).await.map(drop)
+        };
+        (index, upload)
     }
 
     /// Returns the bytes of a pack, and its index without the spliced chunks and the hints.
@@ -127,9 +144,10 @@ impl Archive {
         let OpenPack { chunks, spliced, hints, bytes, .. } = open;
 
         // Encode the index, and pad it to a whole number of entries.
-        let lengths = Vec::from_iter(chunks.iter().map(|(id, it)| (*id, it.len() as u32)));
-        let entry = |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());
-        let mut index = Vec::from_iter(lengths.iter().flat_map(entry));
+        let lengths = Vec::from_iter(chunks.iter().map(|(id, chunk)| (*id, chunk.len() as u32)));
+        let encode_entry =
+            |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());
+        let mut index = Vec::from_iter(lengths.iter().flat_map(encode_entry));
         if !spliced.is_empty() || !hints.is_empty() {
             index.extend(SPLICED_FOLLOW);
             index =
@@ -163,24 +181,27 @@ impl Archive {
     pub(crate) async fn pack_front(&self, name: &str) -> Result<Bytes> {
         let missing = || Error::Damaged(super::missing(name));
         let front = self.bucket.get(name, 0..FIRST_READ).await?.ok_or_else(missing)?;
-        match parse_header(&front).ok_or_else(|| altered(name))? {
-            (_, end) if end <= front.len() => Ok(front.slice(..end)),
-            (_, end) => self.bucket.get(name, 0..end as u64).await?.ok_or_else(missing),
+        let (_, index_end) = parse_header(&front).ok_or_else(|| altered(name))?;
+        if index_end <= front.len() {
+            return Ok(front.slice(..index_end));
         }
+
+        // The index is longer than the first read, so read again with its exact size.
+        self.bucket.get(name, 0..index_end as u64).await?.ok_or_else(missing)
     }
 
     /// Decrypts the index in the first bytes of a pack.
     pub(crate) fn open_index(&self, name: &str, front: &[u8]) -> Result<PackIndex> {
         let (salt, end) = parse_header(front).ok_or_else(|| altered(name))?;
-        let index = front.get(HEADER_BYTES..end);
-        let index = index.and_then(|it| self.key.cipher(&salt, name).open(0, it));
-        let index = index.ok_or_else(|| altered(name))?;
+        let sealed = front.get(HEADER_BYTES..end).ok_or_else(|| altered(name))?;
+        let index = self.key.cipher(&salt, name).open(0, sealed).ok_or_else(|| altered(name))?;
 
+        // Decode the entries up to the separator. Each holds a chunk's ID and its length.
         let entries = index.as_chunks().0.iter().take_while(|it| **it != SPLICED_FOLLOW);
-        let entry = |&[id @ .., a, b, c, d]: &[u8; ENTRY_BYTES]| {
+        let decode_entry = |&[id @ .., a, b, c, d]: &[u8; ENTRY_BYTES]| {
             (ChunkId(id), u32::from_le_bytes([a, b, c, d]))
         };
-        let chunks = Vec::from_iter(entries.map(entry));
+        let chunks = Vec::from_iter(entries.map(decode_entry));
 
         // The spliced chunks and the hints follow the separator entry. The index may end before
         // either list, so append two zero bytes, each of which postcard decodes as an empty list.

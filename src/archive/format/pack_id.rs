@@ -1,4 +1,5 @@
-//! A [`PackId`] names a pack, and its metadata copy.
+//! A [`PackId`] names a pack of the archive, as `TERM-WRITER-NUMBER`. It also names the pack's
+//! metadata copy, a second object with everything in the pack except file contents.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Names a pack within its series. No name is used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PackId {
-    /// The term of the leader that has written it.
+    /// The term of the leader that wrote the pack.
     pub(crate) term: u64,
     /// A random number that the leader chose for itself.
     pub(crate) writer: u32,
@@ -16,6 +17,7 @@ pub(crate) struct PackId {
 }
 
 impl PackId {
+    /// Parses the last component of a pack's name, which is `TERM-WRITER-NUMBER`.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let [term, writer, number] = name.split('-').collect::<Vec<_>>()[..] else { return None };
         Some(Self {
@@ -25,6 +27,7 @@ impl PackId {
         })
     }
 
+    /// Returns the name of the object that holds this pack of `series`.
     pub(crate) fn name_in(self, series: &str) -> String {
         format!("packs/{series}/{self}")
     }

@@ -1,5 +1,9 @@
-//! A *spliced* chunk is stored as slices of *blobs*, for deduplication. Blob boundaries are
-//! content-defined, so equal data shares blobs no matter how it was split into chunks.
+//! The types with which the archive deduplicates large contents.
+//!
+//! The writer cuts a large content into *blobs*, and stores each blob in a pack. Blob boundaries
+//! are content-defined, so equal data shares blobs no matter how the snapshot split it into chunks.
+//! The snapshot's own chunks of that content are *spliced*: instead of their bytes, the archive
+//! stores a *splice*, the list of the slices of blobs from which a reader joins the chunk.
 
 use std::ops::Range;
 
@@ -33,6 +37,7 @@ pub(crate) fn size_in_index(splice: &[Slice]) -> usize {
     size_of::<ChunkId>() + size_of::<u32>() + size_of_val(splice)
 }
 
+/// Returns whether `id` identifies a blob rather than a chunk of a snapshot.
 pub(crate) fn is_blob(id: &ChunkId) -> bool {
     id.0.ends_with(TAG)
 }

@@ -1,9 +1,14 @@
 //! Locates chunks in a set of packs, using the indexes of those packs.
 //!
-//! A chunk is either stored verbatim at a *place* in a pack, or is *spliced*: joined from slices of
-//! *blobs*, which are themselves stored verbatim. A *fault* is a message that says why a pack is
-//! missing, unreadable or altered. The *leaves* of a snapshot are its chunks in order, without the
-//! lists.
+//! This file uses these terms:
+//!
+//! - A chunk is either stored verbatim at a *place* in a pack, or is *spliced*: joined from slices
+//!   of *blobs*, which are themselves stored verbatim. A *splice* lists those slices.
+//! - A *fault* is a message that says why a pack is missing, unreadable or altered.
+//! - A pack's *metadata copy* is a second object with the pack's index, lists and blocks.
+//! - A block's *hint* says which file names the block may contain, and how many chunks with the
+//!   contents of those files follow the block.
+//! - The *leaves* of a snapshot are its chunks in order, without the lists.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,17 +32,17 @@ use crate::format::splice::Splice;
 use crate::format::{Archive, altered};
 use crate::store::PARALLEL;
 
-/// The size limit of the cache. Blocks are cached after their file names have been read, because
-/// they also hold the contents of small files.
+/// The size limit of the cache, in bytes. A restore needs a block twice: first for the names of its
+/// files, and later for the contents of its small files. The cache saves the second download.
 const MAX_CACHED: usize = 256 << 20;
 
-/// The chunks of some packs of one series.
+/// The combined index of some packs of one series, through which their chunks are fetched.
 pub struct Chunks {
     pub(super) archive: Archive,
     pub(super) series: String,
     pub(super) packs: Vec<Pack>,
-    /// The locations of the chunks and blobs that are stored verbatim. Several packs may store the
-    /// same one.
+    /// The locations of the chunks and blobs that are stored verbatim. An ID has several locations
+    /// if several packs store it.
     pub(super) places: BTreeSet<(ChunkId, Place)>,
     /// The splices of each spliced chunk. An outdated splice may refer to blobs that no pack has.
     pub(super) splices: BTreeMap<ChunkId, Vec<Splice>>,
@@ -53,9 +58,11 @@ pub struct Chunks {
     pub(super) later: Option<OnceCell<Option<Box<Chunks>>>>,
 }
 
+/// What a reader knows about a pack whose index it has read.
 pub(super) struct Pack {
     pub(super) id: PackId,
     pub(super) salt: [u8; SALT_BYTES],
+    /// The hint of each block, with the block's number in the pack, sorted by that number.
     hints: Vec<(u32, Hint)>,
     /// The first fault that was found in the pack.
     pub(super) fault: OnceLock<String>,
@@ -67,9 +74,9 @@ pub(super) struct Pack {
 /// The location of a chunk or blob in a pack.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Place {
-    /// The position of its pack in [`Chunks::packs`].
+    /// The position of the pack in [`Chunks::packs`].
     pub(super) pack: u32,
-    /// Its number in the pack, from 1.
+    /// The number of the chunk or blob in the pack, counted from 1.
     pub(super) number: u32,
     /// The byte offset in the pack at which the encrypted chunk begins.
     pub(super) start: u32,
@@ -94,7 +101,7 @@ impl Archive {
         }
     }
 
-    /// Reads the metadata copy of a pack; `None` if the copy is missing or corrupted.
+    /// Reads the metadata copy of a pack. Returns `None` if the copy is missing or corrupted.
     async fn intact_copy(&self, series: &str, id: PackId) -> Result<Option<MetadataCopy>> {
         match self.metadata_copy(&id.copy_name_in(series)).await {
             Err(Error::Damaged(_)) => Ok(None),
@@ -104,7 +111,7 @@ impl Archive {
 }
 
 impl Point {
-    /// Reads the indexes of all packs that its series keeps.
+    /// Reads the indexes of all packs that any retained point of this point's series needs.
     pub(crate) async fn chunks_of_series(&self) -> Result<Chunks> {
         let (archive, series, catalogue) = &*self.series;
         Chunks::open(archive, series, &catalogue.kept_packs()).await
@@ -112,8 +119,8 @@ impl Point {
 }
 
 impl Chunks {
-    /// Reads the indexes of some packs. A corrupted pack is only recorded; the call fails only if
-    /// the object store fails.
+    /// Reads the indexes of the packs `ids`. Fails only if the whole object store fails. If a pack
+    /// is missing or corrupted, its fault is recorded in the result instead.
     pub(crate) async fn open(archive: &Archive, series: &str, ids: &[PackId]) -> Result<Self> {
         let mut chunks = Self {
             archive: archive.clone(),
@@ -125,10 +132,11 @@ impl Chunks {
             cache: (BTreeMap::new(), 0),
             later: None,
         };
-        let read = |id| async move { (id, archive.index_or_copy(series, id).await) };
-        let mut indexes = stream::iter(ids.to_vec()).map(read).buffered(PARALLEL);
-        while let Some((id, read)) = indexes.next().await {
-            match read {
+
+        let read_index = |id| async move { (id, archive.index_or_copy(series, id).await) };
+        let mut indexes = stream::iter(ids.to_vec()).map(read_index).buffered(PARALLEL);
+        while let Some((id, result)) = indexes.next().await {
+            match result {
                 Ok((index, fault)) => chunks.add(id, index, fault),
                 Err(Error::Damaged(fault)) => chunks.unknown_packs.push(fault),
                 Err(error) => return Err(error),
@@ -143,7 +151,10 @@ impl Chunks {
         Self { later: Some(OnceCell::new()), ..self }
     }
 
-    fn add(&mut self, id: PackId, index: PackIndex, fault: Option<String>) {
+    /// Adds the chunks, splices and hints of a pack. `fault` is set if the index came from the
+    /// metadata copy.
+    fn add(&mut self, pack_id: PackId, index: PackIndex, fault: Option<String>) {
+        // The encrypted chunks follow each other without gaps, so their offsets are running sums.
         let pack = self.packs.len() as u32;
         let mut start = index.start as u32;
         for (number, (id, length)) in (1..).zip(index.chunks) {
@@ -151,53 +162,67 @@ impl Chunks {
             self.places.insert((id, Place { pack, number, start, end }));
             start = end;
         }
+
         for (id, splice) in index.spliced {
             self.splices.entry(id).or_insert_with(|| Vec::with_capacity(1)).push(splice);
         }
-        let fault = fault.map_or_else(OnceLock::new, OnceLock::from);
-        let copy = OnceCell::new();
-        self.packs.push(Pack { id, salt: index.salt, hints: index.hints, fault, copy });
+
+        self.packs.push(Pack {
+            id: pack_id,
+            salt: index.salt,
+            hints: index.hints,
+            fault: fault.map_or_else(OnceLock::new, OnceLock::from),
+            copy: OnceCell::new(),
+        });
     }
 
+    /// Returns all locations at which a chunk or blob is stored verbatim.
     pub(super) fn places_of(&self, id: &ChunkId) -> impl Iterator<Item = Place> + use<'_> {
         let id = *id;
         self.places
             .range((id, Place::default())..)
-            .map_while(move |&(stored, place)| (stored == id).then_some(place))
+            .map_while(move |&(stored_id, place)| (stored_id == id).then_some(place))
     }
 
-    /// Returns the splices of a chunk whose blobs are all present in the packs.
+    /// Returns the usable splices of a chunk. A splice is usable if the packs have all of its
+    /// blobs.
     pub(super) fn splices_of(&self, id: &ChunkId) -> impl Iterator<Item = &Splice> + use<'_> {
-        let is_whole = |it: &&Splice| it.iter().all(|it| self.stored_length(&it.blob).is_some());
-        self.splices.get(id).into_iter().flatten().filter(is_whole)
+        let has_all_blobs =
+            |splice: &&Splice| splice.iter().all(|slice| self.stored_length(&slice.blob).is_some());
+        self.splices.get(id).into_iter().flatten().filter(has_all_blobs)
     }
 
-    /// Returns the IDs from which a chunk can be read: those of its blobs, followed by its own.
+    /// Returns the IDs to read in order to get a chunk: the IDs of its blobs if it is spliced, and
+    /// then `id` itself.
     pub(super) fn sources(&self, id: ChunkId) -> impl Iterator<Item = ChunkId> {
-        self.splices_of(&id).flatten().map(|it| it.blob).chain([id])
+        self.splices_of(&id).flatten().map(|slice| slice.blob).chain([id])
     }
 
-    /// Whether a chunk may be unreadable: no pack has it, or a pack that stores it or one of its
-    /// blobs has a known fault.
+    /// Returns whether a chunk may be unreadable: no pack has it, or a pack that stores it or one
+    /// of its blobs has a known fault.
     pub(super) fn is_in_doubt(&self, id: ChunkId) -> bool {
-        let mut places = self.sources(id).flat_map(|it| self.places_of(&it));
-        self.length(&id).is_none()
-            || places.any(|it| self.packs[it.pack as usize].fault.get().is_some())
+        let mut places = self.sources(id).flat_map(|source| self.places_of(&source));
+        let is_absent = self.length(&id).is_none();
+        is_absent || places.any(|place| self.packs[place.pack as usize].fault.get().is_some())
     }
 
     /// Returns the length of a chunk, if the packs have it.
     pub(super) fn length(&self, id: &ChunkId) -> Option<usize> {
-        let spliced = || Some(self.splices_of(id).next()?.iter().map(|it| it.range().len()).sum());
-        self.stored_length(id).or_else(spliced)
+        if let Some(length) = self.stored_length(id) {
+            return Some(length);
+        }
+        let splice = self.splices_of(id).next()?;
+        Some(splice.iter().map(|slice| slice.range().len()).sum())
     }
 
-    /// Returns the length of a chunk that is stored verbatim.
+    /// Returns the length of a chunk or blob, or `None` if no pack stores it verbatim.
     pub(crate) fn stored_length(&self, id: &ChunkId) -> Option<usize> {
-        self.places_of(id).next().map(|it| (it.end - it.start) as usize - TAG_BYTES)
+        self.places_of(id).next().map(|place| (place.end - place.start) as usize - TAG_BYTES)
     }
 
-    /// Returns what a metadata copy has for a chunk: the chunk itself, or a block without the
-    /// contents of its small files.
+    /// Reads a chunk from the metadata copy of a pack that stores it. A list is returned as it is,
+    /// and a block without the contents of its small files. Returns `None` if no intact copy has
+    /// the chunk.
     pub(super) async fn copy_of(&self, id: &ChunkId) -> Result<Option<Bytes>> {
         for place in Vec::from_iter(self.places_of(id)) {
             let Pack { id: pack, copy, .. } = &self.packs[place.pack as usize];
@@ -210,6 +235,8 @@ impl Chunks {
         Ok(None)
     }
 
+    /// Returns the hint of a block of files, or `None` if the chunk has no hint or is not in the
+    /// packs.
     pub(super) fn hint_of(&self, id: &ChunkId) -> Option<&Hint> {
         let place = self.places_of(id).next()?;
         let hints = &self.packs[place.pack as usize].hints;
@@ -218,7 +245,8 @@ impl Chunks {
         Some(hint)
     }
 
-    /// Returns the blocks of files whose hints are selected, those of the newest packs first.
+    /// Returns the blocks of files for whose hint `is_selected` returns true. The blocks of the
+    /// newest packs come first.
     pub(crate) fn blocks(&self, is_selected: &dyn Fn(&Hint) -> bool) -> Vec<ChunkId> {
         let is_wanted = |id| self.hint_of(id).is_some_and(is_selected);
         let mut blocks = Vec::from_iter(self.places.iter().filter(|(id, _)| is_wanted(id)));
@@ -235,21 +263,27 @@ impl Chunks {
         if leaves.iter().any(is_list) {
             return None;
         }
+
+        // A snapshot begins with its header. The blocks of files follow, each directly followed by
+        // the chunks with the contents of its files.
         let (header, mut rest) = leaves.split_first()?;
         let mark = Mark::of(name);
         let mut needed = vec![*header];
         while let Some(hint) = self.hint_of(rest.first()?) {
             let content_chunks = usize::try_from(hint.chunks).ok()?;
-            let with_contents = rest.split_off(..content_chunks.checked_add(1)?)?;
+            let block_and_contents = rest.split_off(..content_chunks.checked_add(1)?)?;
             if hint.may_have(mark) {
-                needed.extend(with_contents);
+                needed.extend(block_and_contents);
             }
         }
+
+        // From the first block without a hint on, nothing can be ruled out.
         needed.extend(rest);
         (needed.len() < leaves.len()).then_some(needed)
     }
 
-    /// Returns the chunks of a snapshot that the hints attribute to the contents of files.
+    /// Returns the `leaves` that hold the contents of files, according to the hints of the blocks
+    /// that precede them.
     pub(super) fn contents_among(&self, leaves: &[ChunkId]) -> BTreeSet<ChunkId> {
         let mut contents = BTreeSet::new();
         let mut rest = leaves.iter();
@@ -260,7 +294,7 @@ impl Chunks {
         contents
     }
 
-    /// Keeps a chunk for later fetches, if there is room.
+    /// Caches a chunk for later fetches, unless the cache is full.
     pub(super) fn remember(&mut self, id: ChunkId, bytes: Bytes) {
         let (cached, cached_bytes) = &mut self.cache;
         if *cached_bytes + bytes.len() <= MAX_CACHED {
@@ -269,17 +303,22 @@ impl Chunks {
         }
     }
 
-    /// Says why a chunk or a blob could not be fetched.
+    /// Returns the error that explains why a chunk or a blob could not be fetched.
     pub(super) fn fault(&self, id: &ChunkId) -> Error {
-        let pack = self.places_of(id).next().map(|it| &self.packs[it.pack as usize]);
-        Error::Damaged(match (pack, &self.unknown_packs[..]) {
-            (Some(Pack { id, fault, .. }), _) => match fault.get() {
-                Some(fault) => fault.clone(),
-                None => return altered(&id.name_in(&self.series)),
-            },
-            (None, []) => "a chunk that the restore point needs is in none of its packs".to_owned(),
-            (None, [only]) => only.clone(),
-            (None, [first, more @ ..]) => {
+        // If an index lists the chunk, blame that pack.
+        if let Some(place) = self.places_of(id).next() {
+            let pack = &self.packs[place.pack as usize];
+            return match pack.fault.get() {
+                Some(fault) => Error::Damaged(fault.clone()),
+                None => altered(&pack.id.name_in(&self.series)),
+            };
+        }
+
+        // Otherwise, blame the packs whose index could not be read, if there are any.
+        Error::Damaged(match &self.unknown_packs[..] {
+            [] => "a chunk that the restore point needs is in none of its packs".to_owned(),
+            [only] => only.clone(),
+            [first, more @ ..] => {
                 format!("{first}, and {} more packs cannot be read", more.len())
             }
         })

@@ -1,7 +1,10 @@
 //! Fetches and verifies chunks. Chunks that lie close together in a pack take one request.
 //!
-//! If a chunk cannot be read from its pack, the reader looks in other packs and in the metadata
-//! copy. A fetch fails only if the whole object store fails.
+//! If a chunk cannot be read from its pack, the reader looks in other packs, and in the pack's
+//! *metadata copy*, a second object with the pack's lists and blocks. Finally it tries the *later
+//! packs*: those that the latest catalogue of the series keeps, where a leader may have stored the
+//! chunk again. A lost chunk is merely absent from the result. A fetch fails only if the whole
+//! object store fails.
 //!
 //! An *extent* is a byte range within a chunk; the content of a file is a sequence of extents. A
 //! *spliced* chunk is not stored verbatim, but is joined from slices of *blobs*.
@@ -22,7 +25,8 @@ use crate::format::splice::{Splice, is_blob};
 use crate::format::{altered, missing};
 use crate::store::PARALLEL;
 
-/// The approximate size of a batch, and of the largest range that one request reads.
+/// The approximate size of a *batch*, a group of chunks that are fetched together. It is also the
+/// size of the largest range that one request reads.
 pub(super) const BATCH_BYTES: usize = 8 << 20;
 /// An unreadable range is tried again in ranges of this size, because a store may have lost only a
 /// part of it.
@@ -33,7 +37,7 @@ const MAX_GAP: u32 = 128 << 10;
 /// How many batches of one content are fetched at a time.
 const BATCHES_AHEAD: usize = 4;
 
-/// Why a restore point lacks the content of a file, although none of its packs is lost.
+/// The error message for a file whose content a restore point lacks, although no pack is lost.
 pub(super) const CORRUPTED_ON_SERVER: &str =
     "the file was corrupted on the server when the restore point was written";
 
@@ -43,11 +47,12 @@ pub struct Fetched<'a> {
     pub(crate) found: BTreeMap<ChunkId, Bytes>,
 }
 
-/// Chunks that one request reads, in the order of their places.
+/// The chunks of one pack that a single range request reads, each with its location, sorted by
+/// offset.
 type Run = Vec<(Place, ChunkId)>;
 
 impl Chunks {
-    /// Reads the extents of a content, in order, some at a time.
+    /// Streams the content of a file in order. Each item holds the bytes of one batch of `extents`.
     pub fn stream<'a>(
         &'a self,
         extents: &'a [(ContentHash, Range<usize>)],
@@ -80,13 +85,15 @@ impl Chunks {
         Ok(Fetched { chunks: self, found })
     }
 
-    /// Whether the leader left this chunk out of the archive: all pack indexes are known, and none
-    /// lists the chunk. A leader leaves out only contents that it cannot read from its own disk.
+    /// Returns whether the leader left this chunk out of the archive: all pack indexes are known,
+    /// and none lists the chunk. A leader leaves out only contents that it cannot read from its own
+    /// disk.
     fn was_left_out(&self, id: &ChunkId) -> bool {
         self.unknown_packs.is_empty() && self.length(id).is_none()
     }
 
-    /// Whether a part of a content was left out, and has not been stored for another point either.
+    /// Returns whether the leader left any chunk of these `extents` out of this restore point, and
+    /// no other point of the series has that chunk either.
     pub(super) async fn lacks(&self, extents: &[(ContentHash, Range<usize>)]) -> Result<bool> {
         let mut ids = Vec::from_iter(extents.iter().map(|(id, _)| ChunkId(id.0)));
         ids.retain(|id| self.was_left_out(id));
@@ -99,8 +106,8 @@ impl Chunks {
         Ok(!ids.is_empty())
     }
 
-    /// Opens the packs that the latest readable catalogue keeps; `None` if those are the packs that
-    /// are already open.
+    /// Opens the packs that the latest readable catalogue keeps. Returns `None` if those are the
+    /// packs that are already open.
     async fn open_later_packs(&self) -> Result<Option<Box<Self>>> {
         let listed = self.archive.all_series().await?.remove(&self.series).unwrap_or_default();
         let (catalogue, _) = self.archive.readable_catalogue(&self.series, &listed).await?;
@@ -113,8 +120,11 @@ impl Chunks {
 
     /// Fetches chunks from the cache and from `self.packs`, without the fallback to later packs.
     async fn fetch_from_own_packs(&self, ids: &[ChunkId]) -> Result<BTreeMap<ChunkId, Bytes>> {
-        let cached = |id: &ChunkId| Some((*id, self.cache.0.get(id)?.clone()));
+        let (cache, _) = &self.cache;
+        let cached = |id: &ChunkId| Some((*id, cache.get(id)?.clone()));
         let mut found = BTreeMap::from_iter(ids.iter().filter_map(cached));
+
+        // Download the chunks that are stored verbatim, and the blobs of the spliced chunks.
         let uncached = ids.iter().filter(|id| !found.contains_key(id));
         let sources = Vec::from_iter(uncached.flat_map(|id| self.sources(*id)));
         found.extend(self.read_stored(&sources).await?);
@@ -141,52 +151,61 @@ impl Chunks {
         let places = ids.iter().flat_map(|id| self.places_of(id).map(|place| (place, *id)));
         let mut wanted = BTreeMap::from_iter(places);
         let mut found = BTreeMap::new();
-        // The second pass retries the unreadable runs with smaller requests.
+
+        // Read in two passes. The first pass puts the chunks of each unreadable run back into
+        // `wanted`, and the second pass retries them with smaller requests.
         for limit in [BATCH_BYTES, SMALL_READ_BYTES] {
-            let read = |run: Run| async move { (self.read(&run).await, run) };
+            let read_run = |run: Run| async move { (self.read(&run).await, run) };
             let runs = runs_of(std::mem::take(&mut wanted), limit);
-            let mut reads = stream::iter(runs).map(read).buffer_unordered(PARALLEL);
-            while let Some((read, run)) = reads.next().await {
-                match read {
+            let mut reads = stream::iter(runs).map(read_run).buffer_unordered(PARALLEL);
+            while let Some((result, run)) = reads.next().await {
+                match result {
                     Err(Error::Damaged(_)) if run.len() > 1 => wanted.extend(run),
                     Err(Error::Damaged(_)) => {}
-                    read => found.extend(read?),
+                    Err(error) => return Err(error),
+                    Ok(intact) => found.extend(intact),
                 }
             }
         }
         Ok(found)
     }
 
-    /// Reads some chunks of one pack with one request, and returns the intact ones. Blobs are only
-    /// authenticated, because the chunks that are joined from them are hashed.
+    /// Reads some chunks of one pack with one request, and returns the intact ones. If the pack
+    /// turns out to be missing or corrupted, records that in the pack's `fault`.
     async fn read(&self, run: &Run) -> Result<Vec<(ChunkId, Bytes)>> {
         let (first, _) = run[0];
         let (last, _) = run[run.len() - 1];
         let Pack { id, salt, fault, .. } = &self.packs[first.pack as usize];
         let name = id.name_in(&self.series);
-        let read = self.archive.bucket.get(&name, first.start.into()..last.end.into()).await;
-        if let Err(Error::Damaged(why)) = &read {
+
+        let response = self.archive.bucket.get(&name, first.start.into()..last.end.into()).await;
+        if let Err(Error::Damaged(why)) = &response {
             fault.get_or_init(|| why.clone());
         }
-        let Some(bytes) = read? else {
+        let Some(bytes) = response? else {
             fault.get_or_init(|| missing(&name));
             return Ok(Vec::new());
         };
+
         let cipher = self.archive.key.cipher(salt, &name);
-        let open = |&(place, id): &(Place, _)| {
-            let sealed = bytes
-                .get((place.start - first.start) as usize..(place.end - first.start) as usize)?;
-            let chunk = cipher.open(place.number, sealed)?;
-            (is_blob(&id) || matches_id(&id, &chunk)).then_some((id, chunk))
+        let decrypt_and_verify = |&(place, id): &(Place, _)| {
+            let start = (place.start - first.start) as usize;
+            let end = (place.end - first.start) as usize;
+            let chunk = cipher.open(place.number, bytes.get(start..end)?)?;
+            // Decryption has authenticated the bytes. That is enough for a blob, because `join`
+            // later verifies the hash of the chunk that is joined from it.
+            let is_intact = is_blob(&id) || matches_id(&id, &chunk);
+            is_intact.then_some((id, chunk))
         };
-        let intact = Vec::from_iter(run.iter().filter_map(open));
+        let intact = Vec::from_iter(run.iter().filter_map(decrypt_and_verify));
         if intact.len() < run.len() {
             fault.get_or_init(|| altered(&name).to_string());
         }
         Ok(intact)
     }
 
-    /// Fetches these lists, and all lists below them.
+    /// Fetches the lists in `level`, and all lists below them, one level of the tree at a time. A
+    /// list that cannot be read is absent from the result.
     pub(super) async fn lists(&self, mut level: Vec<ChunkId>) -> Result<BTreeMap<ChunkId, Bytes>> {
         let mut lists = BTreeMap::new();
         while !level.is_empty() {
@@ -215,7 +234,8 @@ impl Chunks {
     }
 }
 
-/// Groups chunks into runs that begin within `limit` bytes of each other.
+/// Groups chunks into runs. The chunks of a run lie in the same pack, have gaps of at most
+/// `MAX_GAP` between them, and all begin within `limit` bytes of the run's first chunk.
 fn runs_of(wanted: BTreeMap<Place, ChunkId>, limit: usize) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (place, id) in wanted {
@@ -232,19 +252,23 @@ fn runs_of(wanted: BTreeMap<Place, ChunkId>, limit: usize) -> Vec<Run> {
     runs
 }
 
-/// Joins a spliced chunk from its blobs, and verifies it.
+/// Joins a spliced chunk from its blobs. Returns `None` if a blob is missing, or if the result does
+/// not match `id`.
 fn join(id: &ChunkId, splice: &Splice, blobs: &BTreeMap<ChunkId, Bytes>) -> Option<Bytes> {
-    let slices = splice.iter().map(|it| blobs.get(&it.blob)?.get(it.range()));
+    let slices = splice.iter().map(|slice| blobs.get(&slice.blob)?.get(slice.range()));
     let chunk = Bytes::from(slices.collect::<Option<Vec<_>>>()?.concat());
     matches_id(id, &chunk).then_some(chunk)
 }
 
 /// Splits items into batches of at most `BATCH_BYTES`. A larger item is a batch by itself.
-pub fn batches<T>(mut items: &[T], bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
+pub fn batches<T>(
+    mut items: &[T],
+    size_of_item: impl Fn(&T) -> usize,
+) -> impl Iterator<Item = &[T]> {
     std::iter::from_fn(move || {
         let mut sum = 0;
         let fitting = items.iter().take_while(|item| {
-            sum += bytes(item);
+            sum += size_of_item(item);
             sum <= BATCH_BYTES
         });
         items.split_off(..fitting.count().max(1))
@@ -255,7 +279,8 @@ impl Fetched<'_> {
     /// Returns a fetched chunk, or the reason why it could not be read.
     pub(crate) fn chunk(&self, id: &ChunkId) -> Result<&Bytes> {
         self.found.get(id).ok_or_else(|| {
-            let lost = self.chunks.sources(*id).find(|it| !self.found.contains_key(it));
+            // For a spliced chunk, report the first of its blobs that could not be read.
+            let lost = self.chunks.sources(*id).find(|source| !self.found.contains_key(source));
             self.chunks.fault(&lost.unwrap_or(*id))
         })
     }

@@ -1,5 +1,15 @@
 //! Opens a restore point as a file store without contents, and then reads the requested contents.
 //! Reading all of them also verifies the checksum of the state.
+//!
+//! `Point::files` works in three steps:
+//!
+//! 1. It picks the chunks of the snapshot that it needs. For one file or folder, it leaves out the
+//!    blocks whose *hint*, a summary of the block's file names, rules out that name.
+//! 2. It feeds the blocks to the file store's own snapshot restore, which skips file contents.
+//! 3. It lists the requested files of the restored store, and describes what is lost.
+//!
+//! If a block is corrupted, it is read from its pack's *metadata copy*, a second object that has
+//! the pack's blocks without the contents of small files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +31,8 @@ use super::prefetch::Guess;
 use super::{Chunks, Point, batches};
 use crate::Result;
 
-/// How many of the following chunks are considered for prefetching.
+/// When a chunk of a snapshot is fetched, the chunks within this distance after it are considered
+/// for prefetching.
 const LOOKAHEAD: usize = 4096;
 
 /// The selected files of a restore point, with their attributes but without their contents.
@@ -35,10 +46,10 @@ pub struct Files {
     /// Whether the requested name is a bucket with non-default settings. Those settings are not
     /// returned.
     pub lacks_settings: bool,
-    /// Whether the name that was asked for is that of a lock.
+    /// Whether the requested name belongs to a lock.
     pub is_lock: bool,
-    /// The files that cannot be restored because the chunk that describes them is corrupted, by name,
-    /// each with the reason.
+    /// The files that cannot be restored because the chunk that describes them is corrupted, by
+    /// name, each with the reason.
     pub lost: BTreeMap<String, String>,
     /// A message about the losses that `lost` cannot list, with their cause: files whose names are
     /// unknown, settings, or the information that a file is a lock.
@@ -49,13 +60,13 @@ pub struct Files {
     pub(super) index: u64,
 }
 
-/// A store that was restored from the chunks of a point, and what it lacks.
+/// A file store that was restored from the chunks of a restore point, and what that store lacks.
 struct Restored {
     store: FileStore,
     /// See [`Files::lost`]. The store may have a placeholder for such a file.
     lost: BTreeMap<String, String>,
-    /// The error of the first chunk that is lost together with its metadata copy, and the resulting
-    /// losses.
+    /// Set if a needed chunk could be read from neither its pack nor the metadata copy. Holds the
+    /// error of the first such chunk, and what the store lacks as a result of all of them.
     losses: Option<(Error, Losses)>,
 }
 
@@ -68,9 +79,9 @@ enum Coverage {
 }
 
 /// A chunk store that claims to have every chunk, so that a restore skips all file contents.
-struct Elsewhere;
+struct SkipContents;
 
-impl ChunkStore for Elsewhere {
+impl ChunkStore for SkipContents {
     fn chunk(&self, _: &ContentHash) -> Option<Bytes> {
         None
     }
@@ -94,16 +105,17 @@ impl Point {
 
         // Try to read only the blocks that can contain this name.
         let (mut chunks, leaves) = self.chunks().await?;
-        let part = match chunks.only_for(name, &leaves) {
+        let partial = match chunks.only_for(name, &leaves) {
             Some(needed) if !name.is_empty() => {
                 Some(self.store(&mut chunks, &needed, Coverage::Partial, progress).await?)
             }
             _ => None,
         };
-        // If anything is lost, read the whole state, because only that tells how many files are
-        // affected.
-        let restored = match part {
-            Some(part) if part.losses.is_none() => part,
+
+        // If the partial read has lost a chunk, read the whole snapshot after all. Only a whole
+        // read can count the files that are affected.
+        let restored = match partial {
+            Some(partial) if partial.losses.is_none() => partial,
             _ => self.store(&mut chunks, &leaves, Coverage::Whole, progress).await?,
         };
         let loss = self.describe_loss(&restored, name);
@@ -112,30 +124,35 @@ impl Point {
 
         // Select the requested files. If a file and a folder have the same name, only a trailing
         // `/` selects the folder.
-        let is_file = !name.ends_with('/')
-            && store
-                .archived_files(name)
-                .next()
-                .is_some_and(|it| it.details.info.name.as_str() == name);
+        let has_exact_name = |file: ArchivedFile| file.details.info.name.as_str() == name;
+        let is_file =
+            !name.ends_with('/') && store.archived_files(name).next().is_some_and(has_exact_name);
         let (locks, mut files): (Vec<_>, _) = store
             .archived_files(name)
             .take(if is_file { 1 } else { usize::MAX })
-            .filter(|it| is_in(it.details.info.name.as_str(), name))
-            .partition(|it| it.details.lock.is_some());
+            .filter(|file| is_in(file.details.info.name.as_str(), name))
+            .partition(|file| file.details.lock.is_some());
+        let is_lock = is_file && !locks.is_empty();
 
-        // Move the lost files out of the selection. A lost lock does not matter.
-        lost.retain(|it, _| if is_file { it == name } else { is_in(it, name) });
+        // Report only the lost files that were requested. Locks are never restored, so a lost lock
+        // does not matter.
+        lost.retain(
+            |lost_name, _| if is_file { lost_name == name } else { is_in(lost_name, name) },
+        );
         for lock in &locks {
             drop(lost.remove(lock.details.info.name.as_str()));
         }
+
+        // The store may have placeholders for lost files. Remove them from `files`, but keep their
+        // versions.
         let lost_versions = files
-            .extract_if(.., |it| lost.contains_key(it.details.info.name.as_str()))
-            .map(|it| it.details.info)
-            .map(|it| (it.name.to_string(), (it.uuid, it.revision)))
+            .extract_if(.., |file| lost.contains_key(file.details.info.name.as_str()))
+            .map(|file| file.details.info)
+            .map(|info| (info.name.to_string(), (info.uuid, info.revision)))
             .collect();
+
         // A loss of other files does not concern the reader of a single file.
         let loss = if is_file { None } else { loss };
-        let is_lock = is_file && !locks.is_empty();
 
         // Settings are returned only with all files. For a single bucket, report that its settings
         // are left out.
@@ -144,12 +161,11 @@ impl Point {
         let bucket = name.strip_suffix('/').unwrap_or(name);
         let lacks_settings =
             settings.buckets.get(bucket).is_some_and(|saved| *saved != Default::default());
-        let chunks = Arc::new(chunks);
-        let settings = name.is_empty().then_some(settings);
+
         Ok(Files {
             files,
-            chunks,
-            settings,
+            chunks: Arc::new(chunks),
+            settings: name.is_empty().then_some(settings),
             lacks_settings,
             is_lock,
             lost,
@@ -159,16 +175,17 @@ impl Point {
         })
     }
 
-    /// Finds the last restore point from before the file `name` was corrupted on the server. This
-    /// point is assumed to lack the file for that reason. Returns the ID of the earlier point, if
-    /// that point has a version of the file.
+    /// Returns the ID of the last restore point from before the file `name` was corrupted on the
+    /// server. Returns `None` if there is no such point, or if it has no file of that name.
+    ///
+    /// Call this on a point that lacks the file's content because of that corruption.
     pub async fn with_earlier_version(&self, name: &str) -> Result<Option<String>> {
         let (_, series, catalogue) = &*self.series;
-        let earlier = catalogue.points.partition_point(|it| it.number < self.record.number);
+        let earlier_count = catalogue.points.partition_point(|it| it.number < self.record.number);
 
         // Use a binary search. No point expires while a file is corrupted, so thousands of points
         // may lack the file.
-        let mut candidates = &catalogue.points[..earlier];
+        let mut candidates = &catalogue.points[..earlier_count];
         let mut found = None;
         while !candidates.is_empty() {
             let middle = candidates.len() / 2;
@@ -201,9 +218,12 @@ impl Point {
     }
 
     /// Builds the message for `Files::loss`. `name` is the requested file or folder, or `""` for
-    /// all files.
+    /// all files. Returns `None` if nothing is lost beyond the files that `Files::lost` names.
     fn describe_loss(&self, restored: &Restored, name: &str) -> Option<String> {
         let (fault, losses) = restored.losses.as_ref()?;
+
+        // If the block with the snapshot's totals is lost too, compare the number of restored files
+        // with the number that the catalogue has recorded.
         let missing = losses.files.unwrap_or_else(|| {
             let found = restored.store.archived_files("").filter(|it| it.details.lock.is_none());
             self.record.files.saturating_sub(found.count() as u64)
@@ -230,7 +250,8 @@ impl Point {
         Some(format!("{costs}, because {fault}"))
     }
 
-    /// Restores a file store, without its contents, from the `leaves` of its snapshot.
+    /// Restores a file store, without its contents, from the `leaves` of its snapshot: the chunks
+    /// in order, without the lists. A list appears among the leaves only if it could not be read.
     async fn store(
         &self,
         chunks: &mut Chunks,
@@ -240,10 +261,12 @@ impl Point {
     ) -> Result<Restored> {
         let is_partial = coverage == Coverage::Partial;
         let mut empty = FileStore::default();
-        empty.set_chunk_store(Box::new(Elsewhere));
+        empty.set_chunk_store(Box::new(SkipContents));
         let mut restore = empty.restore();
-        let mut fetched = BTreeMap::new();
-        let mut passed = 0;
+
+        // The chunks that have been fetched but not processed yet. `None` marks a lost chunk.
+        let mut fetched: BTreeMap<ChunkId, Option<Bytes>> = BTreeMap::new();
+        let mut processed_bytes = 0;
         let mut lost = BTreeMap::new();
         let mut fault = None;
         let invalid = |error: RestoreError| {
@@ -254,42 +277,44 @@ impl Point {
         };
 
         let mut guess = Guess::new(chunks.contents_among(leaves));
-        for (place, &id) in leaves.iter().enumerate() {
-            // The blocks of files begin after the header.
-            if is_partial && place == 1 {
+        for (position, &id) in leaves.iter().enumerate() {
+            // A partial read leaves out blocks of files, which begin after the header at position
+            // 0. Report them as lost, so that the restore accepts the gaps.
+            if is_partial && position == 1 {
                 restore.skip_lost();
             }
 
             // The restore skips the chunks that hold contents, so those need not be fetched.
             let length = chunks.length(&id).unwrap_or(0);
-            let is_needed = is_list(&id) || !restore.skip(ContentHash(id.0)).map_err(invalid)?;
+            let is_needed = if is_list(&id) {
+                true
+            } else {
+                let was_skipped = restore.skip(ContentHash(id.0)).map_err(invalid)?;
+                !was_skipped
+            };
             guess.learn(&id, length, is_needed);
-            passed += length as u64;
+            processed_bytes += length as u64;
 
             // Fetch a needed chunk together with the following ones that are likely to be needed,
             // too.
             if is_needed && !fetched.contains_key(&id) {
-                // All blocks of files are needed. A block that the guess left out would be read
-                // twice, the first time as a gap between its neighbors.
-                let is_block = |id: &ChunkId| chunks.hint_of(id).is_some();
-                let likely = |next: &ChunkId| {
-                    let is_certain = is_block(&id) && is_block(next);
-                    chunks.stored_length(next).filter(|it| is_certain || guess.is_likely(next, *it))
-                };
-                let next = &leaves[place + 1..leaves.len().min(place + LOOKAHEAD)];
-                let batch = batches(next, |id| likely(id).unwrap_or(0)).next();
-                let ahead = batch.into_iter().flatten().filter(|id| likely(id).is_some());
-                let mut wanted = Vec::from_iter(ahead.copied().chain([id]));
+                let following = &leaves[position + 1..leaves.len().min(position + LOOKAHEAD)];
+                let mut wanted = batch_to_fetch(chunks, &guess, id, following);
                 wanted.retain(|id| !fetched.contains_key(id));
                 let found = chunks.fetch(wanted.clone()).await?.found;
                 fetched.extend(wanted.into_iter().map(|id| (id, found.get(&id).cloned())));
-                progress(passed);
+                progress(processed_bytes);
+            }
+
+            // Remove the chunk even if it is not needed, because it may have been prefetched.
+            let fetched_chunk = fetched.remove(&id).flatten();
+            if !is_needed {
+                continue;
             }
 
             // Feed the chunk to the restore. For a corrupted block, fall back to its metadata copy,
             // which lacks only the contents of small files.
-            match fetched.remove(&id).flatten() {
-                _ if !is_needed => {}
+            match fetched_chunk {
                 Some(bytes) => {
                     restore.feed(ContentHash(id.0), &bytes).map_err(invalid)?;
                     chunks.remember(id, bytes);
@@ -310,7 +335,8 @@ impl Point {
             }
         }
 
-        // Find out what the missing chunks have cost.
+        // If chunks were left out or lost, allow the restore to finish without them, and find out
+        // what the store lacks. Only the losses that a lost chunk has caused are reported.
         let is_whole = !is_partial && fault.is_none() && lost.is_empty();
         let accepted_losses = if is_whole { None } else { Some(restore.accept_any_losses()) };
         let losses = fault.zip(accepted_losses);
@@ -328,19 +354,46 @@ impl Point {
     }
 }
 
+/// Returns the chunks to fetch together when the chunk `needed` is reached: up to one batch of the
+/// `following` chunks that will probably be needed too, and `needed` itself.
+fn batch_to_fetch(
+    chunks: &Chunks,
+    guess: &Guess,
+    needed: ChunkId,
+    following: &[ChunkId],
+) -> Vec<ChunkId> {
+    let is_block = |id: &ChunkId| chunks.hint_of(id).is_some();
+
+    // Returns the length of a chunk if it should be prefetched.
+    let prefetch_length = |id: &ChunkId| {
+        // All blocks of files are needed, so do not rely on the guess for them. A block that the
+        // guess left out would be downloaded twice: first as the gap between its neighbors, which
+        // one request reads together, and again when it is reached.
+        let is_certain = is_block(&needed) && is_block(id);
+        chunks.stored_length(id).filter(|length| is_certain || guess.is_likely(id, *length))
+    };
+
+    let batch = batches(following, |id| prefetch_length(id).unwrap_or(0)).next();
+    let prefetched = batch.into_iter().flatten().filter(|id| prefetch_length(id).is_some());
+    Vec::from_iter(prefetched.copied().chain([needed]))
+}
+
 impl Restored {
+    /// Returns whether all bucket settings, access keys, tokens and limits were restored.
     fn has_settings(&self) -> bool {
         self.losses.as_ref().is_none_or(|(_, losses)| !losses.has_lost_settings)
     }
 }
 
-/// Whether `file` is the file `name`, or is inside the folder `name`.
+/// Returns whether `file` is the file `name`, or is inside the folder `name`.
 fn is_in(file: &str, name: &str) -> bool {
     let is_folder = name.is_empty() || name.ends_with('/');
     file.strip_prefix(name)
         .is_some_and(|rest| is_folder || rest.is_empty() || rest.starts_with('/'))
 }
 
+/// Collects the settings and credentials of a restored store, and the names of its uploads and of
+/// these `locks`.
 fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
     let mut settings = StoreSettings {
         buckets: BTreeMap::new(),
@@ -370,8 +423,8 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
             }
             Ok(Answer::Buckets { buckets, more }) => {
                 if more {
-                    queries
-                        .push(Query::Buckets { after: buckets.last().map(|it| it.name.clone()) });
+                    let after = buckets.last().map(|bucket| bucket.name.clone());
+                    queries.push(Query::Buckets { after });
                 }
                 settings.buckets.extend(buckets.into_iter().map(|it| (it.name, it.settings)));
             }
@@ -382,7 +435,8 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
 }
 
 impl Files {
-    /// Returns those of the files whose names are `wanted`, without the settings.
+    /// Returns a copy without the settings, and with only the files for whose name `wanted` returns
+    /// true.
     #[must_use]
     pub fn only(&self, wanted: &dyn Fn(&str) -> bool) -> Self {
         let files =

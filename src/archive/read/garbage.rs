@@ -1,5 +1,8 @@
 //! Finds the chunks that are still stored in the packs of a series, although no retained restore
-//! point needs them.
+//! point needs them. The leader uses the result to decide which packs to rewrite.
+//!
+//! The search is a mark and sweep. A *spliced* chunk is stored as slices of *blobs*, which are
+//! pieces of deduplicated data, so marking such a chunk also marks its blobs.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +26,8 @@ pub(crate) struct Garbage {
 }
 
 impl Archive {
-    /// Finds the garbage of a series. Reads the indexes of all kept packs, and the lists of all
-    /// points.
+    /// Finds the garbage of a series. Reads the lists of all retained points, and the indexes of
+    /// all packs that those points need.
     ///
     /// # Errors
     /// [`Error::Damaged`] if an index or a list is lost, because any chunk may be needed then.
@@ -42,7 +45,8 @@ impl Archive {
             if is_list(&id) && !lists.contains_key(&id) {
                 return Err(chunks.fault(&id));
             }
-            if needed.insert(id) {
+            let is_newly_marked = needed.insert(id);
+            if is_newly_marked {
                 for splice in chunks.splices.get(&id).into_iter().flatten() {
                     needed.extend(splice.iter().map(|slice| slice.blob));
                 }
@@ -63,7 +67,8 @@ impl Archive {
 }
 
 impl Point {
-    /// Returns the packs of its series that hold data which no kept point needs.
+    /// Returns the names of the packs in this point's series that hold data which no retained point
+    /// needs.
     pub async fn packs_with_garbage(&self) -> Result<Vec<String>> {
         let (archive, series, catalogue) = &*self.series;
         let packs = archive.garbage(series, catalogue).await?.packs;

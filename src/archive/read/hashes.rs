@@ -23,17 +23,20 @@ use super::Chunks;
 use super::spool::open_spool;
 use crate::Result;
 
+/// Identifies a segment by the number of its file, and by its own number within that file.
+type SegmentId = (u32, u32);
+
 /// The size of a record in the spool: the file number, the segment number, the segment's hash and a
 /// checksum.
 const RECORD_BYTES: usize = 4 + 4 + 32 + 8;
 
-/// The hashes of the segments of some files.
+/// Hashes files segment by segment, and records each segment's hash in a spool.
 pub(crate) struct Hashes {
     /// The size of a segment, which is a power of two, and at least 1 KiB.
     segment_bytes: u64,
     /// The hashes from earlier attempts, by file number and segment number. If a file has only one
     /// segment, the entry is the hash of the whole file.
-    known: BTreeMap<(u32, u32), ChainingValue>,
+    known: BTreeMap<SegmentId, ChainingValue>,
     spool: Option<File>,
 }
 
@@ -47,12 +50,13 @@ impl Hashes {
         let mut record = [0; RECORD_BYTES];
         let mut end = 0;
         while reader.read_exact(&mut record).is_ok()
-            && let Some((place, hash)) = decode(&record)
+            && let Some((segment_id, hash)) = decode(&record)
         {
-            hashes.known.insert(place, hash);
+            hashes.known.insert(segment_id, hash);
             end += RECORD_BYTES as u64;
         }
 
+        // New records go after the last intact record, and overwrite any torn or corrupted one.
         if spool.seek(SeekFrom::Start(end)).is_ok() {
             hashes.spool = Some(spool);
         }
@@ -60,7 +64,8 @@ impl Hashes {
     }
 
     /// Returns the hash of the file with this `number`, and reads only the segments that are not
-    /// hashed yet. `progress` is called with the size of each piece that has been processed.
+    /// hashed yet. `extents` are the byte ranges of chunks that make up the file's content.
+    /// `progress` is called with the size of each piece that has been processed.
     pub(crate) async fn of_file(
         &mut self,
         number: u32,
@@ -87,16 +92,20 @@ impl Hashes {
             for mut piece in pieces {
                 progress(piece.len() as u64);
                 while !piece.is_empty() {
+                    // BLAKE3 must know where in the file a new subtree begins.
                     if hasher.count() == 0 {
                         hasher.set_input_offset(offset);
                     }
-                    let room = (self.segment_bytes - hasher.count()) as usize;
-                    let part = piece.split_to(room.min(piece.len()));
+                    let left_in_segment = (self.segment_bytes - hasher.count()) as usize;
+                    let part = piece.split_to(left_in_segment.min(piece.len()));
                     hasher.update(&part);
                     offset += part.len() as u64;
 
-                    if hasher.count() == self.segment_bytes || offset == size {
-                        let hash = if size <= self.segment_bytes {
+                    let is_segment_complete =
+                        hasher.count() == self.segment_bytes || offset == size;
+                    if is_segment_complete {
+                        let is_only_segment = size <= self.segment_bytes;
+                        let hash = if is_only_segment {
                             hasher.finalize().into()
                         } else {
                             hasher.finalize_non_root()
@@ -118,17 +127,16 @@ impl Hashes {
     }
 
     /// Appends the hash of a segment to the spool.
-    fn record(&mut self, place: (u32, u32), hash: ChainingValue) {
-        if let Some(spool) = &mut self.spool
-            && spool.write_all(&encode(place, hash)).is_err()
-        {
+    fn record(&mut self, segment_id: SegmentId, hash: ChainingValue) {
+        let Some(spool) = &mut self.spool else { return };
+        if spool.write_all(&encode(segment_id, hash)).is_err() {
             // The restore can continue without the spool.
             self.spool = None;
         }
     }
 }
 
-/// Returns the extents of a content from an offset on.
+/// Returns the extents of a file's content without its first `offset` bytes.
 fn extents_from(
     extents: &[(ContentHash, Range<usize>)],
     mut offset: u64,
@@ -151,6 +159,7 @@ fn halves(subtrees: &[ChainingValue]) -> Option<(&[ChainingValue], &[ChainingVal
     Some(subtrees.split_at(left))
 }
 
+/// Merges consecutive subtrees into one subtree that is not the root, and returns its hash.
 fn join(subtrees: &[ChainingValue]) -> ChainingValue {
     match halves(subtrees) {
         Some((left, right)) => merge_subtrees_non_root(&join(left), &join(right), Mode::Hash),
@@ -158,17 +167,20 @@ fn join(subtrees: &[ChainingValue]) -> ChainingValue {
     }
 }
 
-fn encode((file, segment): (u32, u32), hash: ChainingValue) -> Vec<u8> {
+/// Encodes a record of the spool. The checksum at its end is a truncated hash of the other fields.
+fn encode((file, segment): SegmentId, hash: ChainingValue) -> Vec<u8> {
     let mut record = [&file.to_le_bytes()[..], &segment.to_le_bytes(), &hash].concat();
     let checksum = blake3::hash(&record);
     record.extend(&checksum.as_bytes()[..RECORD_BYTES - record.len()]);
     record
 }
 
-fn decode(record: &[u8]) -> Option<((u32, u32), ChainingValue)> {
+/// Decodes a record of the spool. Returns `None` if its checksum does not match.
+fn decode(record: &[u8]) -> Option<(SegmentId, ChainingValue)> {
     let (file, rest) = record.split_first_chunk()?;
     let (segment, rest) = rest.split_first_chunk()?;
-    let place = (u32::from_le_bytes(*file), u32::from_le_bytes(*segment));
+    let segment_id = (u32::from_le_bytes(*file), u32::from_le_bytes(*segment));
     let hash = *rest.first_chunk()?;
-    (encode(place, hash) == record).then_some((place, hash))
+    let has_valid_checksum = encode(segment_id, hash) == record;
+    has_valid_checksum.then_some((segment_id, hash))
 }

@@ -1,6 +1,9 @@
 //! Converts the restore point of a custom state machine into a backup file, in the format that
 //! `jangada backup` writes. That file has a header line, one *frame* for each chunk of the
 //! snapshot, and an empty frame at the end.
+//!
+//! A download goes into a *spool*: a temporary file that survives an interruption, so that the next
+//! attempt can keep the frames that are already there.
 
 use std::fs::File;
 use std::io;
@@ -40,6 +43,8 @@ impl Point {
     ) -> Result<NamedTempFile> {
         let failed = |error| Error::Local { what: directory.display().to_string(), error };
         let (chunks, leaves) = self.chunks().await?;
+
+        // The spool's name depends on the snapshot, so every attempt finds the same spool.
         let purpose = format!("backup {}", blake3::Hash::from(self.record.root));
         let spool = open_named_spool(&chunks.archive.spool_path(directory, &purpose));
         let spool = spool.map_err(failed)?;
@@ -48,14 +53,14 @@ impl Point {
         // Keep the intact frames of an earlier attempt.
         let mut frames = FrameWriter::default();
         let mut end = 0;
-        let mut kept = 0;
+        let mut intact_frames = 0;
         for id in &leaves {
             let Some(content) = content_at(file, end, &chunks, id) else { break };
             // Only the content has been verified, so write the frame's length and hash again.
             let frame = frames.frame(&content);
             file.write_all_at(&frame, end).map_err(failed)?;
             end += frame.len() as u64;
-            kept += 1;
+            intact_frames += 1;
         }
         file.set_len(end).map_err(failed)?;
         progress(end);
@@ -67,7 +72,7 @@ impl Point {
             progress(frame.len() as u64);
             Ok(())
         };
-        write_frames(&chunks, &leaves[kept..], frames, &mut append).await?;
+        write_frames(&chunks, &leaves[intact_frames..], frames, &mut append).await?;
         Ok(spool)
     }
 }
@@ -79,6 +84,7 @@ async fn write_frames(
     mut frames: FrameWriter,
     write: &mut dyn FnMut(&[u8]) -> Result,
 ) -> Result {
+    // A chunk that no pack lists has no known length. Assume a size that allows 8 in one batch.
     for batch in batches(leaves, |id| chunks.length(id).unwrap_or(BATCH_BYTES / 8)) {
         let fetched = chunks.fetch(batch.to_vec()).await?;
         for id in batch {
@@ -101,9 +107,12 @@ fn open_named_spool(path: &Path) -> io::Result<NamedTempFile> {
 
 /// Returns the content of the frame at `offset`, if that content is the chunk with this ID.
 fn content_at(file: &File, offset: u64, chunks: &Chunks, id: &ChunkId) -> Option<Vec<u8>> {
-    // The first line of the file precedes the first frame.
-    let first_line = FrameWriter::default().frame(&[]).len() - FRAME_OVERHEAD;
-    let start = offset.max(first_line as u64) + size_of::<u32>() as u64;
+    // A `FrameWriter` emits the file's header line together with the first frame, so for `offset` 0
+    // the frame really begins after that line. An empty first frame reveals the line's length.
+    let header_bytes = FrameWriter::default().frame(&[]).len() - FRAME_OVERHEAD;
+    let frame_start = offset.max(header_bytes as u64);
+    // The content follows the frame's length field.
+    let start = frame_start + size_of::<u32>() as u64;
 
     let mut content = vec![0; chunks.length(id)?];
     file.read_exact_at(&mut content, start).ok()?;

@@ -1,5 +1,8 @@
 //! Finds the restore points of an archive. Reading needs only the bucket and the key, and writes
 //! nothing.
+//!
+//! `Archive::points` reads the latest catalogue of each series, and returns a `Point` for each
+//! restore point in it. The submodules fetch a point's chunks, and restore or verify its files.
 
 mod chunks;
 mod fetch;
@@ -34,18 +37,20 @@ use crate::format::{Archive, Version};
 /// A restore point: one snapshot in an archive.
 #[derive(Clone)]
 pub struct Point {
-    /// Its name, time and size.
+    /// The point's ID, time and size.
     pub summary: ArchivePoint,
     record: PointRecord,
     /// The archive, the full name of the point's series, and the catalogue of that series.
     series: Arc<(Archive, String, Catalogue)>,
 }
 
-/// The points of an archive.
+/// All restore points of an archive.
 pub struct Points {
-    /// The points of each series, from the oldest to the latest. No series is empty.
+    /// The points of each series, from the oldest to the latest. No series is empty. The series are
+    /// sorted by the time of their last points.
     pub series: Vec<Vec<Point>>,
-    /// The series whose latest points may be missing here, each with the reason.
+    /// The name and the error message of each series whose latest catalogue is corrupted. The
+    /// newest points of such a series may be missing from `series`.
     pub faults: Vec<(String, String)>,
 }
 
@@ -59,6 +64,7 @@ impl Archive {
             if let Some(fault) = fault {
                 faults.push((name.clone(), fault));
             }
+
             let series = Arc::new((self.clone(), name, catalogue));
             let (_, name, catalogue) = &*series;
             let point = |&record: &PointRecord| Point {
@@ -68,13 +74,17 @@ impl Archive {
             };
             all.push(Vec::from_iter(catalogue.points.iter().map(point)));
         }
+
         all.retain(|points| !points.is_empty());
         all.sort_by_key(|points| points.last().map(|it| it.record.time));
         Ok(Points { series: all, faults })
     }
 
-    /// Reads the newest intact catalogue of a series. If the latest catalogue is corrupted, also
-    /// returns that error, because the result may then lack the newest points.
+    /// Reads the newest intact catalogue of a series, or returns an empty catalogue if none is
+    /// intact. `listed` holds the versions that a listing of the series has returned.
+    ///
+    /// If the latest catalogue is corrupted, also returns its error message, because the result may
+    /// then lack the newest points.
     pub(crate) async fn readable_catalogue(
         &self,
         series: &str,
@@ -84,10 +94,13 @@ impl Archive {
             Err(Error::Damaged(fault)) => Some(fault),
             found => return Ok((found?, None)),
         };
+
+        // The latest catalogue is corrupted, so try the listed ones, from the newest to the oldest.
         for version in listed.iter().rev() {
             match self.catalogue(&version.name_in(series)).await {
                 Ok(None) | Err(Error::Damaged(_)) => {}
-                intact => return Ok((intact?.unwrap_or_default(), fault)),
+                Ok(Some(catalogue)) => return Ok((catalogue, fault)),
+                Err(error) => return Err(error),
             }
         }
         Ok((Catalogue::default(), fault))
@@ -107,21 +120,22 @@ impl Points {
 }
 
 impl Point {
-    /// Returns the short name of its series.
+    /// Returns the short name of the point's series, which is the part of its ID before the dot.
     pub fn series(&self) -> &str {
         self.summary.id.split('.').next().unwrap_or_default()
     }
 
-    /// Returns the name of its state machine, unless that is the file store.
+    /// Returns the name of the point's custom state machine, or `None` for the file store.
     pub fn machine(&self) -> Option<&str> {
         let (_, _, catalogue) = &*self.series;
         catalogue.machine.as_deref()
     }
 
-    /// Whether this is the last point of its series, and its writer knew that some data was missing
-    /// from it. The catalogue does not record that for earlier points.
+    /// Returns whether this is the last point of its series, and its writer knew that some data was
+    /// missing from it. The catalogue does not record that for earlier points.
     pub fn is_known_incomplete(&self) -> bool {
         let (_, _, catalogue) = &*self.series;
+        // The writer omits the catalogue's checksum if it knows that the last point lacks data.
         catalogue.checksum.is_none() && self.record.number + 1 == catalogue.next_number()
     }
 
@@ -130,7 +144,7 @@ impl Point {
         Duration::from_millis(self.record.elapsed)
     }
 
-    /// Returns the names of the packs that it needs.
+    /// Returns the object names of the packs that the point needs.
     pub fn packs(&self) -> Vec<String> {
         let (_, series, _) = &*self.series;
         self.pack_ids().into_iter().map(|it| it.name_in(series)).collect()

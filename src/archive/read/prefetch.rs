@@ -15,8 +15,8 @@ const COST_OF_WAITING: u64 = 512 << 10;
 /// Statistics of the chunks seen so far, which predict whether a later chunk will be needed.
 #[derive(Default)]
 pub(super) struct Guess {
-    /// The chunks that hints attribute to the contents of files. Few of them are needed, so they
-    /// are counted separately from the blocks.
+    /// The chunks that hold the contents of files, according to the indexes of the packs. Few of
+    /// them are needed, so they are counted separately from the blocks.
     contents: BTreeSet<ChunkId>,
     /// For each class of chunks, how many were skipped, and how many were needed.
     counts: BTreeMap<(bool, u32), (u64, u64)>,
@@ -49,15 +49,17 @@ impl Guess {
         }
     }
 
-    /// Whether it is worth fetching a chunk in advance.
+    /// Returns whether a chunk is so likely to be needed that it is worth fetching in advance.
     pub(super) fn is_likely(&self, id: &ChunkId, length: usize) -> bool {
         match self.counts.get(&self.class(id, length)) {
             // Compare the bytes that prefetching would waste with the latency that it would save.
             Some((skipped, needed)) => skipped * length as u64 <= needed * COST_OF_WAITING,
+            // There are no statistics for this class yet, but file contents are rarely needed.
             None if self.contents.contains(id) => false,
-            // This is the first chunk of its class. A store of small files has blocks of all
-            // lengths, so prefetch if the chunk is small compared to the needed bytes for each
-            // skipped chunk.
+            // There are no statistics for this class yet. That is common in a store of small files,
+            // whose blocks have all lengths. Use the totals of all classes instead: prefetch if the
+            // chunk is no longer than `needed_bytes / (skipped + 1)`. That limit is high if most
+            // chunks so far were needed, and low if most were skipped.
             None => (self.skipped + 1) * length as u64 <= self.needed_bytes,
         }
     }

@@ -30,7 +30,7 @@ use crate::store::Pending;
 /// enough for all files that are in flight at one time.
 const SPARE_SPOOL_BYTES: u64 = 1 << 30;
 
-/// Is called with the size of each piece of content that has been fetched.
+/// A progress callback, which receives the size of each piece of content that has been fetched.
 pub(crate) type OnFetched = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// Supplies the contents of the backup's files from the archive.
@@ -38,9 +38,10 @@ struct Contents {
     /// The files are only read, so a panic cannot leave them half changed.
     files: AssertUnwindSafe<Files>,
     progress: AssertUnwindSafe<OnFetched>,
-    /// The spool of the [`Hashes`], if they have one.
+    /// The path of the spool in which [`Hashes`] recorded its progress while it computed the
+    /// missing hashes of files. `None` if there was too little to hash to need a spool.
     hash_spool: Option<PathBuf>,
-    /// The spools of the files that have failed, each with its size.
+    /// The path and size of the spool of each file whose restore has failed.
     set_aside: Mutex<Vec<(PathBuf, u64)>>,
     /// The limit on the total size of the spools in `set_aside`.
     set_aside_limit: u64,
@@ -72,19 +73,24 @@ impl Files {
     /// Returns the path of the spool for the hashes of the unhashed files. The path depends on the
     /// contents of those files. Returns `None` if there is too little to hash to need a spool.
     fn hash_spool(&self) -> Option<PathBuf> {
-        let mut contents = blake3::Hasher::new();
-        let mut bytes = 0;
+        let mut fingerprint = blake3::Hasher::new();
+        let mut unhashed_bytes = 0;
         for file in self.files.iter().filter(|it| !it.details.info.hash.is_known()) {
-            bytes += file.details.info.size;
-            contents.update(&file.details.info.size.to_le_bytes());
+            unhashed_bytes += file.details.info.size;
+            fingerprint.update(&file.details.info.size.to_le_bytes());
             for (id, range) in &file.extents {
-                contents.update(&id.0).update(&(range.start as u64).to_le_bytes());
+                fingerprint.update(&id.0).update(&(range.start as u64).to_le_bytes());
             }
         }
-        let purpose = format!("hashes {BATCH_BYTES} {}", contents.finalize());
-        (bytes > BATCH_BYTES as u64).then(|| self.temporary_spool(&purpose))
+
+        if unhashed_bytes <= BATCH_BYTES as u64 {
+            return None;
+        }
+        let purpose = format!("hashes {BATCH_BYTES} {}", fingerprint.finalize());
+        Some(self.temporary_spool(&purpose))
     }
 
+    /// Returns the path of the spool for `purpose` in the system's temporary directory.
     fn temporary_spool(&self, purpose: &str) -> PathBuf {
         self.chunks.archive.spool_path(&std::env::temp_dir(), purpose)
     }
@@ -99,7 +105,8 @@ impl Files {
                     self.lost.insert(info.name.to_string(), why);
                     self.lost_versions.insert(info.name.to_string(), (info.uuid, info.revision));
                 }
-                hash => info.hash = hash?,
+                Err(error) => return Err(error),
+                Ok(hash) => info.hash = hash,
             }
         }
         self.files.retain(|it| it.details.info.hash.is_known());
@@ -118,8 +125,8 @@ impl RemoteContents for Contents {
             }
 
             match self.download(file).await {
-                // If the disk is full, the spools of failed files must not block the restore of
-                // other files.
+                // The disk is full. The spools of failed files must not block the restore of other
+                // files, so delete them, and try again if there were any.
                 Err(Error::Local { error, .. }) if is_full(&error) && self.delete_set_aside() => {
                     self.download(file).await
                 }
@@ -143,8 +150,8 @@ impl RemoteContents for Contents {
         let Some(spool) = self.spool_of(name) else { return };
         let size = fs::symlink_metadata(&spool).map_or(0, |it| it.len());
         let mut set_aside = lock(&self.set_aside);
-        let taken: u64 = set_aside.iter().map(|(_, size)| size).sum();
-        if size > 0 && taken + size <= self.set_aside_limit {
+        let used_bytes: u64 = set_aside.iter().map(|(_, size)| size).sum();
+        if size > 0 && used_bytes + size <= self.set_aside_limit {
             set_aside.push((spool, size));
         } else {
             let _ = fs::remove_file(spool);
@@ -159,25 +166,33 @@ impl RemoteContents for Contents {
 }
 
 impl Contents {
-    /// Returns the path of the spool of a file, if that is large enough to have one.
+    /// Returns the path of a file's spool, or `None` if the file is too small to be spooled.
     fn spool_of(&self, name: &str) -> Option<PathBuf> {
-        let info = &self.files.named(name).filter(|it| is_spooled(it))?.details.info;
+        let file = self.files.named(name)?;
+        if !is_spooled(file) {
+            return None;
+        }
+        let info = &file.details.info;
         Some(self.files.temporary_spool(&format!("spool {} {}", info.uuid, info.hash)))
     }
 
     /// Downloads a large file into its spool, resuming after the part that is already intact.
     async fn download(&self, file: &ArchivedFile) -> Result<Content> {
         let info = &file.details.info;
-        let spool = self.spool_of(info.name.as_str()).and_then(|it| open_spool(&it));
-        let mut spool = spool.map_or_else(tempfile::tempfile, Ok).map_err(spool_error)?;
+        let mut spool = match self.spool_of(info.name.as_str()).and_then(|path| open_spool(&path)) {
+            Some(spool) => spool,
+            // Fall back to an anonymous temporary file, from which no later attempt can resume.
+            None => tempfile::tempfile().map_err(spool_error)?,
+        };
 
-        let kept = intact_extents(&mut spool, &file.extents);
-        let end = file.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum();
+        // Keep the intact beginning that an earlier attempt has downloaded, and cut off the rest.
+        let intact_count = intact_extents(&mut spool, &file.extents);
+        let end = file.extents[..intact_count].iter().map(|(_, range)| range.len() as u64).sum();
         spool.set_len(end).map_err(spool_error)?;
         spool.seek(SeekFrom::Start(end)).map_err(spool_error)?;
         (self.progress)(end);
 
-        let mut stream = self.files.chunks.stream(&file.extents[kept..]);
+        let mut stream = self.files.chunks.stream(&file.extents[intact_count..]);
         while let Some(pieces) = stream.try_next().await? {
             for piece in pieces {
                 spool.write_all(&piece).map_err(spool_error)?;
@@ -187,7 +202,8 @@ impl Contents {
         Ok(spooled_content(spool, info.size, info.name.as_str()))
     }
 
-    /// Deletes the spools of the files that have failed, and returns whether there were any.
+    /// Deletes the spools of the files whose restore has failed, and returns whether there were
+    /// any.
     fn delete_set_aside(&self) -> bool {
         let spools = std::mem::take(&mut *lock(&self.set_aside));
         for (spool, _) in &spools {
@@ -197,6 +213,7 @@ impl Contents {
     }
 }
 
+/// Returns whether a file is large enough to be downloaded into a spool instead of into memory.
 fn is_spooled(file: &ArchivedFile) -> bool {
     file.details.info.size > BATCH_BYTES as u64
 }
@@ -206,13 +223,14 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// Counts the leading `extents` that a partly written copy of a file already contains, by verifying
-/// their hashes. The count stops at an extent that is not a whole chunk.
+/// their hashes. An extent is a byte range of a chunk. Only the hash of the whole chunk is known,
+/// so the count also stops at an extent that is not a whole chunk.
 pub fn intact_extents(copy: &mut impl Read, extents: &[(ContentHash, Range<usize>)]) -> usize {
-    let is_there = |(id, range): &&(ContentHash, Range<usize>)| {
+    let is_intact = |(id, range): &&(ContentHash, Range<usize>)| {
         let mut bytes = vec![0; range.len()];
         copy.read_exact(&mut bytes).is_ok() && *id == blake3::hash(&bytes).into()
     };
-    extents.iter().take_while(is_there).count()
+    extents.iter().take_while(is_intact).count()
 }
 
 impl fmt::Debug for Contents {

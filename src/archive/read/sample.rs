@@ -21,9 +21,10 @@ pub(crate) enum Selection {
 
 /// The result of reading a sample.
 pub(crate) struct Sample {
-    /// The size of the index and of the chunks.
+    /// The number of bytes in the pack's index and in the selected chunks.
     pub(crate) bytes: usize,
-    /// The pack's error, if any. It is set even if the metadata copy supplied the affected data.
+    /// The error message if the pack is missing or corrupted. It is set even if the pack's metadata
+    /// copy, a second object with its index, lists and blocks, supplied the affected data.
     pub(crate) fault: Option<String>,
     /// The chunks that could be read from neither the pack nor its metadata copy; `None` if the
     /// index is lost, so that their IDs are unknown.
@@ -45,19 +46,26 @@ impl Archive {
         }
 
         let mut ids = chunks.select(selection);
+        // The index ends where the first chunk begins.
         let index_bytes = chunks.places.iter().map(|(_, place)| place.start).min().unwrap_or(0);
         let chunk_bytes: usize = ids.iter().filter_map(|id| chunks.stored_length(id)).sum();
+
         let found = chunks.fetch(ids.clone()).await?.found;
         ids.retain(|id| !found.contains_key(id));
+        let lost = ids;
 
-        let of_pack = chunks.packs.first().and_then(|it| it.fault.get().cloned());
-        let fault = of_pack.or_else(|| ids.first().map(|id| chunks.fault(id).to_string()));
-        Ok(Sample { bytes: index_bytes as usize + chunk_bytes, fault, lost: Some(ids) })
+        // Report the fault that the fetch has recorded for the pack, or else why a chunk is lost.
+        let pack_fault = chunks.packs.first().and_then(|it| it.fault.get().cloned());
+        let fault = pack_fault.or_else(|| lost.first().map(|id| chunks.fault(id).to_string()));
+        Ok(Sample { bytes: index_bytes as usize + chunk_bytes, fault, lost: Some(lost) })
     }
 
-    /// Whether a restore would find all lost chunks of a sample in the other packs of the series.
+    /// Returns whether a restore would find all lost chunks of a sample in the other packs of the
+    /// series.
     pub(crate) async fn makes_up_for(&self, series: &str, sample: &Sample) -> Result<bool> {
         let Some(lost) = &sample.lost else { return Ok(false) };
+
+        // Open no pack, so that the fetch falls back to all packs that the latest catalogue keeps.
         let chunks = Chunks::open(self, series, &[]).await?.with_later_packs();
         match chunks.fetch(lost.clone()).await {
             Ok(fetched) => Ok(lost.iter().all(|id| fetched.found.contains_key(id))),
@@ -68,12 +76,14 @@ impl Archive {
 }
 
 impl Chunks {
+    /// Returns the IDs of the selected chunks. `self` must have exactly one pack open.
     fn select(&self, selection: Selection) -> Vec<ChunkId> {
         let (start, bytes) = match selection {
             Selection::Chunk(id) => return vec![id],
             Selection::Window { start, bytes } => (start, bytes),
         };
 
+        // Order the chunks by their offset in the pack, beginning at the start of the window.
         let mut places = Vec::from_iter(&self.places);
         places.sort_by_key(|(_, place)| *place);
         let first = start.checked_rem(places.len() as u64).unwrap_or(0);

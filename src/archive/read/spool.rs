@@ -11,14 +11,15 @@ use jangada_client::Error;
 use crate::format::Archive;
 
 impl Archive {
-    /// Returns the path of the spool for a `purpose`. Nobody can predict it without the key.
+    /// Returns the path of a spool in `directory`. `purpose` is a text that identifies the spool's
+    /// content. The file name is an HMAC of that text, so nobody can predict it without the key.
     pub(super) fn spool_path(&self, directory: &Path, purpose: &str) -> PathBuf {
         directory.join(format!("jangada-restore-{}", self.key.mark(purpose)))
     }
 }
 
-/// Opens and locks a spool, or creates it. Returns `None` if that fails, if another restore is using
-/// it, or if another user has put something in its place.
+/// Opens and locks a spool, or creates it. Returns `None` if that fails, if another restore is
+/// using it, or if another user has put something in its place.
 pub(super) fn open_spool(path: &Path) -> Option<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).mode(0o600);
@@ -28,14 +29,22 @@ pub(super) fn open_spool(path: &Path) -> Option<File> {
     };
 
     // The directory may be shared, so reject a symbolic link, a hard link, or another user's file.
-    // A new temporary file reveals the user ID of this process.
+    // To learn the user ID of this process, create a temporary file and look at its owner.
     let opened = spool.metadata().ok()?;
-    let named = fs::symlink_metadata(path).ok()?;
-    let own = tempfile::tempfile_in(path.parent()?).ok()?.metadata().ok()?;
-    let is_own = opened.ino() == named.ino() && opened.nlink() == 1 && opened.uid() == own.uid();
-    (is_own && spool.try_lock().is_ok()).then_some(spool)
+    let at_path = fs::symlink_metadata(path).ok()?;
+    let own_uid = tempfile::tempfile_in(path.parent()?).ok()?.metadata().ok()?.uid();
+    let is_symlink = opened.ino() != at_path.ino();
+    let is_hard_link = opened.nlink() != 1;
+    if is_symlink || is_hard_link || opened.uid() != own_uid {
+        return None;
+    }
+
+    // The lock fails if another restore is using the spool.
+    spool.try_lock().ok()?;
+    Some(spool)
 }
 
+/// Converts an I/O error on a spool into the error of the file that is being restored.
 pub(super) fn spool_error(error: io::Error) -> Error {
     Error::Local { what: "its temporary copy (see TMPDIR)".to_owned(), error }
 }

@@ -3,6 +3,15 @@
 //!
 //! A point is *damaged* if it needs a chunk that the archive has lost. It is only *incomplete* if
 //! the leader left out file contents that were already corrupted on the server.
+//!
+//! Verification has four phases:
+//!
+//! 1. Check the object `format` and the catalogues.
+//! 2. Read every pack of the points, and its *metadata copy*: a second object with the pack's
+//!    index, lists and blocks.
+//! 3. Look in the other packs for each chunk that could not be read. A chunk is *lost* if no copy
+//!    of it is intact. A point is affected if a lost chunk lies below its root list.
+//! 4. Rebuild the state of the last point of each series, to name the files that are affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,26 +32,29 @@ use crate::store::is_store_error;
 
 const PACKS_AT_ONCE: usize = 4;
 
-/// What a verification has found.
+/// The report of a verification.
 #[derive(Default, Debug, Serialize)]
 pub struct Verdict {
     /// The number of objects that were read.
     pub objects: u64,
-    /// The bytes of their chunks.
+    /// The total size of the chunks in the packs that were read.
     pub bytes: u64,
-    /// What is wrong. It is empty if all is sound.
+    /// A message for each problem that makes the verification fail. Empty if the archive is intact.
     pub faults: BTreeSet<String>,
-    /// What is wrong with objects that no restore needs, or that a leader writes by itself.
+    /// A message for each harmless problem: no restore needs the affected object, or a leader will
+    /// write it without being asked.
     pub warnings: BTreeSet<String>,
-    /// The corrupted objects that the last point of a series uses. Its leader can replace them.
+    /// The corrupted objects that the last point of a series uses. The cluster's leader can upload
+    /// their data again.
     pub objects_to_resend: Vec<String>,
     /// The points that need a chunk of which no copy is intact.
     pub damaged_points: Vec<String>,
     /// The files that the last point of a series cannot restore.
     pub damaged_files: Vec<String>,
-    /// The other points that lack contents, which were corrupted on the server.
+    /// The points that are not damaged, but lack file contents that were corrupted on the server.
     pub incomplete_points: Vec<String>,
-    /// The files that the very last point lacks for that reason.
+    /// The files that the last point of the last series lacks because they were corrupted on the
+    /// server.
     pub corrupted_on_server: Vec<String>,
 }
 
@@ -51,7 +63,8 @@ pub struct Verdict {
 struct PackReport {
     bytes: u64,
     has_copy: bool,
-    /// The name and the error message of the pack and of its metadata copy, if they are corrupted.
+    /// The object name and the error message for the pack if it is corrupted, and likewise for its
+    /// metadata copy.
     faults: Vec<(String, String)>,
     /// The chunks and blobs that could not be read intact from the pack.
     bad: Vec<ChunkId>,
@@ -60,19 +73,21 @@ struct PackReport {
 /// The chunks of which no copy is intact, and all lists above them.
 struct Lost {
     all: BTreeSet<ChunkId>,
-    /// Like `all`, but ignores the leaf chunks that no pack's index lists, which may never have
-    /// been stored.
+    /// Like `all`, but without the data chunks that no pack's index lists, and without the lists
+    /// that are affected only through such chunks. The leader may have left those chunks out, so
+    /// their absence does not prove that the archive is damaged.
     once_stored: BTreeSet<ChunkId>,
 }
 
 impl Verdict {
-    /// Whether all faults are errors of the object store, so that nothing is known to be corrupted.
+    /// Returns whether there are faults and all of them are errors of the object store, so that
+    /// nothing is known to be corrupted.
     pub fn has_only_store_errors(&self) -> bool {
         !self.faults.is_empty() && self.faults.iter().all(|it| is_store_error(it))
     }
 
     /// Records a corruption error as a fault and returns `None`. Passes any other result on.
-    fn note<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
+    fn record_if_corrupted<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {
             Err(Error::Damaged(fault)) => {
                 self.faults.insert(fault);
@@ -108,7 +123,7 @@ impl Archive {
 
         // Read each pack once, even if several points share it, and assess the faults series by
         // series.
-        let by_series = points.chunk_by(|one, other| one.series() == other.series());
+        let by_series = points.chunk_by(|point, next| point.series() == next.series());
         let packs_of =
             |points: &[&Point]| BTreeSet::from_iter(points.iter().flat_map(|it| it.pack_ids()));
         let total = by_series.clone().map(|it| packs_of(it).len()).sum();
@@ -128,7 +143,8 @@ impl Archive {
         Ok(verdict)
     }
 
-    /// Checks the catalogues of a series. Only the last, and its copy, matter to a restore.
+    /// Checks the catalogues of a series. A restore reads only the latest catalogue or its copy, so
+    /// the corruption of an older catalogue is only a warning.
     async fn verify_catalogues(
         &self,
         series: &str,
@@ -136,17 +152,18 @@ impl Archive {
         verdict: &mut Verdict,
     ) -> Result {
         let mut latest = Vec::new();
-        for (place, version) in versions.iter().rev().enumerate() {
+        for (position, version) in versions.iter().rev().enumerate() {
+            let is_latest_or_copy = position < COPIES;
             verdict.objects += 1;
             match self.catalogue(&version.name_in(series)).await {
-                Err(Error::Damaged(fault)) if place < COPIES => {
+                Err(Error::Damaged(fault)) if is_latest_or_copy => {
                     verdict.faults.insert(fault);
                 }
                 Err(Error::Damaged(fault)) => {
                     verdict.warnings.insert(fault);
                 }
                 Err(error) => return Err(error),
-                Ok(Some(catalogue)) if place < COPIES => latest.push((*version, catalogue)),
+                Ok(Some(catalogue)) if is_latest_or_copy => latest.push((*version, catalogue)),
                 Ok(_) => {}
             }
         }
@@ -157,7 +174,8 @@ impl Archive {
             && let Some(((last, catalogue), others)) = latest.split_first()
             && others.iter().all(|(_, other)| other != catalogue)
         {
-            // A leader stores the copies under an odd number and the next one, unless it has to retry.
+            // Work out the name of the missing copy. Unless it has to retry, a leader stores a
+            // catalogue under the sequence numbers 1 and 2, the next under 3 and 4, and so on.
             let sequence =
                 if last.sequence % 2 == 1 { last.sequence + 1 } else { last.sequence - 1 };
             let copy = missing(&Version { sequence, ..*last }.name_in(series));
@@ -172,18 +190,27 @@ impl Archive {
         let name = id.name_in(series);
         let copy_name = id.copy_name_in(series);
 
-        // Read every chunk and blob. The read verifies the hashes of chunks, but not those of
-        // blobs.
+        // Read every chunk, and every blob of deduplicated data. `bad` starts with all IDs, and
+        // keeps those that are not intact. The read verifies the hashes of chunks, but not the
+        // hashes of blobs, so those are verified here.
         let mut bad = Vec::from_iter(chunks.places.iter().map(|(id, _)| *id));
         let bytes = bad.iter().filter_map(|id| chunks.stored_length(id)).sum::<usize>() as u64;
         let found = chunks.read_stored(&bad).await?;
-        bad.retain(|id| found.get(id).is_none_or(|it| is_blob(id) && self.key.blob_id(it) != *id));
+        bad.retain(|id| match found.get(id) {
+            Some(content) => is_blob(id) && self.key.blob_id(content) != *id,
+            None => true,
+        });
 
         // Prefer the error that the read has recorded to the generic message.
-        let mut known =
+        let mut recorded_faults =
             chunks.packs.iter().filter_map(|it| it.fault.get()).chain(&chunks.unknown_packs);
-        let fault = known.next().cloned().or(bad.first().map(|_| altered(&name).to_string()));
-        let faults = Vec::from_iter(fault.map(|it| (name, it)));
+        let mut faults = Vec::new();
+        if let Some(fault) = recorded_faults.next() {
+            faults.push((name, fault.clone()));
+        } else if !bad.is_empty() {
+            let fault = altered(&name).to_string();
+            faults.push((name, fault));
+        }
         let mut report = PackReport { bytes, has_copy: true, faults, bad };
 
         match self.metadata_copy(&copy_name).await {
@@ -194,7 +221,7 @@ impl Archive {
     }
 
     /// Determines which of these points and files are lost through the faults in their packs. The
-    /// points must be of one series.
+    /// points must belong to one series.
     async fn assess(
         &self,
         points: &[&Point],
@@ -207,17 +234,18 @@ impl Archive {
         let suspects = BTreeSet::from_iter(reports.values().flat_map(|it| it.bad.iter().copied()));
         let Lost { all: lost, once_stored } = chunks.lost_below(points, &suspects).await?;
 
-        // Distinguish incomplete points from damaged ones. A point of the file store may have been
-        // written without some contents. That does not explain a loss if the index of one of its
-        // packs is lost, or if the catalogue says that the point is complete.
-        let known = BTreeSet::from_iter(chunks.packs.iter().map(|it| it.id));
+        // A point with a lost chunk is only incomplete if the leader left that chunk out, which it
+        // does for the file store alone. The point is damaged instead if the catalogue says that it
+        // is complete, if a pack lists the lost chunk, or if the index of one of its packs is lost
+        // and so might have listed the chunk.
+        let packs_with_index = BTreeSet::from_iter(chunks.packs.iter().map(|it| it.id));
         let is_only_incomplete = |point: &Point| {
             let is_latest = catalogue.points.last() == Some(&point.record);
             let is_recorded_as_complete = is_latest && catalogue.checksum.is_some();
             point.machine().is_none()
                 && !is_recorded_as_complete
                 && !once_stored.contains(&ChunkId(point.record.root))
-                && point.pack_ids().iter().all(|id| known.contains(id))
+                && point.pack_ids().iter().all(|id| packs_with_index.contains(id))
         };
         let mut damaged = Vec::new();
         for point in points.iter().filter(|it| lost.contains(&ChunkId(it.record.root))) {
@@ -227,6 +255,8 @@ impl Archive {
                 damaged.push(point.summary.id.clone());
             }
         }
+
+        // If no pack has a fault that explains the damage, report each damaged point as a fault.
         if reports.values().all(|it| it.faults.is_empty()) {
             let unexplained = |id| {
                 format!(
@@ -236,29 +266,19 @@ impl Archive {
             verdict.faults.extend(damaged.iter().map(unexplained));
         }
 
-        // A missing metadata copy is only a warning.
-        let uncopied = Vec::from_iter(reports.iter().filter(|(_, it)| !it.has_copy));
-        if let Some((first, _)) = uncopied.first() {
-            verdict.warnings.insert(format!(
-                "{} of {} packs have no metadata copy (the leader of their cluster writes missing \
-                 copies): {}",
-                uncopied.len(),
-                reports.len(),
-                missing(&first.copy_name_in(series))
-            ));
-        }
+        verdict.warn_of_missing_copies(series, &reports);
 
         // A corrupted object is a fault if the last point uses its pack, or if some point is
-        // corrupted. Otherwise it is a warning.
+        // damaged. Otherwise it is a warning.
         for (id, report) in reports {
             verdict.objects += 1 + u64::from(report.has_copy);
             verdict.bytes += report.bytes;
-            let is_current = catalogue.packs[&id].includes(catalogue.next_number() - 1);
+            let is_used_by_last_point = catalogue.packs[&id].includes(catalogue.next_number() - 1);
             for (name, fault) in report.faults {
-                if is_current {
+                if is_used_by_last_point {
                     verdict.objects_to_resend.push(name);
                 }
-                if is_current || !damaged.is_empty() {
+                if is_used_by_last_point || !damaged.is_empty() {
                     verdict.faults.insert(fault);
                 } else {
                     verdict.warnings.insert(format!("{fault}, but its data was uploaded again"));
@@ -273,43 +293,71 @@ impl Archive {
 }
 
 impl Verdict {
+    /// Adds one warning if any of the packs in `reports` has no metadata copy.
+    fn warn_of_missing_copies(&mut self, series: &str, reports: &BTreeMap<PackId, PackReport>) {
+        let uncopied = Vec::from_iter(reports.iter().filter(|(_, report)| !report.has_copy));
+        if let Some((first, _)) = uncopied.first() {
+            self.warnings.insert(format!(
+                "{} of {} packs have no metadata copy (the leader of their cluster writes missing \
+                 copies): {}",
+                uncopied.len(),
+                reports.len(),
+                missing(&first.copy_name_in(series))
+            ));
+        }
+    }
+
     /// Rebuilds the state of the `last` point of a series, and records the files that cannot be
     /// restored. `lost` holds the chunks of which no copy is intact.
     async fn check_last_point(&mut self, last: &Point, lost: &BTreeSet<ChunkId>) -> Result {
         self.corrupted_on_server.clear();
-        if last.machine().is_some() {
-            self.note(last.write_backup(&mut |_| Ok(())).await)?;
-        } else if let Some(files) = self.note(last.files("", &|_| {}).await)? {
-            let corrupted = files.corrupted_on_server().await?;
-            self.faults.extend(files.loss);
-            let needs_lost = files
-                .files
-                .iter()
-                .filter(|file| file.extents.iter().any(|(id, _)| lost.contains(&ChunkId(id.0))));
-            let names = needs_lost.map(|it| it.details.info.name.to_string());
-            let names = names.filter(|name| !corrupted.contains_key(name));
-            self.damaged_files.extend(BTreeSet::from_iter(names.chain(files.lost.into_keys())));
 
-            // A corrupted small file leaves no lost chunk below the root, so only the list of files
-            // shows that the point is incomplete.
-            let id = &last.summary.id;
-            let mut named = self.incomplete_points.iter().chain(&self.damaged_points);
-            if !corrupted.is_empty() && !named.any(|it| it == id) {
-                self.incomplete_points.push(id.clone());
-            }
-            self.corrupted_on_server.extend(corrupted.into_keys());
+        // A custom state machine has no files, so only read its state and discard the bytes.
+        if last.machine().is_some() {
+            self.record_if_corrupted(last.write_backup(&mut |_| Ok(())).await)?;
+            return Ok(());
         }
+
+        let opened = last.files("", &|_| {}).await;
+        let Some(files) = self.record_if_corrupted(opened)? else { return Ok(()) };
+        let corrupted = files.corrupted_on_server().await?;
+        if let Some(loss) = files.loss {
+            self.faults.insert(loss);
+        }
+
+        // A file is damaged if its block is lost, or if its content needs a lost chunk. Files that
+        // were corrupted on the server are reported separately.
+        let with_lost_content = files
+            .files
+            .iter()
+            .filter(|file| file.extents.iter().any(|(id, _)| lost.contains(&ChunkId(id.0))));
+        let names = with_lost_content.map(|file| file.details.info.name.to_string());
+        let names = names.filter(|name| !corrupted.contains_key(name));
+        self.damaged_files.extend(BTreeSet::from_iter(names.chain(files.lost.into_keys())));
+
+        // A small file is stored inside its block, so its corruption on the server leaves no lost
+        // chunk below the root. Only the list of files then shows that the point is incomplete.
+        let id = &last.summary.id;
+        let is_reported = self.incomplete_points.contains(id) || self.damaged_points.contains(id);
+        if !corrupted.is_empty() && !is_reported {
+            self.incomplete_points.push(id.clone());
+        }
+        self.corrupted_on_server.extend(corrupted.into_keys());
         Ok(())
     }
 }
 
 impl Chunks {
-    /// Returns the lost chunks of some points. To find them, it fetches only the `suspects`, the
-    /// chunks that are spliced from those, and the chunks that no pack lists.
+    /// Returns the lost chunks of some points. `suspects` are the chunks and blobs that some pack
+    /// failed to return intact; another pack may still have them.
+    ///
+    /// Only the chunks that may be lost are fetched: the suspects, the chunks that are joined from
+    /// suspect blobs, and the chunks that no pack lists.
     async fn lost_below(&self, points: &[&Point], suspects: &BTreeSet<ChunkId>) -> Result<Lost> {
         let roots = Vec::from_iter(points.iter().map(|it| ChunkId(it.record.root)));
         let lists = self.lists(roots.clone()).await?;
-        let is_doubtful = |id: &ChunkId| {
+
+        let may_be_lost = |id: &ChunkId| {
             if is_list(id) {
                 !lists.contains_key(id)
             } else {
@@ -317,9 +365,10 @@ impl Chunks {
             }
         };
         let needed = roots.into_iter().chain(lists.values().flat_map(|it| listed(it)));
-        let doubtful = Vec::from_iter(BTreeSet::from_iter(needed.filter(is_doubtful)));
+        let candidates = Vec::from_iter(BTreeSet::from_iter(needed.filter(may_be_lost)));
+
         let mut lost = BTreeSet::new();
-        for batch in batches(&doubtful, |id| self.length(id).unwrap_or(0)) {
+        for batch in batches(&candidates, |id| self.length(id).unwrap_or(0)) {
             let found = self.fetch(batch.to_vec()).await?.found;
             lost.extend(batch.iter().filter(|id| !found.contains_key(id)));
         }

@@ -25,14 +25,14 @@ use crate::Result;
 use crate::format::Archive;
 use crate::write::Progress;
 
-/// How many chunks are fetched at a time, each of at most 1 MiB.
+/// How many chunks are fetched at a time. Each chunk has at most 1 MiB.
 const FETCHED_AT_ONCE: usize = 4;
 /// The first pause after a failure of the object store. It doubles up to `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 impl Archive {
-    /// Responds to a server's requests for lost chunks. Runs until it is dropped.
+    /// Responds to a server's requests for lost chunks. The future runs until it is dropped.
     pub async fn repair(
         &self,
         server: &ReplicaHandle,
@@ -46,8 +46,11 @@ impl Archive {
             let mut wanted = BTreeSet::from([first]);
             let mut pause = FIRST_PAUSE;
             loop {
-                wanted.extend(std::iter::from_fn(|| requests.try_recv().ok()));
+                while let Ok(id) = requests.try_recv() {
+                    wanted.insert(id);
+                }
                 let Err(error) = self.search(server, &mut wanted, &mut tails).await else { break };
+
                 let warning = format!(
                     "cannot look for corrupted data in the archive, and will retry: {error}"
                 );
@@ -58,7 +61,7 @@ impl Archive {
                 pause = (pause * 2).min(MAX_PAUSE);
             }
 
-            // Tell the server which chunks the archive does not have.
+            // Clear any warning, and tell the server which chunks the archive does not have.
             progress.report_repair(None);
             for id in wanted {
                 server.return_chunk(id, None);
@@ -67,7 +70,7 @@ impl Archive {
         pending().await
     }
 
-    /// Gives the server those of the `wanted` chunks that the archive has, and removes them from
+    /// Gives the server each `wanted` chunk that the archive has, and removes that chunk from
     /// `wanted`. Then tries to repair the individual files in the remaining chunks.
     async fn search(
         &self,
@@ -76,6 +79,8 @@ impl Archive {
         tails: &mut TailRepair<'_>,
     ) -> Result {
         let points = self.points().await?;
+
+        // Search the packs of every series, beginning with the newest series.
         for latest in points.series.iter().rev().filter_map(|series| series.last()) {
             if wanted.is_empty() {
                 break;

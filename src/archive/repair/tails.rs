@@ -1,9 +1,9 @@
 //! Repairs the files of a corrupted block from other blocks in the archive.
 //!
-//! A block holds the *tails* of some files: all of a small file, or the appended end of a large one.
-//! An older block has the same tail if the file's content has not changed since, and the checksum
-//! of the content identifies that tail. The repaired tail is proposed as a log entry, because all
-//! servers must agree on whether they have it when they apply an append.
+//! A block holds the *tails* of some files: all of a small file, or the appended end of a large
+//! one. An older block has the same tail if the file's content has not changed since, and the
+//! checksum of the content identifies that tail. The repaired tail is proposed as a log entry,
+//! because all servers must agree on whether they have it when they apply an append.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,11 +19,12 @@ use crate::Result;
 use crate::format::hint::{Hint, Mark};
 use crate::read::{Chunks, Points, batches};
 
-/// The most tails that one search looks for. The server asks again for the others.
+/// The maximum number of tails that one search looks for. If more tails are unreadable, the server
+/// requests their blocks again later.
 const MAX_TAILS: usize = 10_000;
-/// The most contents that are remembered as absent from the archive.
+/// The maximum number of checksums in `TailRepair::absent`.
 const MAX_ABSENT: usize = 100_000;
-/// How long to wait for the local server to apply a repair, and how often to look.
+/// How long to wait for the local server to apply a repair, and how often to check whether it has.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -33,8 +34,8 @@ type Wanted = BTreeMap<u64, Vec<UnreadableTail>>;
 /// Repairs the tails that one server cannot read.
 pub(super) struct TailRepair<'a> {
     server: &'a ReplicaHandle,
-    /// The checksums of the contents that no block had. This avoids reading all blocks again for
-    /// the same content.
+    /// The checksums of the contents that an earlier search did not find in any block of the
+    /// archive. Remembering them avoids reading all blocks again for the same content.
     absent: BTreeSet<u64>,
 }
 
@@ -50,16 +51,19 @@ impl<'a> TailRepair<'a> {
         }
         let mut wanted = self.unreadable_tails(lost).await;
 
-        // First search the few blocks whose hints match the file names.
+        // First search the few blocks that may contain files with these names. The hint of a block
+        // holds a short hash, or mark, of each name in the block.
         let marks = wanted.values().flatten().map(|tail| Mark::of(tail.name.as_str()));
         let marks = BTreeSet::from_iter(marks);
         let may_have_name = |hint: &Hint| marks.iter().any(|mark| hint.may_have(*mark));
         self.search(points, &may_have_name, &mut wanted).await?;
 
         // A file that was renamed or copied may be in any block, so search the other blocks, too.
+        // That is expensive, so skip the contents that an earlier search has failed to find.
         wanted.retain(|checksum, _| !self.absent.contains(checksum));
         self.search(points, &|hint| !may_have_name(hint), &mut wanted).await?;
 
+        // The tails that are still wanted are in no block of the archive.
         if self.absent.len() + wanted.len() > MAX_ABSENT {
             self.absent.clear();
         }
@@ -74,11 +78,12 @@ impl<'a> TailRepair<'a> {
 
         let mut wanted = Wanted::new();
         let mut next_page = Some(String::new());
-        while let Some(from) = next_page.take()
-            && wanted.len() < MAX_TAILS
-            && let Some(page) = self.server.peek(query(from)).await
-            && let Ok(Answer::UnreadableTails { tails, next }) = Answer::decode(&page)
-        {
+        while let Some(from) = next_page {
+            if wanted.len() >= MAX_TAILS {
+                break;
+            }
+            let Some(page) = self.server.peek(query(from)).await else { break };
+            let Ok(Answer::UnreadableTails { tails, next }) = Answer::decode(&page) else { break };
             for tail in tails {
                 wanted.entry(tail.checksum).or_default().push(tail);
             }
@@ -104,6 +109,8 @@ impl<'a> TailRepair<'a> {
         Ok(())
     }
 
+    /// Reads `blocks` in batches. Repairs each wanted tail that they hold, and removes it from
+    /// `wanted`.
     async fn search_blocks(
         &self,
         chunks: &Chunks,
@@ -117,7 +124,7 @@ impl<'a> TailRepair<'a> {
             let found = chunks.fetch(batch.to_vec()).await?.found;
             for (checksum, tail) in found.values().flat_map(|block| tails_of_block(block)) {
                 for file in wanted.remove(&checksum).unwrap_or_default() {
-                    self.log_tail(&file, tail).await;
+                    self.propose_tail(&file, tail).await;
                 }
             }
         }
@@ -126,14 +133,15 @@ impl<'a> TailRepair<'a> {
 
     /// Proposes a tail as a log entry, so that all servers get it. If that fails, the server asks
     /// for the block again later.
-    async fn log_tail(&self, file: &UnreadableTail, tail: &[u8]) {
+    async fn propose_tail(&self, file: &UnreadableTail, tail: &[u8]) {
         let name = &file.name;
         match self.server.client().repair_tail(file.uuid, tail).await {
             Ok(response) => {
                 // Finding: disk_loses_data
                 log::warn!("`{name}` was corrupted on the disk, and was repaired from the archive");
-                // Wait until the repair is applied, because the server fails the reads that wait
-                // for the block as soon as the search ends.
+                // Clients' reads may be waiting for the lost block. The server fails those reads as
+                // soon as the search ends without the block, so wait until it has applied the
+                // repair.
                 _ = timeout(APPLY_TIMEOUT, self.until_applied(response.index)).await;
             }
             // Finding: corrupted_files
@@ -141,6 +149,7 @@ impl<'a> TailRepair<'a> {
         }
     }
 
+    /// Waits until the server has applied the entry at `index`, or has stopped.
     async fn until_applied(&self, index: Index) {
         while self.server.observe().await.is_some_and(|seen| seen.applied < index) {
             sleep(POLL_INTERVAL).await;

@@ -1,5 +1,9 @@
 //! Corrupts each object, and each chunk in a pack, in turn. The corruption must cost only the files
 //! whose bytes it has hit.
+//!
+//! Besides chunks, a pack holds *blobs*: the deduplicated pieces from which a reader joins the
+//! chunks of large files. Each pack also has a *metadata copy*, a second object with the pack's
+//! index, lists and blocks.
 
 use jangada_files::{AccessKey, BucketChange, Test};
 use jangada_raft::ChunkId;
@@ -10,6 +14,7 @@ use crate::format::key::TAG_BYTES;
 use crate::format::pack::PackIndex;
 use crate::format::splice::is_blob;
 
+/// A way to corrupt one object.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Missing,
@@ -35,6 +40,7 @@ impl Fault {
         ]
     }
 
+    /// Corrupts the object `name` in `store`.
     fn apply(self, store: &Store, name: &str) {
         let mut objects = store.bucket.objects();
         let mut bytes = objects[name].to_vec();
@@ -47,8 +53,10 @@ impl Fault {
         objects.insert(name.to_owned(), bytes.into());
     }
 
-    /// Whether it makes these bytes of a pack unusable. The first bytes are part of each chunk's key,
-    /// but the metadata copy has them, too.
+    /// Returns whether the fault makes the chunk at this byte `range` of a pack unusable.
+    ///
+    /// The key of every chunk depends on the salt at the start of the pack. A flipped bit in the
+    /// salt still hits no chunk, because the metadata copy has the salt, too.
     fn hits(self, range: &Range<usize>) -> bool {
         match self {
             Self::Missing | Self::Unreadable => true,
@@ -58,10 +66,14 @@ impl Fault {
     }
 }
 
-/// Returns a cluster with two points, which have every kind of block, and the files of each point.
+/// Returns a cluster with two restore points, and the expected files of each point. The snapshots
+/// contain every kind of block.
 async fn cluster_with_history() -> (Cluster, [Contents; 2]) {
     let mut cluster = Cluster::start("all for 1d").await;
     let client = cluster.client.clone();
+
+    // Create state other than files: a bucket's settings, an access key, a lock, an unfinished
+    // upload and an idempotency key.
     let mut change = BucketChange::default();
     change.quota = Some(1 << 30);
     client.create_bucket("media").await.unwrap();
@@ -74,11 +86,13 @@ async fn cluster_with_history() -> (Cluster, [Contents; 2]) {
         client.with_key(jangada_files::IdempotencyKey { client: 1, serial: 1, fingerprint: 1 });
     keyed.when("keyed", Test::Absent).put_bytes("keyed", "", Attributes::default()).await.unwrap();
     cluster.files.insert("keyed".to_owned(), Bytes::new());
+
     for (number, size) in [0, 10, 3000, 20_000, 70_000].into_iter().enumerate() {
         cluster.put(&format!("media/old-{number}"), size).await;
     }
     cluster.point().await;
     let first = cluster.files.clone();
+
     for (number, size) in [20, 17_000].into_iter().enumerate() {
         cluster.put(&format!("new-{number}"), size).await;
     }
@@ -87,16 +101,20 @@ async fn cluster_with_history() -> (Cluster, [Contents; 2]) {
     (cluster, [first, second])
 }
 
-/// Returns the chunks of a pack, each with its bytes in that pack.
+/// Returns the chunks of a pack, each with the byte range that it occupies in the pack.
 fn ranges_in(index: &PackIndex) -> Vec<(ChunkId, Range<usize>)> {
-    let place = |start: &mut usize, &(id, length): &(ChunkId, u32)| {
-        let end = *start + length as usize + TAG_BYTES;
-        Some((id, std::mem::replace(start, end)..end))
-    };
-    index.chunks.iter().scan(index.start, place).collect()
+    let mut ranges = Vec::new();
+    let mut start = index.start;
+    for &(id, length) in &index.chunks {
+        let end = start + length as usize + TAG_BYTES;
+        ranges.push((id, start..end));
+        start = end;
+    }
+    ranges
 }
 
-/// Returns the chunks and blobs that hold the content of each file of the points.
+/// Returns, for each point, a map from each file's name to the chunks and blobs that hold its
+/// content.
 async fn needs_of_files(
     points: &[Point],
     indexes: &BTreeMap<String, PackIndex>,
@@ -110,8 +128,8 @@ async fn needs_of_files(
             ids.extend(splices.iter().flat_map(|(_, splice)| splice).map(|slice| slice.blob));
             (file.details.info.name.to_string(), ids)
         };
-        needs
-            .push(point.files("", &|_| {}).await.unwrap().files.into_iter().map(of_file).collect());
+        let files = point.files("", &|_| {}).await.unwrap().files;
+        needs.push(files.into_iter().map(of_file).collect());
     }
     needs
 }
@@ -121,6 +139,8 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
     in_virtual_time(async {
         let (cluster, states) = cluster_with_history().await;
         cluster.archiver.abort();
+
+        // Record the intact archive, and where each file's content lies in it.
         let intact = cluster.objects();
         let points = cluster.points().await;
         let mut indexes = BTreeMap::new();
@@ -135,11 +155,13 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
 
         for (name, object) in &intact {
             let ranges = indexes.get(name).map(ranges_in).unwrap_or_default();
-            // All blobs are alike, so one of each pack is enough.
-            let blob = ranges.iter().find(|(id, _)| is_blob(id));
-            let aimed = ranges.iter().filter(|(id, _)| !is_blob(id)).chain(blob);
-            let aimed = aimed.map(|(_, range)| Fault::Flipped(range.start));
-            for fault in Fault::of_any(object).into_iter().chain(aimed) {
+            // In a pack, also flip a bit in every chunk. All blobs are alike, so one blob is
+            // enough.
+            let first_blob = ranges.iter().find(|(id, _)| is_blob(id));
+            let targets = ranges.iter().filter(|(id, _)| !is_blob(id)).chain(first_blob);
+            let chunk_faults = targets.map(|(_, range)| Fault::Flipped(range.start));
+            for fault in Fault::of_any(object).into_iter().chain(chunk_faults) {
+                // Reset the archive, and apply this one fault.
                 let case = format!("{name}, {fault:?}");
                 *cluster.store.bucket.objects() = intact.clone();
                 lock(&cluster.store.unreadable).clear();
@@ -147,6 +169,7 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
                 let hit = ranges.iter().filter(|(_, range)| fault.hits(range));
                 let hit = BTreeSet::from_iter(hit.map(|(id, _)| *id));
 
+                // Both points must keep their settings, and every file that the fault did not hit.
                 let found = cluster.points().await;
                 let mut last_lost = BTreeSet::new();
                 assert_eq!(found.len(), 2, "{case}");
@@ -167,12 +190,15 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
                     last_lost = lost;
                 }
 
+                // Verification must name the lost files of the last point, and the corrupted
+                // object.
                 let verdict = cluster.verify().await;
                 assert_eq!(BTreeSet::from_iter(verdict.damaged_files), last_lost, "{case}");
-                // Nothing refers to an outdated catalogue, so nothing can miss it.
+                // No object refers to an outdated catalogue, so verification may not notice its
+                // loss.
                 let is_outdated = name.starts_with("catalogues/") && !last_two.contains(&name);
-                let mut said = verdict.faults.iter().chain(&verdict.warnings);
-                assert!(is_outdated || said.any(|it| it.contains(name)), "{case}");
+                let mut messages = verdict.faults.iter().chain(&verdict.warnings);
+                assert!(is_outdated || messages.any(|it| it.contains(name)), "{case}");
             }
         }
     });
@@ -217,7 +243,7 @@ fn a_writer_finds_a_missing_or_truncated_pack_by_itself() {
     }
 }
 
-/// Release 0.1.1 wrote no metadata copies.
+/// Simulates an archive from release 0.1.1, which wrote no metadata copies.
 #[test]
 fn a_writer_adds_missing_metadata_copies_and_until_then_files_outlive_the_settings() {
     in_virtual_time(async {
@@ -227,6 +253,8 @@ fn a_writer_adds_missing_metadata_copies_and_until_then_files_outlive_the_settin
         let without_copies = cluster.objects();
         let point = cluster.points().await.remove(1);
 
+        // Corrupt each block in turn. An outcome records whether all files survived, and whether
+        // all settings did. Each of the two must be able to survive the loss of the other.
         let mut outcomes = BTreeSet::new();
         for name in point.packs() {
             let ranges = ranges_in(&cluster.archive.pack_index(&name).await.unwrap());
@@ -244,6 +272,7 @@ fn a_writer_adds_missing_metadata_copies_and_until_then_files_outlive_the_settin
         }
         assert!(outcomes.is_superset(&[(true, false), (false, true)].into()), "{outcomes:?}");
 
+        // The leader writes the missing copies, with the same bytes as before.
         cluster.point().await;
         sleep(INTERVAL * 3).await;
         let copies = |mut all: Contents| {

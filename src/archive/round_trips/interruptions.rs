@@ -1,5 +1,8 @@
-//! Cuts off or corrupts the spools of a restore at many places. The next attempt must keep what is
-//! intact, and come to the same result. `tests/archive/run.py` interrupts real restores.
+//! Tests that an interrupted restore resumes correctly.
+//!
+//! A restore saves its progress in *spools*, temporary files that survive an interruption. These
+//! tests truncate or corrupt a spool at many offsets. The next attempt must keep what is intact,
+//! and come to the same result. `tests/archive/run.py` interrupts real restores.
 
 use std::cell::Cell;
 use std::fs;
@@ -7,7 +10,8 @@ use std::fs;
 use super::*;
 use crate::read::hashes::Hashes;
 
-/// Returns a spool that ends at an offset, and one that has a flipped bit there.
+/// Returns two corrupted copies of a spool: the first ends at `offset`, and the second has a
+/// flipped bit there.
 fn spoiled(intact: &[u8], offset: usize) -> [Vec<u8>; 2] {
     let mut flipped = intact.to_vec();
     flipped[offset] ^= 1;
@@ -16,6 +20,8 @@ fn spoiled(intact: &[u8], offset: usize) -> [Vec<u8>; 2] {
 
 #[test]
 fn a_hash_is_continued_after_the_last_recorded_segment() {
+    // The spool gets one record of `RECORD` bytes for each `SEGMENT` bytes of a file that are
+    // hashed.
     const SEGMENT: u64 = 4096;
     const RECORD: usize = 48;
     in_virtual_time(async {
@@ -29,7 +35,8 @@ fn a_hash_is_continued_after_the_last_recorded_segment() {
         for (number, file) in (0..).zip(&files.files) {
             let info = &file.details.info;
             let spool = directory.path().join(info.name.as_str());
-            // Returns the bytes that were skipped.
+            // Hashes the file, and returns how many bytes the spool allowed it to skip. That number
+            // is the first one that `progress` receives.
             let attempt = async || {
                 let steps = Mutex::new(Vec::new());
                 let progress = |bytes| lock(&steps).push(bytes);
@@ -41,6 +48,9 @@ fn a_hash_is_continued_after_the_last_recorded_segment() {
 
             assert_eq!(attempt().await, 0);
             let intact = fs::read(&spool).unwrap();
+
+            // The first attempt resumes at the corrupted record and completes the spool, so the
+            // second attempt skips the whole file.
             for offset in (0..intact.len()).step_by(29) {
                 for bytes in spoiled(&intact, offset) {
                     fs::write(&spool, bytes).unwrap();
@@ -55,7 +65,8 @@ fn a_hash_is_continued_after_the_last_recorded_segment() {
 #[test]
 fn the_download_of_a_backup_is_continued_after_the_last_intact_frame() {
     in_virtual_time(async {
-        // Any point is a sequence of chunks.
+        // `download_backup` is meant for custom state machines, but it treats a point as a mere
+        // sequence of chunks. So a point of the file store works, too.
         let mut cluster = Cluster::start("all for 1d").await;
         for number in 0..4 {
             cluster.put(&number.to_string(), 20_000).await;
@@ -68,6 +79,8 @@ fn the_download_of_a_backup_is_continued_after_the_last_intact_frame() {
         };
         point.write_backup(&mut append).await.unwrap();
 
+        // A concurrent download cannot use the locked spool. It gets a temporary file instead,
+        // which is deleted on drop, whereas the spool stays.
         let directory = tempfile::tempdir().unwrap();
         let first = point.download_backup(directory.path(), &|_| {}).await.unwrap();
         let spool = first.path().to_owned();
@@ -76,13 +89,16 @@ fn the_download_of_a_backup_is_continued_after_the_last_intact_frame() {
         drop((first, concurrent));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
 
+        // Corrupt the start of the file at many offsets, and the rest at fewer.
         for offset in (0..80).step_by(7).chain((80..intact.len()).step_by(3001)) {
             for bytes in spoiled(&intact, offset) {
                 fs::write(&spool, bytes).unwrap();
+                // The first call of `progress` reports how many bytes of the spool were kept.
                 let kept = Cell::new(None);
                 let progress = |bytes| kept.set(kept.get().or(Some(bytes as usize)));
                 point.download_backup(directory.path(), &progress).await.unwrap();
                 assert!(fs::read(&spool).unwrap() == intact, "{offset}");
+                // At most one frame, of less than 21,000 bytes, is discarded before the corruption.
                 assert!(kept.get().unwrap() + 21_000 > offset, "{kept:?} of {offset}");
             }
         }

@@ -1,4 +1,5 @@
 //! These tests run a file server with its archiver in virtual time, and read what it has written.
+//! This file holds the fixture that they share: a cluster of one server, with a bucket in memory.
 
 mod corruption;
 mod interruptions;
@@ -35,6 +36,7 @@ use crate::read::{Files, Point};
 use crate::store::{Bucket, Listing, MemoryBucket, Pending};
 use crate::write::{Archiver, Plan, Progress};
 
+/// The interval at which the archiver takes restore points.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The contents of files, by name.
@@ -72,7 +74,7 @@ impl Bucket for Store {
 /// One server, whose archiver writes packs of 32 KiB.
 struct Cluster {
     client: Client,
-    /// What its files should be.
+    /// The files that the server is expected to have.
     files: Contents,
     store: Arc<Store>,
     archive: Archive,
@@ -92,7 +94,7 @@ impl Cluster {
     ) -> Self {
         let identity = Identity { cluster: Uuid::max(), server: ServerId(1) };
         let founding = PersistentState::founding(Configuration::new([identity.server]));
-        // The snapshots on this kind of disk have lists of chunks, however small they are.
+        // On a simulated disk, even a small snapshot has lists of chunks, so the tests cover lists.
         let rng = ChaCha8Rng::seed_from_u64(1);
         let disk = ServerDisk::new(DiskKind::Simulated, identity, founding, rng);
         let mut options = ReplicaOptions::new(identity, 1, disk.storage().unwrap());
@@ -100,11 +102,13 @@ impl Cluster {
             std::rc::Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST)));
         let server =
             Replica::start_with_clock(options, Arc::new(Duration::default)).unwrap().handle();
+
         let store = Arc::new(Store::default());
         let progress = Progress::default();
         let archive =
             Archive::new(front(store.clone(), server.client()), "k".repeat(32).parse().unwrap());
         archive.check(Uuid::max()).await.unwrap();
+
         let retention = retention.parse().unwrap();
         let uuids = Mutex::new(ChaCha8Rng::seed_from_u64(2));
         let archiver = Archiver {
@@ -132,7 +136,8 @@ impl Cluster {
         self.files.insert(name.to_owned(), content.into());
     }
 
-    /// Has the archiver make a round, as `archive now` does.
+    /// Asks the archiver to bring the archive up to date, as `archive now` does, and returns its
+    /// status afterwards. While it is still working, it responds with a ticket for asking again.
     async fn round(&self) -> ArchiveStatus {
         let mut ticket = None;
         loop {
@@ -166,15 +171,19 @@ impl Cluster {
     }
 }
 
-/// Returns the contents that can be read, and the names of all other files.
+/// Returns the contents of the files that can be read, and the names of the files that cannot.
 async fn contents_of(files: &Files) -> (Contents, BTreeSet<String>) {
     let mut read = Contents::new();
     let mut lost = BTreeSet::from_iter(files.lost.keys().cloned());
     for file in &files.files {
         let name = file.details.info.name.to_string();
         match files.chunks.stream(&file.extents).try_concat().await {
-            Ok(pieces) => drop(read.insert(name, pieces.concat().into())),
-            Err(Error::Damaged(_)) => drop(lost.insert(name)),
+            Ok(pieces) => {
+                read.insert(name, pieces.concat().into());
+            }
+            Err(Error::Damaged(_)) => {
+                lost.insert(name);
+            }
             Err(error) => panic!("{name}: {error}"),
         }
     }

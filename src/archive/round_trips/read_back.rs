@@ -1,4 +1,9 @@
-//! A leader must notice by itself that its archive cannot be restored, or lies in its own store.
+//! Tests that a leader notices two problems by itself:
+//!
+//! - Its archive cannot be restored. The leader finds that out by reading back small parts of the
+//!   packs, in the same *rounds* in which it updates the archive.
+//! - The archive's URL leads into the cluster's own file store, so the archive would be lost
+//!   together with the cluster.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -9,11 +14,12 @@ use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A bucket that counts the bytes that it returns, and tells a task of each put.
+/// A bucket that counts the bytes that it returns, and notifies a task before each put.
 struct Watched {
     store: Arc<Store>,
     read_bytes: Arc<AtomicUsize>,
-    /// Takes the name of each object, and what to drop when its put may end.
+    /// Carries the name of each object that is put, together with a sender. The put waits until the
+    /// receiving task has dropped that sender.
     puts: mpsc::UnboundedSender<(String, oneshot::Sender<()>)>,
 }
 
@@ -44,15 +50,19 @@ impl Bucket for Watched {
     }
 }
 
-/// Starts a cluster that gets a file in `box/archive/` for each object that `arrives`. Also returns
-/// the number of bytes that are read from its archive.
-async fn watched_cluster(arrives: impl Fn(&str) -> bool + 'static) -> (Cluster, Arc<AtomicUsize>) {
+/// Starts a cluster, and returns it with a counter of the bytes that are read from its archive.
+///
+/// To simulate an archive inside the cluster, each object for whose name `appears_in_cluster`
+/// returns true is also created as a file in the cluster's folder `box/archive/`.
+async fn watched_cluster(
+    appears_in_cluster: impl Fn(&str) -> bool + 'static,
+) -> (Cluster, Arc<AtomicUsize>) {
     let read_bytes = Arc::<AtomicUsize>::default();
     let front = |store, client: Client| -> Arc<dyn Bucket> {
         let (puts, mut received) = mpsc::unbounded_channel::<(String, _)>();
         spawn_local(async move {
             while let Some((name, _done)) = received.recv().await {
-                if arrives(&name) {
+                if appears_in_cluster(&name) {
                     let name = format!("box/archive/{name}");
                     client.put_bytes(&name, "", Attributes::default()).await.unwrap();
                 }
@@ -87,7 +97,8 @@ fn an_archive_in_the_own_store_gets_no_point_until_it_is_moved() {
             cluster.put("first", 100).await;
             cluster.round().await;
 
-            // A name server or a proxy may change while the cluster runs.
+            // The URL may begin to lead into the cluster while it runs, for example after a change
+            // to a name server or a proxy.
             is_own.store(true, Relaxed);
             cluster.put("second", 100).await;
             let error = cluster.round().await.error.unwrap();
@@ -116,18 +127,20 @@ fn a_copy_of_the_catalogues_in_the_own_store_is_no_reason_to_refuse() {
 
 #[test]
 fn a_leader_reads_little_but_finds_and_replaces_any_corrupted_pack() {
-    for place in 0..6 {
+    for pack_position in 0..6 {
         in_virtual_time(async move {
             let (mut cluster, read_bytes) = watched_cluster(|_| false).await;
             for number in 0..6 {
                 cluster.put(&number.to_string(), 33_000).await;
             }
-            let pack = cluster.point().await.packs().remove(place);
+            let pack = cluster.point().await.packs().remove(pack_position);
 
+            // One round reads back only a part of the 198,000 bytes.
             read_bytes.store(0, Relaxed);
             cluster.round().await;
             assert!((8 << 10..100_000).contains(&read_bytes.load(Relaxed)), "{read_bytes:?}");
 
+            // The rounds take turns through the packs, so one of them finds the corrupted pack.
             corrupt_chunks(&cluster, &pack).await;
             for _ in 0..6 {
                 if !cluster.point().await.packs().contains(&pack) {

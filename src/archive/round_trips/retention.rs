@@ -4,7 +4,7 @@ use jangada_files::Command;
 
 use super::*;
 
-/// Returns the size of all packs.
+/// Returns the total size of all packs.
 fn pack_bytes(cluster: &Cluster) -> usize {
     let packs = cluster.objects().into_iter().filter(|(name, _)| name.starts_with("packs/"));
     packs.map(|(_, bytes)| bytes.len()).sum()
@@ -23,8 +23,11 @@ fn a_deleted_file_leaves_an_idle_archive_although_it_is_a_small_part_of_its_pack
         cluster.point().await;
         let before = pack_bytes(&cluster);
 
+        // Within the 60 s of retention, the deleted file can still be restored.
         sleep(Duration::from_secs(50)).await;
         assert!(restore(&first).await == with_secret);
+
+        // After that time, its bytes are gone from the packs.
         sleep(Duration::from_secs(50)).await;
         assert!(pack_bytes(&cluster) < before - 8_000, "{} of {before}", pack_bytes(&cluster));
         let points = cluster.points().await;
@@ -44,6 +47,8 @@ fn a_leader_warns_of_an_abandoned_series_once_retention_has_passed() {
         let mut cluster = Cluster::start("all for 60s").await;
         cluster.put("file", 10).await;
         cluster.point().await;
+
+        // Fake a second series of the same cluster, which no leader writes to any more.
         let abandoned = cluster.archive.series_name("01234567", "");
         let catalogue = crate::format::Version { term: 1, sequence: 2 }.name_in(&abandoned);
         cluster.store.bucket.objects().insert(catalogue, Bytes::new());

@@ -1,6 +1,9 @@
-//! Runs the real S3 client against every combination of a store's misbehaviour and the requests that
-//! it affects. Two things must hold: an archive that is reported as healthy can be restored, and an
-//! error of the store is reported under its own name.
+//! Runs the real S3 client against every combination of a store's misbehaviour and the requests
+//! that it affects. Two rules must hold:
+//!
+//! 1. An archive that is reported as healthy can be restored.
+//! 2. A message about an error of the store names that error, such as `AccessDenied`. It does not
+//!    claim that an object is missing or corrupted.
 
 use std::future::ready;
 
@@ -11,12 +14,14 @@ use percent_encoding::percent_decode_str;
 use super::*;
 use crate::store::{RetryTimeouts, Retrying, simulated_s3};
 
-/// The name of the bucket contains "range", so no decision may rest on that word in a message.
+/// The bucket's name, "orange", contains "range" on purpose. Code that detects a range error by
+/// searching a message for that word would fail these tests.
 const URL: &str = "s3://orange/archive?endpoint=http://store.invalid";
 
-/// What a store does with a range that ends after its object.
+/// How a store responds to a request for a range that extends past the end of the object.
 #[derive(Clone, Copy, Debug, Default)]
 enum LongRange {
+    /// It shortens the range to the object's size, as Amazon does.
     #[default]
     Shortens,
     SendsWholeObject,
@@ -24,23 +29,27 @@ enum LongRange {
     IgnoresAllRanges,
     /// It sends the right bytes, but with the status 200.
     SaysOk,
+    /// It responds with this HTTP status and S3 error code.
     Refuses(u16, &'static str),
-    /// It sends what there is, and repeats the range of the request.
+    /// It sends the bytes that exist, but its `Content-Range` repeats the range of the request.
     RepeatsRange,
     PadsWithZeros,
+    /// It closes the connection.
     BreaksOff,
 }
 
 /// How a store fails.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
+    /// The store responds with this HTTP status and S3 error code.
     Error(u16, &'static str),
-    /// A proxy sends this status, without a code.
+    /// A proxy sends this HTTP status, without an S3 error code.
     Status(u16),
+    /// A proxy sends its login page, with the status 200.
     WebPage,
-    /// It responds with success, and does nothing.
+    /// The store responds with success, and does nothing.
     Ignores,
-    /// It returns bytes with a flipped bit.
+    /// The store flips a bit in each byte that it returns.
     Alters,
 }
 
@@ -49,9 +58,10 @@ enum Fault {
 enum Target {
     All,
     Listings,
-    /// The puts of the objects whose names begin so.
+    /// The puts of the objects whose names have this prefix.
     Puts(&'static str),
-    /// The reads of such objects, if they exist. A store decrypts only those.
+    /// The reads of existing objects whose names have this prefix. This models an error such as a
+    /// failed server-side decryption, which a read of a missing object does not trigger.
     Reads(&'static str),
 }
 
@@ -110,15 +120,17 @@ impl S3Store {
         Ok(response)
     }
 
+    /// Returns whether `request` belongs to `target`. `name` is the requested object, or `None` for
+    /// a listing.
     fn is_hit(&self, target: Target, request: &Request<Bytes>, name: Option<&str>) -> bool {
         match (target, name) {
             (Target::All, _) | (Target::Listings, None) => true,
-            (Target::Puts(start), Some(name)) => {
-                request.method() == Method::PUT && name.starts_with(start)
+            (Target::Puts(prefix), Some(name)) => {
+                request.method() == Method::PUT && name.starts_with(prefix)
             }
-            (Target::Reads(start), Some(name)) => {
+            (Target::Reads(prefix), Some(name)) => {
                 request.method().is_safe()
-                    && name.starts_with(start)
+                    && name.starts_with(prefix)
                     && self.store.bucket.objects().contains_key(name)
             }
             _ => false,
@@ -144,7 +156,12 @@ impl S3Store {
         listing(&rows)
     }
 
-    fn serve_object(&self, request: &Request<Bytes>, name: &str, long: LongRange) -> Exchanged {
+    fn serve_object(
+        &self,
+        request: &Request<Bytes>,
+        name: &str,
+        long_range: LongRange,
+    ) -> Exchanged {
         let mut objects = self.store.bucket.objects();
         if request.method() == Method::PUT {
             objects.insert(name.to_owned(), request.body().clone());
@@ -158,11 +175,12 @@ impl S3Store {
         let Some(object) = objects.get(name).cloned() else { return Ok(error(404, "NoSuchKey")) };
         let Some(range) = request.headers().get("range") else { return Ok(response(200, object)) };
         let (first, last) = range.to_str().unwrap()["bytes=".len()..].split_once('-').unwrap();
-        long.respond(&object, first.parse().unwrap(), last.parse().unwrap())
+        long_range.respond(&object, first.parse().unwrap(), last.parse().unwrap())
     }
 }
 
 impl LongRange {
+    /// Responds to a request for the bytes from `first` up to and including `last`.
     fn respond(self, object: &Bytes, first: usize, last: usize) -> Exchanged {
         let size = object.len();
         let existing = object.slice(first.min(size)..size.min(last + 1));
@@ -195,7 +213,8 @@ impl LongRange {
 }
 
 impl Fault {
-    /// Returns the words that the operator must get to see, if the store says anything.
+    /// Returns the text that every message about this fault must contain, or `None` if the fault is
+    /// silent.
     fn name(self) -> Option<String> {
         match self {
             Self::Error(_, code) => Some(code.to_owned()),
@@ -233,7 +252,8 @@ impl Trial {
         )
     }
 
-    /// Restores the last point with a new client, or says why that has failed.
+    /// Restores the last point with a new client. Returns an error message if anything is lost or
+    /// fails.
     async fn restore(&self) -> Result<Contents, String> {
         let points = self.reader().points().await.map_err(|it| it.to_string())?;
         if let Some((_, fault)) = points.faults.first() {
@@ -255,23 +275,25 @@ impl Trial {
         Ok(contents)
     }
 
-    /// Returns all that a verification has to say.
+    /// Verifies all points with a new client.
     async fn verify(&self) -> Result<Verdict, Error> {
         let reader = self.reader();
         let points = reader.points().await?;
         reader.verify(&Vec::from_iter(points.iter()), &|_, _| {}).await
     }
 
-    /// Checks both rules for a fault that begins before the first point, or after it.
+    /// Checks the two rules at the top of this file for one fault. If `has_point` is set, the
+    /// archive gets a restore point before the fault begins.
     async fn run(fault: Fault, target: Target, has_point: bool) {
         let case = format!("{fault:?} for {target:?}, with a point before: {has_point}");
-        let assert_is_named = |said: &str| {
+        // Asserts that a message names the fault, and does not blame anything else.
+        let assert_is_named = |message: &str| {
             let Some(name) = fault.name() else { return };
-            assert!(said.contains(&name), "{case}: {said}");
+            assert!(message.contains(&name), "{case}: {message}");
             for word in
                 ["missing", "empty", "emptied", "corrupt", "another key", "disappeared", "copy of"]
             {
-                assert!(!said.contains(word), "{case}: {said}");
+                assert!(!message.contains(word), "{case}: {message}");
             }
         };
 
@@ -283,29 +305,38 @@ impl Trial {
         lock(&trial.behaviour).fault = Some((fault, target));
         trial.cluster.put("second", 17_000).await;
 
-        // Nobody asks for the first rounds.
+        // Get the archiver's status twice: after it has run on its own schedule, and after a run
+        // on request, which checks more thoroughly.
         sleep(INTERVAL * 6).await;
-        let unasked = trial.cluster.progress.status().unwrap();
-        let asked = trial.cluster.round().await;
-        for message in unasked.error.iter().chain(&unasked.warning) {
+        let scheduled = trial.cluster.progress.status().unwrap();
+        let requested = trial.cluster.round().await;
+        for message in scheduled.error.iter().chain(&scheduled.warning) {
             assert_is_named(message);
         }
-        for message in asked.error.iter().chain(&asked.warning) {
+        for message in requested.error.iter().chain(&requested.warning) {
             assert_is_named(message);
         }
 
+        // If the archiver reports no error, a restore must succeed.
         let restored = trial.restore().await;
-        if asked.error.is_none() {
+        if requested.error.is_none() {
             assert!(restored == Ok(trial.cluster.files.clone()), "{case}: {:?}", restored.err());
         } else if let Err(why) = restored
             && has_point
         {
             assert_is_named(&why);
         }
-        // A listing is tried only at the start, when asked for, and each hour.
-        let is_seen_at_once = !matches!((fault, target), (Fault::Ignores, Target::Listings));
-        assert!(!is_seen_at_once || unasked.error.is_some() == asked.error.is_some(), "{case}");
 
+        // The scheduled runs must notice every fault that the requested run notices. The exception
+        // is an empty listing: the archiver tests listings only at the start, on request, and
+        // hourly.
+        let is_seen_at_once = !matches!((fault, target), (Fault::Ignores, Target::Listings));
+        assert!(
+            !is_seen_at_once || scheduled.error.is_some() == requested.error.is_some(),
+            "{case}"
+        );
+
+        // Verification and the check at a server's start must name the fault, too.
         match trial.verify().await {
             Err(error) => assert_is_named(&error.to_string()),
             Ok(verdict) if fault.name().is_some() && !verdict.faults.is_empty() => {
@@ -340,6 +371,7 @@ const TARGETS: [Target; 9] = [
     Target::Reads("format"),
 ];
 
+/// Runs a trial for every combination of a fault and a target, with and without an earlier point.
 fn sweep(faults: &[Fault], targets: &[Target]) {
     for &fault in faults {
         for &target in targets {
@@ -443,7 +475,7 @@ fn nothing_depends_on_how_a_store_treats_a_range_that_is_too_long() {
             let verdict = trial.verify().await.unwrap();
             assert!(verdict.faults.is_empty() && verdict.warnings.is_empty(), "{verdict:?}");
 
-            // The ranges of a truncated pack are too long, too.
+            // In a truncated pack, the ranges of chunks also extend past the end of the object.
             let pack = trial.cluster.points().await.pop().unwrap().packs().pop().unwrap();
             let intact = trial.cluster.objects()[&pack].clone();
             for length in [0, 30, intact.len() - 1] {

@@ -1,4 +1,12 @@
 //! Classifies the failures of object stores, and says which setting fixes each permanent one.
+//!
+//! The clients for S3 and for directories describe a failed attempt as a `Failure`.
+//! `Failure::explain` converts it into one of these variants of `Error`:
+//!
+//! - `InvalidRequest`: a setting or a permission is wrong, so a retry is useless.
+//! - `Conflict`: a write-once bucket protects the object.
+//! - `Damaged`: a read has failed, perhaps because this one object is corrupted.
+//! - `Unavailable`: the failure is transient, so the request may be retried.
 
 use std::fmt;
 use std::iter::successors;
@@ -86,6 +94,7 @@ pub(super) enum Failure {
     Foreign(String),
 }
 
+/// Returns the error for a permanent failure, which is not retried.
 pub(super) fn invalid(why: impl fmt::Display) -> Error {
     Error::InvalidRequest(why.to_string())
 }
@@ -99,10 +108,12 @@ impl Failure {
             let (text, _) = after_tag.split_once('<')?;
             Some(text.trim().to_owned())
         };
-        let region = response.headers().get("x-amz-bucket-region");
-        let region = element("Region").or(region.and_then(|it| it.to_str().ok()).map(Into::into));
+        let header = response.headers().get("x-amz-bucket-region");
+        let region_in_header = header.and_then(|it| it.to_str().ok()).map(str::to_owned);
+        let region = element("Region").or(region_in_header);
         let code = element("Code");
         let message = element("Message");
+
         match (response.status().as_u16(), code.unwrap_or_default()) {
             // A proxy that has lost its route answers with 404, too, but without this code.
             (404, code) if code == "NoSuchKey" => Self::NotFound,
@@ -112,17 +123,18 @@ impl Failure {
         }
     }
 
-    /// Whether the store has permanently rejected this form of the request. Another form, such as
-    /// one with a different checksum header, may succeed. The statuses 408 and 429 are transient,
-    /// and do not count.
+    /// Returns whether the store has permanently rejected this form of the request. Another form,
+    /// such as one with a different checksum header, may succeed. The statuses 408 and 429 are
+    /// transient, and do not count.
     pub(super) fn is_rejection(&self) -> bool {
         matches!(self, Self::Refused { status: 400..=407 | 409..=428 | 501, code, .. }
             if !TRANSIENT.contains(&code.as_str()))
     }
 
-    /// Whether the cause may be a range that extends past the end of the object.
+    /// Returns whether the cause may be a range that extends past the end of the object.
     pub(super) fn may_concern_range(&self) -> bool {
         match self {
+            // Missing permissions, a missing object and throttling have nothing to do with ranges.
             Self::Refused { status, .. } => {
                 !matches!(status, 401 | 403 | 404 | 429 | 503) && self.remedy().is_none()
             }
@@ -131,7 +143,7 @@ impl Failure {
         }
     }
 
-    /// Says what fixes the failure, if that is known.
+    /// Returns advice on how to fix the failure, if its error code is in `REMEDIES`.
     pub(super) fn remedy(&self) -> Option<String> {
         let Self::Refused { code, region, .. } = self else { return None };
         let (_, remedy) = REMEDIES.iter().find(|(codes, _)| codes.contains(&code.as_str()))?;
@@ -151,20 +163,24 @@ impl Failure {
             Operation::Delete => format!("the object {name} cannot be deleted from {store}"),
         };
 
-        // A failure with a known remedy is permanent.
+        // The store controls parts of the text, so limit it to one line of 300 characters.
         let one_line = |text: String| format!("{:.300}", text.replace(char::is_control, " "));
         let why = format!("{what}: {}", one_line(self.to_string()));
+
+        // A failure with a known remedy is permanent.
         if let Some(remedy) = self.remedy() {
             return invalid(format!("{why}; {}", one_line(remedy)));
         }
 
-        // Separate the other permanent refusals from the failures that may be transient. Some of
-        // the latter may also mean that the object is corrupted.
+        // Return early for the other permanent refusals. Every remaining failure may be transient;
+        // decide whether it could also mean that the object is corrupted.
         let may_be_corruption = match self {
             Self::Refused { code, .. } if LOCKED.contains(&code.as_str()) => {
                 return Error::Conflict(why);
             }
-            // A proxy sends no error code. Its 404 is transient, but its 401 or 413 is not.
+            // A rejection or a redirect is permanent, with two exceptions: a temporary redirect,
+            // and a 404 without an error code, which comes from a proxy that has lost its route.
+            // A proxy's other statuses, such as 401 or 413, are permanent.
             Self::Refused { status, code, .. } if self.is_rejection() || *status / 100 == 3 => {
                 match (status, code.as_str()) {
                     (404, "") | (_, "TemporaryRedirect") => false,
@@ -177,17 +193,24 @@ impl Failure {
             Self::NotFound | Self::Unreachable(_) | Self::Foreign(_) => false,
         };
 
+        // `is_outage` recognizes two configuration mistakes by their messages: an untrusted
+        // certificate, and a mix-up of `http` and `https`. Those are permanent.
+        let unavailable = Error::Unavailable(why.clone());
+        if !unavailable.is_outage() {
+            return invalid(advice_for_archive(&why));
+        }
+
         // Only a failed read is attributed to corruption.
-        match Error::Unavailable(why.clone()) {
-            // The cause is an untrusted certificate, or the wrong one of `http` and `https`.
-            error if !error.is_outage() => invalid(advice_for_archive(&why)),
-            _ if may_be_corruption && operation == Operation::Get => Error::Damaged(why),
-            error => error,
+        if may_be_corruption && operation == Operation::Get {
+            Error::Damaged(why)
+        } else {
+            unavailable
         }
     }
 }
 
-/// Replaces the advice of the HTTP client, which names flags that do not apply to an archive.
+/// Rewrites an error message of jangada's HTTP client. That client advises flags such as
+/// `--cacert`, which do not apply to an archive.
 pub(super) fn advice_for_archive(message: &str) -> String {
     let message = message
         .replace("such as the cluster's ca.pem, with --cacert", "as AWS_CA_BUNDLE")
@@ -205,8 +228,10 @@ pub(super) fn advice_for_archive(message: &str) -> String {
 impl From<object_store::Error> for Failure {
     fn from(error: object_store::Error) -> Self {
         let causes = || successors(Some(&error as &dyn std::error::Error), |it| it.source());
+        // The S3 client's HTTP transport reports a `Failure`, which `object_store` wraps in its own
+        // errors. Recover that `Failure` if there is one.
         match causes().find_map(|it| it.downcast_ref::<Self>()) {
-            Some(of_transport) => of_transport.clone(),
+            Some(transport_failure) => transport_failure.clone(),
             None if matches!(error, object_store::Error::NotFound { .. }) => Self::NotFound,
             None => Self::Broken(causes().last().map(ToString::to_string).unwrap_or_default()),
         }

@@ -16,7 +16,7 @@ use super::objects::Objects;
 use super::{Bucket, Listing, Pending};
 use crate::Result;
 
-/// The most operations in flight, including those that hang.
+/// The maximum number of operations in flight, including those that hang.
 const MAX_THREADS: usize = 32;
 /// The slowest expected transfer rate, in bytes per second. It determines the timeout of a read or
 /// write.
@@ -32,55 +32,62 @@ const LISTING_SECONDS: u64 = 600;
 pub(super) struct Folder {
     files: Arc<Objects>,
     /// The directory's name in messages.
-    what: String,
-    /// The base timeout of each operation.
-    silence: Duration,
+    description: String,
+    /// The part of each operation's timeout that does not depend on the amount of data.
+    base_timeout: Duration,
+    /// Has one permit for each thread that may run.
     threads: Arc<Semaphore>,
 }
 
 impl Folder {
-    pub(super) fn open(path: &Path, silence: Duration) -> Result<Self> {
+    pub(super) fn open(path: &Path, base_timeout: Duration) -> Result<Self> {
         let prefix = object_store::path::Path::from_absolute_path(path).map_err(invalid)?;
-        let files = Arc::new(Objects::new(LocalFileSystem::new().with_fsync(true), prefix));
-        let what = format!("the directory {}", path.display());
-        Ok(Self { files, what, silence, threads: Arc::new(Semaphore::new(MAX_THREADS)) })
+        Ok(Self {
+            files: Arc::new(Objects::new(LocalFileSystem::new().with_fsync(true), prefix)),
+            description: format!("the directory {}", path.display()),
+            base_timeout,
+            threads: Arc::new(Semaphore::new(MAX_THREADS)),
+        })
     }
 
-    /// Runs an operation on its own thread, with a timeout of `self.silence` plus `seconds`.
+    /// Runs `operation` on the object or folder `name`, on a new thread. The timeout is
+    /// `self.base_timeout` plus `extra_seconds`. `kind` is used to describe a failure.
     async fn run<T: Send + 'static>(
         &self,
         (kind, name): (Operation, &str),
-        seconds: u64,
+        extra_seconds: u64,
         operation: impl AsyncFnOnce(&Objects, &str) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T> {
         let files = self.files.clone();
-        let own_name = name.to_owned();
+        let owned_name = name.to_owned();
 
         // The thread holds its permit until it ends, so operations that hang count towards the
         // limit.
-        let outcome = async move {
+        let run_on_thread = async move {
             let permit = self.threads.clone().acquire_owned().await;
-            let (sender, outcome) = oneshot::channel();
-            let runtime = tokio::runtime::Builder::new_current_thread;
+            let (sender, receiver) = oneshot::channel();
             let work = move || {
-                let done = runtime().enable_time().build();
-                let done = done.map(|it| it.block_on(operation(&files, &own_name)));
-                drop((sender.send(done), permit));
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+                let result =
+                    runtime.map(|runtime| runtime.block_on(operation(&files, &owned_name)));
+                // The receiver is gone if the operation has timed out.
+                let _ = sender.send(result);
+                drop(permit);
             };
             std::thread::Builder::new().spawn(work)?;
-            outcome.await.map_err(std::io::Error::other)?
+            receiver.await.map_err(std::io::Error::other)?
         };
 
         // A timeout abandons the thread, which cannot be interrupted.
-        let limit = self.silence.saturating_add(Duration::from_secs(seconds));
-        let outcome = match timeout(limit, outcome).await {
+        let limit = self.base_timeout.saturating_add(Duration::from_secs(extra_seconds));
+        let outcome = match timeout(limit, run_on_thread).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(error)) => Err(Failure::Unreachable(error.to_string())),
             Err(_) => Err(Failure::Broken(format!(
                 "the file system has not responded for {limit:?}; check that it is mounted"
             ))),
         };
-        outcome.map_err(|failure| failure.explain(&self.what, kind, name))
+        outcome.map_err(|failure| failure.explain(&self.description, kind, name))
     }
 }
 

@@ -10,6 +10,7 @@ use jangada_client::Endpoint;
 use jangada_text::trim;
 use percent_encoding::percent_decode_str;
 
+/// The quotation marks that are stripped from credentials and keys, including typographic ones.
 pub(crate) const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
 const FORMS: &str = "write `s3://BUCKET/PREFIX`, `https://HOST/BUCKET/PREFIX` or `file:///FOLDER`";
@@ -47,7 +48,8 @@ pub(super) enum Addressing {
     /// In the host name, which is `BUCKET.ENDPOINT`.
     VirtualHost,
     /// The URL has the form `https://HOST/A/B`. Either `A` is the bucket, or `HOST` includes the
-    /// bucket and `A/B` is the prefix. Objects have the same URLs in both cases, but listings differ.
+    /// bucket and `A/B` is the prefix. Objects have the same URLs in both cases, but listings
+    /// differ. So the client finds out which case applies when it lists a folder.
     Unknown,
 }
 
@@ -56,26 +58,36 @@ pub(super) enum Addressing {
 pub struct Credentials(BTreeMap<&'static str, String>);
 
 impl Location {
-    /// Finds the credentials in a URL such as `https://ID:SECRET@HOST`, which no message may quote.
-    /// The search allows for a `/` in the secret, and for an `@` in the prefix.
+    /// Returns the part `ID:SECRET` of a URL such as `https://ID:SECRET@HOST`, if it has one.
+    /// No message may quote that part. The secret may contain a `/`, and an `@` in the prefix, as
+    /// in `s3://box/me@home`, is not mistaken for credentials.
     pub fn secret_in(url: &str) -> Option<&str> {
         let (_, rest) = url.split_once("://")?;
-        let first = rest.split('/').next()?;
+        let authority = rest.split('/').next()?;
         let (secret, _) = rest.rsplit_once('@')?;
-        let is_host = !first.contains('@') && format!("http://{first}").parse::<Endpoint>().is_ok();
-        (first.contains(['@', ':']) && !is_host).then_some(secret)
+
+        // If the secret contains a `/`, the text before the first `/` has a `:` but no `@`. That is
+        // also true of `HOST:PORT`, so check whether the text is a valid host.
+        let may_be_credentials = authority.contains(['@', ':']);
+        let is_host =
+            !authority.contains('@') && format!("http://{authority}").parse::<Endpoint>().is_ok();
+        (may_be_credentials && !is_host).then_some(secret)
     }
 
-    /// Whether this location is `directory` or lies inside it, even through symbolic links or bind
-    /// mounts. Neither path has to exist yet.
+    /// Returns whether this location is `directory` or lies inside it, even through symbolic links
+    /// or bind mounts. Neither path has to exist yet.
     pub fn is_inside(&self, directory: &Path) -> bool {
         let Self::Folder(folder) = self else { return false };
         let folder = resolve(folder);
         let directory = resolve(directory);
-        let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
-        folder.starts_with(&directory)
-            || identity(&directory)
-                .is_some_and(|own| folder.ancestors().any(|it| identity(it) == Some(own)))
+        if folder.starts_with(&directory) {
+            return true;
+        }
+
+        // A bind mount gives a directory a second path, so also compare device and inode numbers.
+        let inode_of = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+        let Some(directory_inode) = inode_of(&directory) else { return false };
+        folder.ancestors().any(|ancestor| inode_of(ancestor) == Some(directory_inode))
     }
 }
 
@@ -101,11 +113,11 @@ impl FromStr for Location {
         let parse_endpoint = |url: String| url.parse::<Endpoint>().map_err(|it| it.to_string());
         let (scheme, rest) = trim(text).split_once("://").ok_or(FORMS)?;
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (first, after) = path.split_once('/').unwrap_or((path, ""));
+        let (authority, after_authority) = path.split_once('/').unwrap_or((path, ""));
 
         // The scheme decides whether the URL begins with an endpoint or with the bucket.
         let (mut endpoint, path) = match &*scheme.to_ascii_lowercase() {
-            "file" if first.is_empty() && !after.is_empty() => {
+            "file" if authority.is_empty() && !after_authority.is_empty() => {
                 return Ok(Self::Folder(decoded(rest).into()));
             }
             "file" => {
@@ -119,16 +131,19 @@ impl FromStr for Location {
                     .into());
             }
             "s3" => (None, path),
-            "http" | "https" => (Some(parse_endpoint(format!("{scheme}://{first}"))?), after),
+            "http" | "https" => {
+                (Some(parse_endpoint(format!("{scheme}://{authority}"))?), after_authority)
+            }
             _ => return Err(FORMS.into()),
+        };
+
+        let is_word = |word: &str| {
+            !word.is_empty()
+                && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
         };
 
         // The parameters `endpoint` and `addressing` are allowed only if the URL has no endpoint of
         // its own.
-        let is_word = |it: &str| {
-            !it.is_empty()
-                && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
-        };
         let mut region = None;
         let mut addressing =
             if endpoint.is_some() { Addressing::Unknown } else { Addressing::Path };
@@ -149,9 +164,13 @@ impl FromStr for Location {
         if !is_word(bucket) {
             return Err(format!("the URL names no bucket: {FORMS}"));
         }
-        let bucket = bucket.to_owned();
-        let prefix = decoded(prefix.trim_matches('/'));
-        Ok(Self::S3(S3Location { endpoint, region, bucket, prefix, addressing }))
+        Ok(Self::S3(S3Location {
+            endpoint,
+            region,
+            bucket: bucket.to_owned(),
+            prefix: decoded(prefix.trim_matches('/')),
+            addressing,
+        }))
     }
 }
 
@@ -159,6 +178,7 @@ impl Credentials {
     /// The name of the credentials file that is looked for next to the archive key.
     pub const FILE: &str = "archive-credentials";
 
+    /// The variables that are read. The first two are required in a credentials file.
     const NAMES: [&str; 8] = [
         "AWS_ACCESS_KEY_ID",
         "AWS_SECRET_ACCESS_KEY",
@@ -187,9 +207,9 @@ impl Credentials {
     #[must_use]
     pub fn relative_to(mut self, folder: &Path) -> Self {
         if let Some(path) = self.0.get_mut("AWS_CA_BUNDLE")
-            && let Ok(whole) = std::path::absolute(folder.join(&path))
+            && let Ok(absolute) = std::path::absolute(folder.join(&path))
         {
-            *path = whole.display().to_string();
+            *path = absolute.display().to_string();
         }
         self
     }
@@ -214,14 +234,20 @@ impl FromStr for Credentials {
             let (name, value) = line.split_once('=').ok_or_else(|| {
                 format!("line {number} does not have the form `AWS_ACCESS_KEY_ID=...`")
             })?;
-            // Shells put `export`, `set` or `$env:` in front.
+
+            // Strip what shells put in front of a name: `export`, `set` or `$env:`. Then normalize
+            // the name, so that a profile's `region` becomes `AWS_REGION`.
             let name = trim(name).rsplit([' ', '\t', '\u{a0}', ':']).next().unwrap_or_default();
             let name = format!("AWS_{}", name.to_ascii_uppercase().trim_start_matches("AWS_"));
+            // Strip a trailing comment and quotes from the value.
             let value = trim(value.split(" #").next().unwrap_or_default()).trim_matches(QUOTES);
-            if values.insert(name, value.to_owned()).is_some() {
+
+            let previous = values.insert(name, value.to_owned());
+            if previous.is_some() {
                 return Err(format!("line {number} repeats a name: keep only one profile"));
             }
         }
+
         let found = Self::from_variables(|name| values.get(name).cloned());
         // The key ID and the secret are required.
         match Self::NAMES[..2].iter().find(|name| found.get(name).is_none()) {

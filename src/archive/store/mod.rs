@@ -1,5 +1,6 @@
-//! The interface to the object store. It has only four operations, so that a simulation can replace
-//! it.
+//! Defines `Bucket`, the interface to the object store. It has only four operations (put, get, list
+//! and delete), so that a simulation can replace the store. `open_bucket` creates the client for an
+//! S3 bucket or a local directory, and `Retrying` wraps such a client with retries.
 
 #[cfg(feature = "stores")]
 mod failure;
@@ -36,11 +37,12 @@ pub const SILENCE: Duration = Duration::from_secs(30);
 /// The range that stands for a whole object. No object that is read as a whole is larger.
 pub(crate) const WHOLE: Range<u64> = 0..64 << 20;
 
-/// The message of each failed read has these words after the name of the object.
+/// The message of each failed read has these words after the name of the object. `is_store_error`
+/// recognizes such a message by them.
 const CANNOT_BE_READ: &str = "cannot be read from";
 
-/// Whether the message `fault` reports an error response of the object store. The affected object
-/// is neither missing nor known to be corrupted, and may be readable later.
+/// Returns whether the message `fault` reports an error response of the object store. The affected
+/// object is neither missing nor known to be corrupted, and may be readable later.
 pub(crate) fn is_store_error(fault: &str) -> bool {
     fault.contains(CANNOT_BE_READ)
 }
@@ -68,8 +70,8 @@ pub trait Bucket: Send + Sync {
     /// Stores an object atomically.
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()>;
 
-    /// Reads a range of an object, truncated to the object's size; `None` if there is no such
-    /// object.
+    /// Reads a range of an object, truncated to the object's size. Returns `None` if there is no
+    /// such object.
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>>;
 
     /// Lists all objects below a folder. The returned names are relative to the folder.
@@ -85,16 +87,16 @@ pub trait Bucket: Send + Sync {
 }
 
 /// Creates the client of an object store, without contacting the store. The client does not retry,
-/// and `silence` is its idle timeout.
+/// and fails a request after `idle_timeout` without any traffic.
 #[cfg(feature = "stores")]
 pub fn open_bucket(
     location: &Location,
     credentials: &Credentials,
-    silence: Duration,
+    idle_timeout: Duration,
 ) -> Result<Arc<dyn Bucket>> {
     Ok(match location {
-        Location::Folder(path) => Arc::new(folder::Folder::open(path, silence)?),
-        Location::S3(bucket) => Arc::new(s3::S3::open(bucket, credentials, silence)?),
+        Location::Folder(path) => Arc::new(folder::Folder::open(path, idle_timeout)?),
+        Location::S3(bucket) => Arc::new(s3::S3::open(bucket, credentials, idle_timeout)?),
     })
 }
 
@@ -119,7 +121,7 @@ pub fn open_bucket(_: &Location, _: &Credentials, _: Duration) -> Result<Arc<dyn
 pub struct MemoryBucket(Mutex<BTreeMap<String, Bytes>>);
 
 impl MemoryBucket {
-    /// Returns its objects.
+    /// Locks the bucket, and returns its objects by name.
     pub fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
         lock(&self.0)
     }
@@ -132,17 +134,20 @@ impl Bucket for MemoryBucket {
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
-        let part = |all: &Bytes| {
-            all.slice(all.len().min(range.start as usize)..all.len().min(range.end as usize))
+        let read_range = |object: &Bytes| {
+            let start = object.len().min(range.start as usize);
+            let end = object.len().min(range.end as usize);
+            object.slice(start..end)
         };
-        Box::pin(ready(Ok(self.objects().get(name).map(part))))
+        Box::pin(ready(Ok(self.objects().get(name).map(read_range))))
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
-        let below = |(name, bytes): (&String, &Bytes)| {
-            Some((name.strip_prefix(folder)?.strip_prefix('/')?.to_owned(), bytes.len() as u64))
+        let entry_in_folder = |(name, bytes): (&String, &Bytes)| {
+            let relative_name = name.strip_prefix(folder)?.strip_prefix('/')?;
+            Some((relative_name.to_owned(), bytes.len() as u64))
         };
-        Box::pin(ready(Ok(self.objects().iter().filter_map(below).collect())))
+        Box::pin(ready(Ok(self.objects().iter().filter_map(entry_in_folder).collect())))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {

@@ -1,4 +1,8 @@
-//! Maps the four operations of a bucket to the crate `object_store`.
+//! Maps the four operations of a bucket (put, get, list and delete) to the crate `object_store`.
+//! The clients for S3 and for directories both use this module.
+//!
+//! Most of the code deals with reads of a range that extends past the end of the object. Readers
+//! request such ranges if they do not know an object's size, and stores differ in how they respond.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
@@ -14,7 +18,8 @@ use tokio::time::timeout;
 use super::failure::Failure;
 use super::{Listing, WHOLE};
 
-/// The timeout for asking the size of an object after a failed read. The store may be down.
+/// The timeout for asking the size of an object after a failed read. It is short, because the read
+/// may have failed through an outage of the store.
 const SIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The objects below a prefix. The methods are those of [`Bucket`](super::Bucket).
@@ -75,14 +80,15 @@ impl Objects {
             read => return read,
         };
 
-        // After a 416, read the whole object and cut the range out of it.
+        // After a 416 (Range Not Satisfiable), read the whole object and cut the range out of it.
         if matches!(failure, Failure::Refused { status: 416, .. }) {
             let whole = self.read(path, None).await?;
             let size = whole.len() as u64;
             return Ok(whole.slice(range.start.min(size) as usize..range.end.min(size) as usize));
         }
 
-        // Only the size of the object tells whether the range was to blame.
+        // Any other failure may or may not be due to the range. Ask for the object's size, and if
+        // the range was too long, read again with a shortened range.
         match self.size_of(path).await {
             Ok(size) if size < range.end => {
                 let bytes = self.read_within(path, range, size).await?;
@@ -91,8 +97,9 @@ impl Objects {
                 }
                 Ok(bytes)
             }
-            // Report a transient failure, because a rejection would not be retried, although the
-            // next attempt may learn the size.
+            // The read was rejected, and the request for the size failed transiently. The caller
+            // would not retry the rejection, although a retry may learn the size and succeed. So
+            // report a transient failure instead.
             Err(outage) if failure.is_rejection() && !outage.is_rejection() => {
                 Err(Failure::Broken(format!("{failure}, and then {outage}")))
             }

@@ -23,6 +23,7 @@ use crate::Result;
 
 /// The name of the nonexistent object that a probe reads.
 const PROBE: &str = "probe";
+/// The pause before the first retry. It doubles with each retry, up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// An object counts as unreadable after this many failed reads, if they have also lasted for
@@ -42,9 +43,10 @@ pub struct RetryTimeouts {
     /// The limit until the store has responded successfully for the first time. Before that, its
     /// address may simply be wrong.
     pub at_first: Duration,
-    /// The limit after that.
+    /// The limit once the store has responded successfully.
     pub later: Duration,
-    /// Is called before each pause, with the error and the time since the first attempt.
+    /// A callback that is called before each pause, with the error and the time since the first
+    /// attempt.
     pub on_retry: Arc<OnRetry>,
 }
 
@@ -53,13 +55,15 @@ type OnRetry = dyn Fn(&Error, Duration) + Send + Sync;
 /// Returns a new client if the credentials have changed since the last call.
 pub(crate) type Reopen = Box<dyn FnMut() -> Option<Arc<dyn Bucket>> + Send>;
 
-/// A bucket that retries the requests to another one. Its `get` fails with [`Error::Damaged`] only
-/// if the object is unreadable although the store works.
+/// A wrapper around a bucket that retries failed requests. Its `get` fails with [`Error::Damaged`]
+/// only if the object is unreadable although the store works.
 pub struct Retrying {
     /// The current client, and the function that replaces it when the credentials change.
     client: Mutex<(Arc<dyn Bucket>, Reopen)>,
     timeouts: RetryTimeouts,
+    /// Whether any request has succeeded yet. It selects which of the two timeouts applies.
     has_answered: AtomicBool,
+    /// The objects that were recently found to be unreadable, by name.
     unreadable: Mutex<BTreeMap<String, Unreadable>>,
     last_retried_error: Mutex<Option<String>>,
 }
@@ -73,7 +77,7 @@ struct Unreadable {
 }
 
 impl RetryTimeouts {
-    /// Retries for this long, without reporting it.
+    /// Returns timeouts that retry a request for `limit`, and do not report the retries.
     pub fn of(limit: Duration) -> Self {
         Self { at_first: limit, later: limit, on_retry: Arc::new(|_, _| {}) }
     }
@@ -91,30 +95,35 @@ impl Retrying {
         }
     }
 
-    /// Makes one attempt, and a second if the first has failed with outdated credentials.
+    /// Sends a request once. If it fails and the credentials have changed, sends it a second time
+    /// with the new credentials.
     async fn attempt<'a, T>(
         &self,
         request: impl Fn(Arc<dyn Bucket>) -> Pending<'a, T>,
     ) -> Result<T> {
-        let used = lock(&self.client).0.clone();
-        let mut outcome = request(used.clone()).await;
+        let first_client = lock(&self.client).0.clone();
+        let mut outcome = request(first_client.clone()).await;
+
         if outcome.is_err() {
-            let current = {
+            // This request may replace the client, or a concurrent request may already have done
+            // so.
+            let current_client = {
                 let (client, reopen) = &mut *lock(&self.client);
                 if let Some(reopened) = reopen() {
                     *client = reopened;
                 }
                 client.clone()
             };
-            if !Arc::ptr_eq(&current, &used) {
-                outcome = request(current).await;
+            if !Arc::ptr_eq(&current_client, &first_client) {
+                outcome = request(current_client).await;
             }
         }
+
         self.has_answered.fetch_or(outcome.is_ok(), Relaxed);
         outcome
     }
 
-    /// Repeats a request that is not a read until it succeeds, is refused, or has taken too long.
+    /// Repeats a put, a listing or a deletion until it succeeds, is refused, or has taken too long.
     async fn repeat<'a, T>(
         &self,
         name: &str,
@@ -139,20 +148,25 @@ impl Retrying {
 
     /// Sends a probe to decide whether the object or the store caused a read's `error`. Returns
     /// [`Error::Damaged`] only if the store answers the probe.
-    async fn attribute(&self, error: Error) -> Error {
-        match (self.read_once(PROBE, 0..1).await, error) {
+    async fn classify_with_probe(&self, error: Error) -> Error {
+        let probe = self.read_once(PROBE, 0..1).await;
+        match (probe, error) {
+            // The store works, so the object is at fault.
             (Ok(_), error) => Error::Damaged(error.to_string()),
+            // The object looked corrupted, but the probe fails too. Treat that as an outage.
             (Err(_), Error::Damaged(why)) => Error::Unavailable(why),
             // A probe that is throttled decides nothing, so both requests are repeated.
             (Err(Error::Unavailable(outage)), error) => {
                 Error::Unavailable(format!("{error}; also, {outage}"))
             }
+            // The store refuses the probe too, so the refusal does not concern this object alone.
             (Err(_), error) => error,
         }
     }
 
-    /// Returns the number of consecutive failures and their cause, if the object is remembered as
-    /// unreadable. In that case it first drops all expired records.
+    /// Returns the number of consecutive failed reads of an object and their cause, or `None` if
+    /// the object is not remembered as unreadable. If the object has a record, all expired records
+    /// are dropped first, which may include the object's own.
     fn history_of(&self, name: &str) -> Option<(u32, String)> {
         let mut unreadable = lock(&self.unreadable);
         if !unreadable.contains_key(name) {
@@ -164,14 +178,18 @@ impl Retrying {
 
     /// Remembers an object as unreadable, counts the failure, and returns the error for the caller.
     fn give_up_on(&self, name: &str, why: String) -> Error {
-        let new = Unreadable { since: Instant::now(), why: why.clone(), failures: 0 };
-        lock(&self.unreadable).entry(name.to_owned()).or_insert(new).failures += 1;
+        let record = Unreadable { since: Instant::now(), why: why.clone(), failures: 0 };
+        lock(&self.unreadable).entry(name.to_owned()).or_insert(record).failures += 1;
         Error::Damaged(why)
     }
 
+    /// Repeats a read until it succeeds, the object counts as unreadable, the store refuses all
+    /// reads, or an outage has lasted too long.
     async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
-        // Do not try an object again that has failed too often.
-        if let Some((HOPELESS_READS.., why)) = self.history_of(name) {
+        // Fail without a request if the reads of this object have failed too often.
+        if let Some((earlier_failures, why)) = self.history_of(name)
+            && earlier_failures >= HOPELESS_READS
+        {
             return Err(Error::Damaged(why));
         }
 
@@ -187,7 +205,11 @@ impl Retrying {
                     return Ok(found);
                 }
                 Err(error @ Error::Unavailable(_)) => (false, error),
-                Err(error) => (!matches!(error, Error::Damaged(_)), self.attribute(error).await),
+                Err(error) => {
+                    // A refusal, such as a missing permission, does not go away with a retry.
+                    let is_refusal = !matches!(error, Error::Damaged(_));
+                    (is_refusal, self.classify_with_probe(error).await)
+                }
             };
 
             // Give up on an object if the store refuses it, if it keeps failing, or if it has been
@@ -195,9 +217,9 @@ impl Retrying {
             match error {
                 Error::Damaged(why) => {
                     failures += 1;
-                    let tried = first_failure.get_or_insert_with(Instant::now).elapsed();
+                    let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
                     let is_lasting = failures >= UNREADABLE_READS
-                        && tried >= UNREADABLE_AFTER.min(self.timeouts.later);
+                        && failing_for >= UNREADABLE_AFTER.min(self.timeouts.later);
                     if is_refusal {
                         return Err(self.give_up_on(name, why));
                     } else if is_lasting || self.history_of(name).is_some() {
@@ -237,11 +259,14 @@ impl<'a> Backoff<'a> {
         Ok(())
     }
 
+    /// Reports the error, and sleeps until the next attempt.
     async fn wait(&mut self, error: &Error) {
         *lock(&self.bucket.last_retried_error) = Some(error.to_string());
         (self.bucket.timeouts.on_retry)(error, self.began.elapsed());
+
         let longest = FIRST_PAUSE.saturating_mul(1 << self.retries.min(16)).min(LONGEST_PAUSE);
-        // The jitter spreads out parallel requests, and is reproducible in a simulation.
+        // The jitter, from 0 to 255, spreads out parallel requests. It is a byte of the hash of the
+        // object's name rather than a random number, so that a simulation is reproducible.
         let jitter = blake3::hash(self.name.as_bytes()).as_bytes()[self.retries as usize % 32];
         self.retries += 1;
         // Sleep for between half and all of `longest`.
@@ -257,12 +282,18 @@ impl Bucket for Retrying {
                 Box::pin(async move { client.put(name, bytes).await })
             };
             match self.repeat(name, put).await {
-                // A write-once bucket refuses the retry of a put whose response was lost.
+                // If a put took effect but its response was lost, a write-once bucket refuses the
+                // retry. So treat a refusal as a success if the object has the expected bytes.
                 Err(refusal @ (Error::Conflict(_) | Error::InvalidRequest(_))) => {
                     let stored = self.read_once(name, WHOLE).await;
                     if stored.is_ok_and(|it| it == Some(bytes)) { Ok(()) } else { Err(refusal) }
                 }
-                outcome => outcome.inspect(|()| drop(lock(&self.unreadable).remove(name))),
+                Err(error) => Err(error),
+                Ok(()) => {
+                    // The object has been replaced, so forget that it was unreadable.
+                    lock(&self.unreadable).remove(name);
+                    Ok(())
+                }
             }
         })
     }

@@ -6,8 +6,9 @@
 //! *blobs*. Unchanged data yields the same blobs. Each piece is then *spliced*: stored as a list of
 //! blob slices.
 //!
-//! In a snapshot, a block precedes the pieces that it describes. A chunk is recognized as a piece
-//! of a large content by a checksum in such a block.
+//! Only the pieces of large contents are spliced, but a chunk does not say what it is. In a
+//! snapshot, a block precedes the pieces that it describes, and lists their checksums. So a chunk
+//! is recognized as a piece of a large content if an earlier block has listed its checksum.
 //!
 //! If this module misclassifies a chunk, the chunk can still be read back. The mistake only wastes
 //! space.
@@ -27,11 +28,12 @@ use super::unavailable;
 use crate::Result;
 
 /// While lost packs are being replaced, a chunk is assumed to be a piece of a large content if it
-/// has at least `1 / LOST_PIECES` of the size at which a content counts as large.
-const LOST_PIECES: usize = 32;
+/// has at least `1 / LOST_PIECE_DIVISOR` of the size at which a content counts as large.
+const LOST_PIECE_DIVISOR: usize = 32;
 
-/// The chunks that a walk of a snapshot's tree has visited, in order. A list that was already
-/// referenced appears in place of its children.
+/// The chunks that a walk of a snapshot's tree has visited, in order. The walk does not descend
+/// into a list that it already knows, such as a list of the previous restore point. Such a list
+/// appears in place of its children.
 #[derive(Default)]
 pub(super) struct Visited {
     pub(super) ids: Vec<ChunkId>,
@@ -51,16 +53,17 @@ struct Expected {
 }
 
 impl Expected {
-    /// If a chunk is a piece of a large content, returns whether it is the last.
+    /// Returns whether a chunk is the last piece of its content, or `None` if the chunk is not an
+    /// announced piece of a large content.
     fn ends_content(&self, chunk: &[u8]) -> Option<bool> {
         let checksum = checksum::of(chunk);
         self.in_run.get(&checksum).or(self.others.get(&checksum)).copied()
     }
 
     /// If a chunk is a block that describes pieces of large contents, records those pieces and
-    /// returns true.
-    fn learn(&mut self, chunk: &[u8], large: usize) -> bool {
-        match pieces_of_large_contents(chunk, large as u64) {
+    /// returns true. `large_size` is the size at which a content counts as large.
+    fn learn(&mut self, chunk: &[u8], large_size: usize) -> bool {
+        match pieces_of_large_contents(chunk, large_size as u64) {
             Some(DescribedPieces { is_run: true, pieces }) => self.in_run = pieces,
             Some(DescribedPieces { is_run: false, pieces }) => self.others = pieces,
             None => return false,
@@ -71,27 +74,31 @@ impl Expected {
 
 impl Packer<'_, '_> {
     /// Stores the missing chunks, except for the blocks that describe large contents. Returns those
-    /// blocks. The caller must store them last, so that a retry after a failure finds them missing,
-    /// and reads them again.
+    /// blocks, which the caller must store last.
+    ///
+    /// A retry after a failure reads only the chunks that are still missing. If such a block were
+    /// already stored, the retry would not read it, and so would not recognize the block's pieces.
     pub(super) async fn add_missing(&mut self, visited: &Visited) -> Result<Vec<ChunkId>> {
         let mut expected = Expected::default();
-        let mut blocks = Vec::new();
-        let wanted = Vec::from_iter(visited.missing.iter().map(|place| visited.ids[*place]));
+        let mut held_back_blocks = Vec::new();
+        let wanted = Vec::from_iter(visited.missing.iter().map(|position| visited.ids[*position]));
 
         // After the loss of a pack, the blocks that describe its pieces may not be among the
-        // missing chunks. Such pieces are then recognized by their size.
+        // missing chunks. Any chunk that is large enough and is not a block then counts as a piece.
+        // The loss of a pack shows in the catalogue as a last point without a checksum.
         let catalogue = &self.series.catalogue;
-        let large = self.splicer.largest();
+        let large_size = self.splicer.largest();
         let is_repairing = catalogue.checksum.is_none() && !catalogue.points.is_empty();
         let is_lost_piece = |chunk: &[u8]| {
             is_repairing
-                && chunk.len() >= large / LOST_PIECES
+                && chunk.len() >= large_size / LOST_PIECE_DIVISOR
                 && files_of_block(chunk).is_none()
                 && pieces_of_large_contents(chunk, 0).is_none()
         };
 
-        // While a content is being cut into blobs, `next` is the position of its next piece.
-        let mut next = None;
+        // While a content is being cut into blobs, this is the position in `visited.ids` at which
+        // its next piece is expected. Between contents, it is `None`.
+        let mut next_piece: Option<usize> = None;
         let mut sent = 0;
         while sent < wanted.len() {
             self.series.archiver.progress.report(|it| {
@@ -99,16 +106,21 @@ impl Packer<'_, '_> {
                 it.total_chunks = wanted.len() as u64;
             });
             let Some(chunks) = self.read_intact(&wanted[sent..]).await? else {
+                // The chunk is corrupted on this server, so leave it out.
                 sent += 1;
                 continue;
             };
             for chunk in chunks {
                 let id = wanted[sent];
-                let place = visited.missing[sent];
+                let position = visited.missing[sent];
 
-                // A gap in the missing chunks ends the content that is being cut.
-                if let Some(next) = next.take_if(|next| *next != place) {
-                    self.end_before(&visited.ids[next..]).await?;
+                // If this chunk is not at the expected position, the chunks in between are already
+                // archived or were left out. Stop cutting the current content before them.
+                if let Some(expected_position) = next_piece
+                    && expected_position != position
+                {
+                    next_piece = None;
+                    self.end_before(&visited.ids[expected_position..]).await?;
                 }
 
                 // Pieces of large contents go to the splicer, blocks that describe them are held
@@ -118,16 +130,17 @@ impl Packer<'_, '_> {
                     described => described,
                 };
                 if let Some(is_last) = is_last_piece {
-                    if next.is_none() {
-                        self.begin_after(&visited.ids[..place]).await?;
+                    if next_piece.is_none() {
+                        self.begin_after(&visited.ids[..position]).await?;
                     }
                     self.splicer.push(Some(id), &chunk);
                     self.add_cuts(is_last).await?;
-                    next = (!is_last).then_some(place + 1);
-                } else if expected.learn(&chunk, large) {
-                    blocks.push(id);
-                    if next.is_some() {
-                        next = Some(place + 1);
+                    next_piece = if is_last { None } else { Some(position + 1) };
+                } else if expected.learn(&chunk, large_size) {
+                    held_back_blocks.push(id);
+                    // A block between the pieces of one content does not interrupt that content.
+                    if next_piece.is_some() {
+                        next_piece = Some(position + 1);
                     }
                 } else {
                     self.add(id, chunk).await?;
@@ -136,27 +149,34 @@ impl Packer<'_, '_> {
             }
         }
 
-        self.end_before(next.map_or(&[], |next| &visited.ids[next..])).await?;
-        Ok(blocks)
+        let following: &[ChunkId] = match next_piece {
+            Some(position) => &visited.ids[position..],
+            None => &[],
+        };
+        self.end_before(following).await?;
+        Ok(held_back_blocks)
     }
 
     /// Prepares the splicer for a piece that follows the already archived chunks `before`. If those
     /// end in the middle of a blob, feeds the splicer the beginning of that blob, so that it cuts
     /// at the same boundaries as before.
     async fn begin_after(&mut self, before: &[ChunkId]) -> Result {
-        let wanted = before.last().map_or(0, |id| self.series.inventory.unfinished_blob(id));
-        let bytes = Vec::from_iter(self.read(before.iter().rev(), wanted).await?.into_iter().rev());
-        let bytes = bytes.concat();
-        self.splicer.push(None, &bytes[bytes.len().saturating_sub(wanted)..]);
+        let wanted_bytes = before.last().map_or(0, |id| self.series.inventory.unfinished_blob(id));
+
+        // Read backwards until the chunks cover the beginning of the blob, and restore their order.
+        let mut chunks = self.read(before.iter().rev(), wanted_bytes).await?;
+        chunks.reverse();
+        let bytes = chunks.concat();
+        self.splicer.push(None, &bytes[bytes.len().saturating_sub(wanted_bytes)..]);
         Ok(())
     }
 
     /// Flushes the splicer before the already archived chunks `after`. If those begin in the middle
     /// of a blob, first feeds the splicer the rest of that blob.
     async fn end_before(&mut self, after: &[ChunkId]) -> Result {
-        let wanted = after.first().map_or(0, |id| self.series.inventory.rest_of_blob(id));
-        let bytes = self.read(after.iter(), wanted).await?.concat();
-        self.splicer.push(None, &bytes[..wanted.min(bytes.len())]);
+        let wanted_bytes = after.first().map_or(0, |id| self.series.inventory.rest_of_blob(id));
+        let bytes = self.read(after.iter(), wanted_bytes).await?.concat();
+        self.splicer.push(None, &bytes[..wanted_bytes.min(bytes.len())]);
         self.add_cuts(true).await
     }
 
@@ -171,20 +191,20 @@ impl Packer<'_, '_> {
         Ok(chunks)
     }
 
-    /// Reads chunks until they total at least `wanted` bytes. Stops early at a list or a corrupted
-    /// chunk.
+    /// Reads chunks from the server until they total at least `wanted_bytes`. Stops early at a list
+    /// or a corrupted chunk.
     async fn read(
         &mut self,
         ids: impl Iterator<Item = &ChunkId>,
-        wanted: usize,
+        wanted_bytes: usize,
     ) -> Result<Vec<Bytes>> {
         let mut ids = ids.take_while(|id| !is_list(id));
         let mut chunks = Vec::new();
         let mut bytes = 0;
-        while bytes < wanted
-            && let Some(id) = ids.next()
-            && let Some(chunk) = self.read_intact(&[*id]).await?.and_then(|mut it| it.pop())
-        {
+        while bytes < wanted_bytes {
+            let Some(id) = ids.next() else { break };
+            let Some(mut intact) = self.read_intact(&[*id]).await? else { break };
+            let Some(chunk) = intact.pop() else { break };
             bytes += chunk.len();
             chunks.push(chunk);
         }

@@ -3,7 +3,9 @@
 //! branches of its tree are visited.
 //!
 //! A chunk is *live* while its reference count is above zero. A *spliced* chunk is stored as slices
-//! of *blobs*; the inventory counts the references to blobs, too.
+//! of *blobs*, which are pieces of deduplicated data; its *splice* lists those slices. Any other
+//! chunk is stored *verbatim*. The inventory treats blobs like verbatim chunks, and counts the
+//! references to them, too.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +17,20 @@ use crate::format::pack::PackIndex;
 use crate::format::pack_id::PackId;
 use crate::format::splice::{Slice, Splice, size_in_index};
 
-/// The limit on the data that one point uploads again to empty old packs, in full packs.
+/// To *repack* is to upload the live chunks of an old pack again, so that the pack can be deleted.
+/// One restore point repacks at most as much data as this many full packs hold.
 const MAX_REPACKED: u64 = 2;
-/// Small packs are merged once there are this many of a similar size, and this many fit into one
-/// full pack.
-const MERGED: usize = 8;
+/// A pack counts as small if this many packs of its size fit into one full pack. Small packs are
+/// merged once there are this many of a similar size.
+const MERGE_FACTOR: usize = 8;
 
 /// The chunks of the packs that the next point may use.
 #[derive(Default)]
 pub(super) struct Inventory {
     chunks: BTreeMap<ChunkId, Chunk>,
     packs: BTreeMap<PackId, Pack>,
-    /// The spliced chunks. A live one holds a reference to each of its blobs.
+    /// The splice of each spliced chunk. While such a chunk is live, it holds a reference to each
+    /// of its blobs.
     splices: BTreeMap<ChunkId, Splice>,
     /// The contents of the live lists.
     lists: BTreeMap<ChunkId, Bytes>,
@@ -37,24 +41,29 @@ pub(super) struct Inventory {
 #[derive(Default)]
 struct Chunk {
     references: u32,
-    /// The chunk's pack, and its size in that pack's accounting. For a verbatim chunk, the size is
-    /// the length plus one, so that even an empty chunk keeps its pack in use.
+    /// The pack that stores the chunk, and how many bytes the chunk counts for in that pack. `None`
+    /// if no pack has the chunk yet.
+    ///
+    /// A spliced chunk counts for the size of its entry in the pack's index. A verbatim chunk
+    /// counts for its length plus one, so that even an empty chunk keeps its pack in use.
     place: Option<(PackId, u32)>,
 }
 
 #[derive(Default)]
 struct Pack {
     chunks: Vec<ChunkId>,
+    /// The total size of the pack's chunks, each counted as in `Chunk::place`.
     bytes: u64,
     /// The total size of the pack's live chunks.
     live: u64,
+    /// The size of the encrypted object in the object store.
     object_size: u64,
 }
 
 impl Chunk {
     /// Adds the chunk's size to the live bytes of its pack if `sign` is 1, or subtracts it if
     /// `sign` is -1.
-    fn count(&self, packs: &mut BTreeMap<PackId, Pack>, sign: i64) {
+    fn update_live_bytes(&self, packs: &mut BTreeMap<PackId, Pack>, sign: i64) {
         if let Some((id, bytes)) = self.place
             && let Some(pack) = packs.get_mut(&id)
         {
@@ -90,7 +99,7 @@ impl Inventory {
         self.splice_of(id).unwrap_or_default().iter().map(|it| it.blob).collect()
     }
 
-    /// Whether the packs have a chunk, with all its blobs if it is spliced.
+    /// Returns whether the packs have a chunk, with all its blobs if it is spliced.
     pub(super) fn has(&self, id: &ChunkId) -> bool {
         self.blobs_of(id).iter().chain([id]).all(|it| self.place_of(it).is_some())
     }
@@ -109,10 +118,15 @@ impl Inventory {
     /// If a spliced chunk begins in the middle of a blob, returns the number of bytes from there to
     /// the end of the blob. Otherwise returns 0.
     pub(super) fn rest_of_blob(&self, id: &ChunkId) -> usize {
-        let first = self.splice_of(id).and_then(<[_]>::first).filter(|it| it.start > 0);
-        first.and_then(|it| self.length_of(&it.blob)?.checked_sub(it.start)).unwrap_or(0) as usize
+        let Some(first) = self.splice_of(id).and_then(<[_]>::first) else { return 0 };
+        if first.start == 0 {
+            return 0;
+        }
+        let Some(blob_length) = self.length_of(&first.blob) else { return 0 };
+        blob_length.saturating_sub(first.start) as usize
     }
 
+    /// Returns the length of a stored blob, without the extra byte that `Chunk::place` counts.
     fn length_of(&self, blob: &ChunkId) -> Option<u32> {
         self.place_of(blob).map(|(_, bytes)| bytes - 1)
     }
@@ -120,11 +134,11 @@ impl Inventory {
     /// Records that a chunk is being stored again, either as `splice` or verbatim. Until its new
     /// pack is [added](Self::add_pack), no pack counts as having it.
     pub(super) fn begin_to_store(&mut self, id: ChunkId, splice: Option<Splice>) {
-        let before = self.blobs_of(&id);
+        let old_blobs = self.blobs_of(&id);
         let chunk = self.chunks.entry(id).or_default();
         let is_referenced = chunk.references > 0;
         if is_referenced {
-            chunk.count(&mut self.packs, -1);
+            chunk.update_live_bytes(&mut self.packs, -1);
         }
         chunk.place = None;
         match splice {
@@ -137,7 +151,7 @@ impl Inventory {
             for blob in self.blobs_of(&id) {
                 _ = self.refer(blob);
             }
-            self.release(before);
+            self.release(old_blobs);
         }
     }
 
@@ -145,18 +159,24 @@ impl Inventory {
     /// the new pack from now on.
     pub(super) fn add_pack(&mut self, id: PackId, index: PackIndex) {
         self.packs.entry(id).or_default().object_size = index.object_size();
-        let plain = index.chunks.into_iter().map(|(chunk, length)| (chunk, length + 1, None));
+
+        // List each chunk with the size that it counts for (see `Chunk::place`), and its splice.
+        let verbatim = index.chunks.into_iter().map(|(chunk, length)| (chunk, length + 1, None));
         let spliced = index.spliced.into_iter();
-        let spliced = spliced.map(|(chunk, it)| (chunk, size_in_index(&it) as u32, Some(it)));
-        for (name, bytes, splice) in plain.chain(spliced) {
-            self.begin_to_store(name, splice);
+        let spliced =
+            spliced.map(|(chunk, splice)| (chunk, size_in_index(&splice) as u32, Some(splice)));
+        for (chunk_id, bytes, splice) in verbatim.chain(spliced) {
+            // Detach the chunk from any pack that had it before.
+            self.begin_to_store(chunk_id, splice);
+
             let pack = self.packs.entry(id).or_default();
-            pack.chunks.push(name);
+            pack.chunks.push(chunk_id);
             pack.bytes += u64::from(bytes);
-            let chunk = self.chunks.entry(name).or_default();
+
+            let chunk = self.chunks.entry(chunk_id).or_default();
             chunk.place = Some((id, bytes));
             if chunk.references > 0 {
-                chunk.count(&mut self.packs, 1);
+                chunk.update_live_bytes(&mut self.packs, 1);
             }
         }
         self.packs.entry(id).or_default().chunks.shrink_to_fit();
@@ -166,10 +186,12 @@ impl Inventory {
     /// [remove](Self::remove_pack) the old one.
     pub(super) fn replace_pack(&mut self, old: PackId, new: PackId, index: &PackIndex) {
         let Some(Pack { live, .. }) = self.packs.get(&old) else { return };
-        let plain = index.chunks.iter().map(|(id, length)| (*id, u64::from(length + 1)));
+
+        // List each chunk with the size that it counts for (see `Chunk::place`).
+        let verbatim = index.chunks.iter().map(|(id, length)| (*id, u64::from(length + 1)));
         let spliced = index.spliced.iter().map(|(id, it)| (*id, size_in_index(it) as u64));
         let mut pack = Pack { live: *live, object_size: index.object_size(), ..Pack::default() };
-        for (id, bytes) in plain.chain(spliced) {
+        for (id, bytes) in verbatim.chain(spliced) {
             pack.chunks.push(id);
             pack.bytes += bytes;
             let place = self.chunks.get_mut(&id).and_then(|it| it.place.as_mut());
@@ -192,7 +214,8 @@ impl Inventory {
         is_unreferenced
     }
 
-    /// Forgets a pack, none of whose chunks may be referenced.
+    /// Forgets a pack and the chunks that are assigned to it. None of those chunks may be
+    /// referenced.
     pub(super) fn remove_pack(&mut self, pack: PackId) {
         for id in self.packs.remove(&pack).unwrap_or_default().chunks {
             if self.is_in(pack, &id) {
@@ -202,20 +225,24 @@ impl Inventory {
         }
     }
 
-    /// Adds a reference to a chunk, and returns whether it is the first. If so, and the chunk is a
-    /// list, the caller must [enter](Self::enter) it.
+    /// Adds a reference to a chunk, and returns whether that is the chunk's first reference. After
+    /// the first reference to a list, the caller must [enter](Self::enter) the list.
     pub(super) fn refer(&mut self, id: ChunkId) -> bool {
         let chunk = self.chunks.entry(id).or_default();
         chunk.references += 1;
         if chunk.references > 1 {
             return false;
         }
-        chunk.count(&mut self.packs, 1);
+
+        // The chunk has become live, so it also holds a reference to each of its blobs.
+        chunk.update_live_bytes(&mut self.packs, 1);
         let is_placed = chunk.place.is_some();
         for blob in self.blobs_of(&id) {
             _ = self.refer(blob);
         }
-        if is_placed && self.splices.contains_key(&id) && !self.has(&id) {
+
+        let has_stored_splice = is_placed && self.splices.contains_key(&id);
+        if has_stored_splice && !self.has(&id) {
             // The splice is still stored, but the pack of one of its blobs is gone. So the chunk
             // must be stored again.
             self.begin_to_store(id, None);
@@ -231,8 +258,9 @@ impl Inventory {
 
     /// Sets the root of the latest point, and drops the references of the previous point's tree.
     pub(super) fn replace_root(&mut self, root: ChunkId) {
-        let before = Vec::from_iter(self.root.replace(root));
-        self.release(before);
+        if let Some(previous_root) = self.root.replace(root) {
+            self.release(vec![previous_root]);
+        }
     }
 
     /// Drops one reference to each of these chunks. A chunk that loses its last reference also
@@ -242,7 +270,7 @@ impl Inventory {
             let chunk = self.chunks.get_mut(&id).expect("invariant: it is referenced");
             chunk.references -= 1;
             if chunk.references == 0 {
-                chunk.count(&mut self.packs, -1);
+                chunk.update_live_bytes(&mut self.packs, -1);
                 if chunk.place.is_none() {
                     self.chunks.remove(&id);
                 }
@@ -266,16 +294,18 @@ impl Inventory {
         self.splices.retain(|id, _| self.chunks.contains_key(id));
     }
 
+    /// Returns the packs that have no live chunk.
     pub(super) fn unused_packs(&self) -> Vec<PackId> {
         self.packs.iter().filter(|(_, pack)| pack.live == 0).map(|(id, _)| *id).collect()
     }
 
-    /// Returns the live chunks that are worth storing again, by pack: those of packs that are more
-    /// than half unused, and those of small packs that are numerous enough to merge.
+    /// Returns the packs that are worth repacking, each with its live chunks. A pack qualifies if
+    /// it is more than half unused, or if it is one of enough small packs to merge. `pack_bytes` is
+    /// the size of a full pack.
     pub(super) fn worth_repacking(&self, pack_bytes: u64) -> Vec<(PackId, Vec<ChunkId>)> {
-        // Count the packs in each size class. The classes grow by a factor of `MERGED`.
+        // Count the packs in each size class. The classes grow by a factor of `MERGE_FACTOR`.
         let used = || self.packs.iter().filter(|(_, pack)| pack.live > 0);
-        let class = |pack: &Pack| pack.live.ilog(MERGED as u64) as usize;
+        let class = |pack: &Pack| pack.live.ilog(MERGE_FACTOR as u64) as usize;
         let mut counts = [0; u64::BITS as usize];
         for (_, pack) in used() {
             counts[class(pack)] += 1;
@@ -284,10 +314,10 @@ impl Inventory {
         let mut chunks = Vec::new();
         let mut budget = MAX_REPACKED * pack_bytes;
         for (id, pack) in used() {
-            let is_one_of_many =
-                pack.live < pack_bytes / MERGED as u64 && counts[class(pack)] >= MERGED;
+            let is_small = pack.live < pack_bytes / MERGE_FACTOR as u64;
+            let is_mergeable = is_small && counts[class(pack)] >= MERGE_FACTOR;
             let is_mostly_unused = 2 * pack.live < pack.bytes;
-            if (is_one_of_many || is_mostly_unused) && pack.live <= budget {
+            if (is_mergeable || is_mostly_unused) && pack.live <= budget {
                 budget -= pack.live;
                 let is_live = |it: &ChunkId| self.is_in(*id, it) && self.chunks[it].references > 0;
                 chunks.push((*id, pack.chunks.iter().copied().filter(is_live).collect()));
@@ -359,6 +389,6 @@ mod tests {
             }
         }
         assert_eq!(inventory.packs.values().map(|it| it.live).sum::<u64>(), 2000 * 1000);
-        assert!(inventory.packs.len() <= 4 * MERGED && stored <= 4 * 2000, "{stored}");
+        assert!(inventory.packs.len() <= 4 * MERGE_FACTOR && stored <= 4 * 2000, "{stored}");
     }
 }

@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep};
 use super::{Archiver, Plan};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// A reported date is rounded down to whole seconds.
+/// A reported date is rounded down to whole seconds, so the sender's clock may be later by up to
+/// this much.
 const RESOLUTION: Duration = Duration::from_secs(1);
-/// A leader uses its own clock if it is within this distance of the majority's.
+/// A leader uses its own clock if it is within this distance of the date of the majority.
 const TOLERANCE: Duration = Duration::from_secs(2);
 /// The most time that a [`Stopwatch`] counts between two ticks.
 const LONGEST_TICK: Duration = Duration::from_secs(10);
@@ -36,7 +37,8 @@ impl Stopwatch {
         Self(Cell::new((Instant::now(), Duration::ZERO)))
     }
 
-    /// Must be called far more often than every [`LONGEST_TICK`].
+    /// Adds the time since the previous tick to the total. Call it far more often than every
+    /// [`LONGEST_TICK`], because a longer gap is taken for a jump of the clock and is cut short.
     pub(super) fn tick(&self) {
         self.0.set((Instant::now(), self.elapsed()));
     }
@@ -60,12 +62,14 @@ impl Plan {
 }
 
 impl Archiver {
-    /// Keeps sending this server's retention settings and its date to the others.
+    /// Keeps sending this server's retention settings and its date to the other servers.
     pub(super) async fn report_to_peers(&self) -> Infallible {
         let Some(peers) = &self.peers else { return std::future::pending().await };
         loop {
             peers.tell_retention(self.plan.fingerprint());
-            // A file server at feature level 4 reports its date by itself.
+
+            // A file server at feature level 4 already reports its date without the archiver. So
+            // send the date only if this server has not reported it recently.
             let is_stale = peers
                 .date_of(self.server.id())
                 .is_none_or(|(_, age)| age > REPORT_INTERVAL * 3 / 2);
@@ -81,15 +85,16 @@ impl Archiver {
         Some(self.server.observe().await?.raft.configuration)
     }
 
-    /// Whether a majority of the voters is known to have this server's retention settings.
+    /// Returns whether a majority of the voters is known to have this server's retention settings.
     pub(super) fn is_retention_agreed(&self, members: &Configuration) -> bool {
         if is_on(Bug::OneServerPrunesHistory) {
             return true;
         }
-        let own = self.server.id();
+        let own_id = self.server.id();
         let fingerprint = self.plan.fingerprint();
         members.reached_by_quorum(|id| {
-            id == own || self.peers.as_ref().is_some_and(|it| it.has_retention(id, fingerprint))
+            id == own_id
+                || self.peers.as_ref().is_some_and(|peers| peers.has_retention(id, fingerprint))
         })
     }
 
@@ -99,11 +104,14 @@ impl Archiver {
         if is_on(Bug::PointDatedByOwnClock) {
             return own;
         }
+
         let date_of = |id| {
             if id == self.server.id() {
                 Some(own)
             } else {
-                self.peers.as_ref()?.date_of(id).map(|(date, age)| date + age + RESOLUTION)
+                // Estimate the peer's current date from its last report, rounding up.
+                let (reported, age) = self.peers.as_ref()?.date_of(id)?;
+                Some(reported + age + RESOLUTION)
             }
         };
         date_by_majority(own, members, date_of)
@@ -111,7 +119,8 @@ impl Archiver {
 }
 
 /// Returns the earliest date that the clocks of a majority have not passed yet. If all clocks are
-/// known, that is the median.
+/// known, that is the median. For example, if three clocks show 10:00, 10:01 and 15:00, the date is
+/// 10:01.
 ///
 /// The result errs on the late side, because a date that is too early would make `--at` choose a
 /// point with later changes. Returns `own` if it is within `TOLERANCE` of that date, or if no
@@ -121,6 +130,9 @@ fn date_by_majority(
     members: &Configuration,
     date_of: impl Fn(ServerId) -> Option<Duration>,
 ) -> Duration {
+    // `reached_by_quorum` returns the highest value that a majority has reached. With `Reverse`,
+    // that is the lowest date that a majority is at or before. An unknown clock (`None`) sorts
+    // lowest, so it never counts towards that majority.
     match members.reached_by_quorum(|id| date_of(id).map(Reverse)) {
         Some(Reverse(agreed)) if own.abs_diff(agreed) > TOLERANCE => agreed,
         _ => own,

@@ -3,25 +3,29 @@
 //!
 //! The leader works in *rounds*. Each round adds a restore point if the state has changed, prunes
 //! old points, publishes a catalogue, and reads the result back. Between rounds, the leader
-//! compacts and deletes packs.
+//! compacts and deletes packs. A *thorough* round also compares the stored packs with the
+//! catalogue, which is called a *survey*, and reads back more. It runs hourly, or on request.
 //!
 //! Nothing about the archive is in the Raft log. So the archive works with any state machine and at
 //! any feature level, and no write can wait for it. Raft's terms make that safe:
 //!
 //! 1. Only the leader of a term writes objects with that term in their names, and it never writes
-//!    two different ones under one name. A request that arrives late overwrites nothing.
-//! 2. After it has stored a catalogue, a leader has a majority confirm that it still leads. Only
-//!    then does it report the catalogue's restore points, or act on what the catalogue has dropped.
+//!    two different contents under one name. So a request that arrives late overwrites nothing.
+//! 2. After it has stored a catalogue, a leader asks a majority to confirm that it still leads. The
+//!    catalogue is then *confirmed*. Only then does the leader report the catalogue's restore
+//!    points, or delete the packs that the catalogue has dropped.
 //! 3. A new leader continues from the latest catalogue, which it finds without trusting a listing.
 //!    It was elected after each confirmation in an earlier term, so it builds on every confirmed
 //!    catalogue.
-//! 4. A restore point uses only packs of the previous one, and new ones, and compaction replaces
-//!    packs only by new ones. So a pack that a confirmed catalogue does not need is never needed
+//! 4. A restore point uses only new packs and the packs of the previous point. Compaction replaces
+//!    packs only by new packs. So a pack that a confirmed catalogue does not need is never needed
 //!    again, and even a long-delayed request to delete it is safe.
 //!
-//! Terms cannot order the writes of a cluster and of a clone of it. So a new leader also stores a
-//! *claim* before its final search for the latest catalogue, and a leader that finds a later claim
-//! in a listing leaves the series.
+//! A clone of a cluster holds its own elections, so terms cannot order its writes against those of
+//! the original. Therefore, before its final search for the latest catalogue, a new leader also
+//! stores a *claim*: an object that announces that the leader of its term continues the series. A
+//! leader that finds a claim of a later term in a listing *abandons* the series: it stops writing
+//! to it, and opens the archive again.
 
 mod contents;
 mod inventory;
@@ -67,8 +71,10 @@ use crate::format::marker::Marker;
 pub const BLOB_BYTES: usize = 512 << 10;
 /// How often the archiver checks whether its server is the leader.
 const ROLE_INTERVAL: Duration = Duration::from_millis(200);
+/// How long to wait for a majority to confirm that this server is still the leader.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a first failure. It doubles up to the interval.
+/// The pause after the first failed round. It doubles with each further failure, up to
+/// `Plan::interval`.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
 const GONE: &str = "the archive has disappeared from the object store: if its disk is unmounted, \
@@ -77,7 +83,7 @@ const GONE: &str = "the archive has disappeared from the object store: if its di
 /// Starts a backup of a custom state machine, and returns a stream of its bytes.
 pub type Export = Box<dyn Fn() -> mpsc::Receiver<std::result::Result<Bytes, String>> + Send>;
 
-/// When points are taken and deleted.
+/// The settings that decide when restore points are taken and deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
     /// The time between two points.
@@ -90,13 +96,13 @@ pub struct Plan {
 
 /// Writes to the archive whenever its server is the leader.
 pub struct Archiver {
-    /// The archive.
+    /// The archive to write to.
     pub archive: Archive,
-    /// Its settings.
+    /// When restore points are taken and deleted.
     pub plan: Plan,
     /// The average size of a blob: [`BLOB_BYTES`], except in a simulation.
     pub blob_bytes: usize,
-    /// The server.
+    /// The local server, whose state is archived.
     pub server: ReplicaHandle,
     /// The server's connections, over which servers compare their clocks and their retention
     /// settings. If this is `None`, the server must be the only voter.
@@ -115,7 +121,7 @@ pub struct Archiver {
 }
 
 impl Archiver {
-    /// Runs until it is dropped. It needs a `LocalSet`.
+    /// Runs the archiver until the future is dropped. The future must run inside a `LocalSet`.
     pub async fn run(self) {
         tokio::select! {
             biased;
@@ -124,9 +130,11 @@ impl Archiver {
         }
     }
 
+    /// Switches between the work of a follower and the work of a leader as the server's role
+    /// changes.
     async fn follow_and_lead(&self) -> Infallible {
         loop {
-            // Follow the archive until this server is elected.
+            // Only watch the archive's last restore point until this server is elected.
             let elected = async {
                 loop {
                     match self.term().await {
@@ -171,11 +179,11 @@ impl Archiver {
         loop {
             let found = succession::last_point(self, &mut known).await;
             self.progress.0.send_modify(|state| match found {
-                Ok(new) => {
+                Ok(new_point) => {
                     state.current_at = Some(Instant::now());
                     state.follower_error = None;
-                    if new.is_some() {
-                        state.status.last_point = new;
+                    if new_point.is_some() {
+                        state.status.last_point = new_point;
                     }
                 }
                 Err(error) => state.follower_error = Some(error.to_string()),
@@ -184,7 +192,7 @@ impl Archiver {
         }
     }
 
-    /// Returns the term in which the server leads, as far as it knows.
+    /// Returns the current term if the server believes that it is the leader, and `None` otherwise.
     async fn term(&self) -> Option<u64> {
         if self.server.cluster_view().leader != Some(self.server.id()) {
             return None;
@@ -193,13 +201,14 @@ impl Archiver {
         (raft.role == RoleKind::Leader).then_some(raft.term.0)
     }
 
-    /// Has a majority confirm that the server leads in this term. Returns an index that includes
-    /// all acknowledged changes.
+    /// Asks a majority to confirm that the server is still the leader of `term`. Returns a log
+    /// index that includes all acknowledged changes.
     async fn confirm(&self, term: u64) -> Result<Index> {
-        let own = self.server.proposer(self.server.id());
-        match timeout(CONFIRMATION_TIMEOUT, own.query(Bytes::new(), Consistency::Linearizable))
-            .await
-        {
+        // A linearizable read succeeds only after a majority has confirmed the leader, so send an
+        // empty query to this server.
+        let local = self.server.proposer(self.server.id());
+        let query = local.query(Bytes::new(), Consistency::Linearizable);
+        match timeout(CONFIRMATION_TIMEOUT, query).await {
             Ok(Ok(read)) if self.term().await == Some(term) => Ok(read.index),
             _ => Err(unavailable(
                 "no majority of the servers has confirmed that this server is still the leader",
@@ -228,6 +237,8 @@ impl Archiver {
         let mut series = None;
         let mut retry = FIRST_RETRY;
         loop {
+            // `begun` counts the rounds, and `asked` is the number of the latest round that a
+            // client has requested.
             let began = Instant::now();
             let mut is_asked = false;
             state.send_modify(|state| {
@@ -255,24 +266,7 @@ impl Archiver {
             };
             retry = if error.is_some() { retry.saturating_mul(2) } else { FIRST_RETRY };
 
-            // Report the outcome, and log it only if it has changed.
-            match (&error, &state.borrow().status.error) {
-                (Some(new), old) if Some(new) != old.as_ref() => {
-                    // Finding: archive_behind
-                    log::warn!("the archive is behind: {new}");
-                }
-                (None, Some(_)) => log::info!("the archive has caught up"),
-                _ => {}
-            }
-            state.send_modify(|state| {
-                if error.is_none() {
-                    state.current_at = Some(began);
-                }
-                state.status.error = error;
-                state.ended = state.begun;
-                state.status.sent_chunks = 0;
-                state.status.total_chunks = 0;
-            });
+            self.report_end_of_round(began, error);
 
             // Compact and delete before the next round. Compaction stops halfway through the
             // interval, or when a round is requested.
@@ -281,29 +275,62 @@ impl Archiver {
                     || Instant::now() < began + interval / 2 && !self.progress.is_asked();
                 series.sweep(may_work).await;
             }
+
+            // Wait until the next round is due, or until a client requests one.
             let _ = timeout_at(due, state.subscribe().wait_for(|it| it.asked > it.begun)).await;
         }
     }
 
-    /// Runs one round, which brings the archive up to date with the current state. `kept` holds the
-    /// open series between rounds, and `is_asked` says whether a client has requested this round.
+    /// Publishes the outcome of the round that started at `began`. `error` is `None` if the round
+    /// has succeeded.
+    fn report_end_of_round(&self, began: Instant, error: Option<String>) {
+        let state = &self.progress.0;
+
+        // Log the outcome only if it differs from the previous round's.
+        match (&error, &state.borrow().status.error) {
+            (Some(new), old) if Some(new) != old.as_ref() => {
+                // Finding: archive_behind
+                log::warn!("the archive is behind: {new}");
+            }
+            (None, Some(_)) => log::info!("the archive has caught up"),
+            _ => {}
+        }
+
+        state.send_modify(|state| {
+            if error.is_none() {
+                state.current_at = Some(began);
+            }
+            state.status.error = error;
+            state.ended = state.begun;
+            state.status.sent_chunks = 0;
+            state.status.total_chunks = 0;
+        });
+    }
+
+    /// Runs one round, which brings the archive up to date with the current state. `open_series`
+    /// holds the open series between rounds, and `is_asked` says whether a client has requested
+    /// this round.
     async fn round<'a>(
         &'a self,
         term: u64,
         stopwatch: &'a Stopwatch,
-        kept: &mut Option<Series<'a>>,
+        open_series: &mut Option<Series<'a>>,
         is_asked: bool,
     ) -> Result {
+        // Check that the archive still exists and is not stored inside this cluster. Open the
+        // series in the first round, and again after it has been abandoned.
         self.ensure_marker(is_asked).await?;
-        if kept.as_ref().is_some_and(|series| series.is_abandoned) {
-            *kept = None;
+        if open_series.as_ref().is_some_and(|series| series.is_abandoned) {
+            *open_series = None;
         }
         self.ensure_outside().await?;
-        let series = match kept {
+        let series = match open_series {
             Some(series) => series,
-            None => kept.insert(Series::open(self, term, stopwatch).await?),
+            None => open_series.insert(Series::open(self, term, stopwatch).await?),
         };
 
+        // Make sure that the store has the last catalogue, read the indexes of the packs if this
+        // leader has not done so yet, and look for lost packs if a survey is due.
         let is_thorough = is_asked || series.is_survey_due();
         series.resume(is_thorough).await?;
         series.take_over().await?;
@@ -323,13 +350,15 @@ impl Archiver {
         Ok(())
     }
 
-    /// Checks the object `format`, and rewrites it if necessary. Fails if the whole archive has
-    /// disappeared, unless the round `is_asked` for, which starts a new archive.
+    /// Checks the object `format`, which marks the prefix as an archive, and rewrites it if
+    /// necessary. Fails if the whole archive has disappeared. If a client has requested this round
+    /// (`is_asked`), starts a new archive instead of failing.
     async fn ensure_marker(&self, is_asked: bool) -> Result {
         let marker = self.archive.marker().await?;
         if marker == Marker::Current {
             return Ok(());
         }
+
         // A server writes `format` at its first start. So if it is missing, and there is no series
         // either, the archive has disappeared.
         let is_empty = self.archive.all_series().await?.is_empty();
@@ -337,6 +366,7 @@ impl Archiver {
             let check_error = self.progress.0.borrow().check_error.clone();
             return Err(unavailable(check_error.unwrap_or_else(|| GONE.to_owned())));
         }
+
         match self.archive.write_marker().await {
             Err(error) if matches!(marker, Marker::Corrupted(_)) => {
                 log::debug!("cannot replace the archive's corrupted object `format`: {error}");

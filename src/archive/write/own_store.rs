@@ -20,8 +20,8 @@ use crate::format::marker::test_object_name;
 /// Whether the archiver's own cluster has received an object.
 #[derive(PartialEq)]
 enum Arrival {
-    /// The object has become the file with this name.
-    As(String),
+    /// The object has appeared in this cluster, as the file with this name.
+    AsFile(String),
     /// The object has not appeared in this cluster.
     Elsewhere,
     /// The changes could not be searched completely, for example because there were too many.
@@ -34,8 +34,9 @@ impl Archiver {
         if self.put_and_watch(name, bytes).await? == Arrival::Elsewhere {
             return Ok(());
         }
-        // Somebody may merely have copied the object into the cluster, so confirm with a test
-        // object.
+
+        // The object has appeared in this cluster, or the search was incomplete. Neither is proof,
+        // because somebody may merely have copied the object here. So decide with a test object.
         self.test_for_own_store().await
     }
 
@@ -44,6 +45,7 @@ impl Archiver {
         if self.is_own_store() { self.test_for_own_store().await } else { Ok(()) }
     }
 
+    /// Returns whether the last test has found the archive to be inside this cluster.
     pub(super) fn is_own_store(&self) -> bool {
         self.progress.0.borrow().is_own_store
     }
@@ -53,12 +55,12 @@ impl Archiver {
     async fn test_for_own_store(&self) -> Result {
         let name = test_object_name((self.random)());
         let arrival = self.put_and_watch(&name, "test\n".into()).await?;
-        // A write-once bucket keeps the object.
+        // Ignore a failure, because a write-once bucket does not allow deletion.
         let _ = self.archive.bucket.delete(&name).await;
 
-        let is_own_store = matches!(arrival, Arrival::As(_));
+        let is_own_store = matches!(arrival, Arrival::AsFile(_));
         self.progress.0.send_modify(|state| state.is_own_store = is_own_store);
-        let Arrival::As(file) = arrival else { return Ok(()) };
+        let Arrival::AsFile(file) = arrival else { return Ok(()) };
         let folder = file.strip_suffix(&name).unwrap_or(&file);
         Err(Error::InvalidRequest(format!(
             "the archive is inside the cluster that it should protect, in the folder `{folder}`, \
@@ -69,7 +71,7 @@ impl Archiver {
 
     /// Stores an object, and checks whether it appears in this cluster's file store.
     async fn put_and_watch(&self, name: &str, bytes: Bytes) -> Result<Arrival> {
-        // A custom state machine has no S3 port.
+        // A cluster with a custom state machine serves no S3, so it cannot hold the archive.
         if self.machine.is_some() {
             self.archive.bucket.put(name, bytes).await?;
             return Ok(Arrival::Elsewhere);
@@ -87,9 +89,9 @@ impl Archiver {
     /// The local state is recent enough, because a leader applies a change before any member
     /// acknowledges it.
     async fn find_change(&self, object: &str, mut after: u64) -> Arrival {
-        let Some(now) = self.server.summary().await else { return Arrival::Unknown };
+        let Some(current) = self.server.summary().await else { return Arrival::Unknown };
         let mut if_not_found = Arrival::Elsewhere;
-        while after < now.index.0 {
+        while after < current.index.0 {
             let query = Query::Changes { after, limit: MAX_PAGE as u64 };
             let Some(reply) = self.query_locally(&query).await else {
                 return Arrival::Unknown;
@@ -98,13 +100,15 @@ impl Archiver {
                 Ok(Answer::Changes { changes, next }) => {
                     let mut names = changes.iter().map(|it| it.name.as_str());
                     if let Some(file) = names.find(|it| it.ends_with(object)) {
-                        return Arrival::As(file.to_owned());
+                        return Arrival::AsFile(file.to_owned());
                     }
                     if changes.is_empty() {
                         break;
                     }
                     after = next;
                 }
+                // The oldest changes have been discarded, and the object may have been among them.
+                // Search the remaining changes.
                 Err(Refusal::HistoryGone { first }) => {
                     after = first;
                     if_not_found = Arrival::Unknown;
@@ -115,10 +119,11 @@ impl Archiver {
         if_not_found
     }
 
-    /// Asks this server's state machine.
+    /// Sends a query to this server's state machine. Returns `None` if it fails or times out.
     async fn query_locally(&self, query: &Query) -> Option<Bytes> {
-        let own = self.server.proposer(self.server.id());
-        let asked = timeout(CONFIRMATION_TIMEOUT, own.query(query.encode(), Consistency::Stale));
-        Some(asked.await.ok()?.ok()?.answer)
+        let local = self.server.proposer(self.server.id());
+        let request = local.query(query.encode(), Consistency::Stale);
+        let response = timeout(CONFIRMATION_TIMEOUT, request).await.ok()?.ok()?;
+        Some(response.answer)
     }
 }

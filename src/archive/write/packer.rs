@@ -1,4 +1,11 @@
 //! Collects the new chunks of a restore point into packs, and uploads the packs.
+//!
+//! Most chunks are stored *verbatim*. Large contents go through the *splicer* instead, which cuts
+//! them into *blobs* for deduplication. A pack then stores the new blobs, and records each chunk of
+//! such a content as *spliced*: as a list of slices of blobs.
+//!
+//! Each uploaded pack is added to the next catalogue, and to the *inventory*, the leader's record
+//! of which pack holds each chunk.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -21,9 +28,10 @@ use crate::format::splice::Splice;
 /// The size of a full pack, in blobs of average size. A simulation with small blobs therefore fills
 /// many packs.
 const BLOBS_PER_PACK: usize = 32;
+/// The maximum number of packs that are uploaded at the same time.
 const MAX_UPLOADS: usize = 3;
-/// After this many packs, a catalogue records them, so that a new leader need not upload them
-/// again.
+/// Each time this many packs have been uploaded, a catalogue is published that lists them. If the
+/// leader changes in the middle of a large point, the new leader need not upload them again.
 const CHECKPOINT_PACKS: usize = 16;
 
 /// Builds and uploads the packs of one new restore point.
@@ -33,10 +41,11 @@ pub(super) struct Packer<'a, 'b> {
     /// The pack that is being filled.
     open: OpenPack,
     uploads: JoinSet<Result<(PackId, PackIndex)>>,
-    /// The blobs in the open pack and in the uploads.
-    under_way: BTreeSet<ChunkId>,
+    /// The blobs in the open pack and in the unfinished uploads. The inventory does not have them
+    /// yet, so this set keeps them from being added twice.
+    pending_blobs: BTreeSet<ChunkId>,
     /// The number of packs that have been uploaded.
-    stored: usize,
+    stored_packs: usize,
     /// The chunks of file contents that the server cannot read from its disk.
     pub(super) corrupted: BTreeSet<ChunkId>,
 }
@@ -49,8 +58,8 @@ impl<'a, 'b> Packer<'a, 'b> {
             splicer,
             open: OpenPack::default(),
             uploads: JoinSet::new(),
-            under_way: BTreeSet::new(),
-            stored: 0,
+            pending_blobs: BTreeSet::new(),
+            stored_packs: 0,
             corrupted: BTreeSet::new(),
         }
     }
@@ -79,7 +88,9 @@ impl<'a, 'b> Packer<'a, 'b> {
     /// `has_ended` is set, flushes the splicer, too.
     pub(super) async fn add_cuts(&mut self, has_ended: bool) -> Result {
         while let Some(Cut { id, bytes, spliced }) = self.splicer.next(has_ended) {
-            if !self.series.inventory.has(&id) && self.under_way.insert(id) {
+            let is_new_blob = !self.series.inventory.has(&id) && !self.pending_blobs.contains(&id);
+            if is_new_blob {
+                self.pending_blobs.insert(id);
                 let blob = Bytes::copy_from_slice(bytes);
                 self.add(id, blob).await?;
             }
@@ -90,7 +101,7 @@ impl<'a, 'b> Packer<'a, 'b> {
         Ok(())
     }
 
-    /// Waits until everything is stored.
+    /// Uploads the open pack, and waits until all uploads have finished.
     pub(super) async fn flush(&mut self) -> Result {
         self.send().await?;
         self.wait_until_at_most(0).await
@@ -101,9 +112,10 @@ impl<'a, 'b> Packer<'a, 'b> {
         if self.open.is_full(self.pack_bytes()) { self.send().await } else { Ok(()) }
     }
 
-    /// Begins to upload the open pack.
+    /// Begins to upload the open pack, as soon as fewer than `MAX_UPLOADS` uploads are in flight.
     async fn send(&mut self) -> Result {
         self.wait_until_at_most(MAX_UPLOADS - 1).await?;
+
         let pack = self.series.new_pack_id();
         let archiver = self.series.archiver;
         let salt = (archiver.random)();
@@ -119,24 +131,26 @@ impl<'a, 'b> Packer<'a, 'b> {
         Ok(())
     }
 
-    /// Waits until at most this many `uploads` are in flight. Each finished pack is added to the
+    /// Waits until at most `limit` uploads are in flight. Each finished pack is added to the
     /// catalogue and the inventory.
-    pub(super) async fn wait_until_at_most(&mut self, uploads: usize) -> Result {
-        while self.uploads.len() > uploads
+    pub(super) async fn wait_until_at_most(&mut self, limit: usize) -> Result {
+        while self.uploads.len() > limit
             && let Some(ended) = self.uploads.join_next().await
         {
             let (pack, index) = ended.map_err(|it| unavailable(it.to_string()))??;
+
             let series = &mut *self.series;
-            let life =
+            let lifetime =
                 Lifetime { first: series.catalogue.next_number(), end: None, unneeded_since: None };
-            series.catalogue.packs.insert(pack, life);
+            series.catalogue.packs.insert(pack, lifetime);
             for (id, _) in &index.chunks {
-                _ = self.under_way.remove(id);
+                _ = self.pending_blobs.remove(id);
             }
             series.inventory.add_pack(pack, index);
             series.is_dirty = true;
-            self.stored += 1;
-            if self.stored.is_multiple_of(CHECKPOINT_PACKS) {
+
+            self.stored_packs += 1;
+            if self.stored_packs.is_multiple_of(CHECKPOINT_PACKS) {
                 series.publish().await?;
             }
         }

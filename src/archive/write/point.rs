@@ -1,9 +1,19 @@
 //! Creates a restore point: finds the chunks of the current state that no usable pack has, and
-//! uploads them.
+//! uploads them. The steps are:
 //!
-//! If the server cannot read a file's content, and no pack has it, the point is *incomplete*: it has
-//! that file without the content, and all other files. The catalogue then has no checksum, so that
-//! no leader prunes the earlier points, which may have the last intact version of the file.
+//! 1. Capture the state: a snapshot of the file store, or an export of a custom state machine.
+//! 2. Walk the state's tree of chunks. The *inventory*, the leader's record of which pack holds
+//!    each chunk and how often the latest point refers to it, tells which chunks are missing.
+//! 3. Upload the missing chunks. Large contents and exports go through the *splicer*, which cuts
+//!    them into *blobs* for deduplication. An export is a stream, so it is uploaded before the
+//!    walk.
+//! 4. *Repack*: upload the chunks that are still needed from small or mostly unused packs again, so
+//!    that those packs can be deleted.
+//! 5. Add the point to the next catalogue.
+//!
+//! If the server cannot read a file's content, and no pack has it, the point is *incomplete*: it
+//! has that file without the content, and all other files. The catalogue then has no checksum, so
+//! that no leader prunes the earlier points, which may have the last intact version of the file.
 
 use std::collections::BTreeSet;
 
@@ -26,10 +36,10 @@ use crate::format::catalogue::PointRecord;
 use crate::format::splice::is_blob;
 use crate::read::Chunks;
 
-/// The most corrupted files that the status of the archive names.
+/// The maximum number of corrupted files that the status of the archive names.
 const MAX_NAMED: usize = 1000;
-/// The most attempts at one point. An attempt is repeated if the server has had to replace a
-/// corrupted snapshot.
+/// The maximum number of attempts at one point. An attempt is repeated if the server has had to
+/// replace a corrupted snapshot.
 const MAX_ATTEMPTS: usize = 4;
 const REBUILDING: &str = "the leader is rebuilding its state";
 
@@ -37,8 +47,8 @@ impl Series<'_> {
     /// Adds a point to the next catalogue, if the state has changed. After a failure, the next
     /// attempt reuses the packs that were already stored.
     ///
-    /// A cluster that has always been empty gets no point. It may be waiting for a restore, and
-    /// must not offer its emptiness as the latest state.
+    /// A cluster that has always been empty gets no point. It may be waiting to be restored from
+    /// this archive, and an empty point of its own would then become the archive's latest point.
     pub(super) async fn add_point(&mut self) -> Result {
         for _ in 1..MAX_ATTEMPTS {
             match self.try_to_add_point().await {
@@ -54,20 +64,25 @@ impl Series<'_> {
         let index = archiver.confirm(self.version.term).await?;
         let members =
             archiver.members().await.ok_or_else(|| unavailable("the server has stopped"))?;
+
         let mut packer = Packer::new(self);
         let taken = match &archiver.machine {
             None => packer.of_snapshot(index, &members).await,
             Some((_, export)) => packer.of_export(index, &members, export).await,
         };
-        taken.inspect_err(|_| {
+
+        // A failed attempt may have counted references for a point that does not exist, and may
+        // have uploaded chunks that no point will need.
+        if taken.is_err() {
             packer.series.inventory.forget_references();
             packer.series.compaction.may_have_garbage = true;
-        })
+        }
+        taken
     }
 }
 
 impl Packer<'_, '_> {
-    /// Takes a point of the file store, which includes the entry at `index`.
+    /// Takes a point of the file store. The point includes at least the log entries up to `index`.
     async fn of_snapshot(&mut self, index: Index, members: &Configuration) -> Result {
         let archiver = self.series.archiver;
         let catalogue = &self.series.catalogue;
@@ -80,7 +95,7 @@ impl Packer<'_, '_> {
         if is_unchanged || was_always_empty {
             return Ok(());
         }
-        if self.would_lack_the_same(state.index).await {
+        if self.would_repeat_incomplete_point(state.index).await {
             return Ok(());
         }
 
@@ -88,20 +103,22 @@ impl Packer<'_, '_> {
         let snapshot = archiver.server.borrow_snapshot(state.index).await.map_err(unavailable)?;
         let point = self.begin(members);
         let (root, visited) = self.walk(&snapshot.chunks).await?;
-        let mut last = self.add_missing(&visited).await?;
+        let mut deferred = self.add_missing(&visited).await?;
 
-        // Then store the blocks that were held back, and the chunks that are being repacked.
-        last.extend(self.repack(root, |id| !is_blob(id)).await?);
-        // A reader needs all lists first, so they are stored together.
-        last.sort_by_key(|id| !is_list(id));
+        // Then store the blocks that `add_missing` has held back, and the chunks that are being
+        // repacked. The snapshot can supply all of the latter, except for blobs.
+        deferred.extend(self.repack(root, |id| !is_blob(id)).await?);
+        // A reader needs all lists first, so sort them to the front to store them together.
+        deferred.sort_by_key(|id| !is_list(id));
         let mut sent = 0;
-        while sent < last.len() {
-            let Some(chunks) = self.read_intact(&last[sent..]).await? else {
+        while sent < deferred.len() {
+            let Some(chunks) = self.read_intact(&deferred[sent..]).await? else {
+                // The chunk is corrupted on this server, so leave it out.
                 sent += 1;
                 continue;
             };
             for chunk in chunks {
-                self.add(last[sent], chunk).await?;
+                self.add(deferred[sent], chunk).await?;
                 sent += 1;
             }
         }
@@ -111,14 +128,14 @@ impl Packer<'_, '_> {
         self.finish(PointRecord { root: root.0, ..point }, &visited, summary).await
     }
 
-    /// Whether a new point would only repeat an incomplete one: the last point is incomplete, has
-    /// this log index, and no file has been repaired since.
-    async fn would_lack_the_same(&self, index: Index) -> bool {
+    /// Returns whether a new point would only repeat an incomplete one: the last point is
+    /// incomplete, has this log index, and no file has been repaired since.
+    async fn would_repeat_incomplete_point(&self, index: Index) -> bool {
         let Series { archiver, catalogue, .. } = &*self.series;
-        let lacking = archiver.progress.status().map(|it| it.corrupted_files).unwrap_or_default();
-        !lacking.is_empty()
-            && catalogue.points.last().is_some_and(|point| point.index == index.0)
-            && self.corrupted_files().await == lacking
+        let left_out = archiver.progress.status().map(|it| it.corrupted_files).unwrap_or_default();
+        let is_last_incomplete = !left_out.is_empty();
+        let has_same_index = catalogue.points.last().is_some_and(|point| point.index == index.0);
+        is_last_incomplete && has_same_index && self.corrupted_files().await == left_out
     }
 
     /// Returns the names of the files that the server cannot read.
@@ -131,11 +148,13 @@ impl Packer<'_, '_> {
         }
 
         let mut next_page = Some(String::new());
-        while let Some(from) = next_page.take()
-            && names.len() < MAX_NAMED
-            && let Some(page) = server.peek(Query::Corrupted { from }.encode()).await
-            && let Ok(Answer::Corrupted { files, next }) = Answer::decode(&page)
-        {
+        while let Some(from) = next_page {
+            if names.len() >= MAX_NAMED {
+                break;
+            }
+            let query = Query::Corrupted { from }.encode();
+            let Some(page) = server.peek(query).await else { break };
+            let Ok(Answer::Corrupted { files, next }) = Answer::decode(&page) else { break };
             names.extend(files.iter().map(|file| file.name.to_string()));
             next_page = next;
         }
@@ -143,7 +162,11 @@ impl Packer<'_, '_> {
         names
     }
 
-    /// Takes a point of a custom state machine. Its chunks are the frames of a backup.
+    /// Takes a point of a custom state machine, unless the archive already has the state at
+    /// `index`.
+    ///
+    /// `export` streams a backup, which consists of *frames*: the first describes the backup, and
+    /// the others hold the state. Each frame becomes one chunk of the point.
     async fn of_export(
         &mut self,
         index: Index,
@@ -161,22 +184,28 @@ impl Packer<'_, '_> {
         let mut ids = Vec::new();
         let mut added = BTreeSet::new();
         while let Some(piece) = pieces.recv().await {
+            // The arrival of the first piece shows that the state has been captured.
             if point.is_none() {
                 point = Some(self.begin(members));
             }
             self.series.has_exported = true;
             frames.feed(&piece.map_err(unavailable)?);
             while let Some(frame) = frames.next_frame().map_err(unavailable)? {
-                if ids.is_empty() && self.series.catalogue.points.is_empty() && is_unused(&frame) {
+                // A state machine that has never applied a command gets no first point.
+                let is_first_frame = ids.is_empty();
+                if is_first_frame && self.series.catalogue.points.is_empty() && is_unused(&frame) {
                     return Ok(());
                 }
+
+                // The splicer stores a frame only if it gets the frame's ID. The bytes of a frame
+                // that is already stored only help it to find the boundaries of blobs.
                 let id = ChunkId(blake3::hash(&frame).into());
                 ids.push(id);
                 let is_new = !self.series.inventory.has(&id) && added.insert(id);
                 self.splicer.push(is_new.then_some(id), &frame);
-                // The first frame describes the others, and differs at each index. So it must not
-                // share a blob with them.
-                let is_first_frame = ids.len() == 1;
+
+                // The first frame differs at each log index. Flush the splicer after it, so that it
+                // shares no blob with the state.
                 self.add_cuts(is_first_frame).await?;
             }
         }
@@ -193,8 +222,8 @@ impl Packer<'_, '_> {
         if let Some(point) = point
             && Some(checksum) != self.series.catalogue.checksum
         {
-            // Uploads finish in any order, and the walk would consider a blob lost if it were still
-            // in flight.
+            // Wait for all uploads before the walk. They finish in any order, so the inventory may
+            // know a chunk before it knows the chunk's blobs. The walk would consider those lost.
             self.wait_until_at_most(0).await?;
             let (root, visited) = self.walk(&ids).await?;
             self.repack(root, |_| false).await?;
@@ -218,24 +247,27 @@ impl Packer<'_, '_> {
         }
     }
 
-    /// Walks the tree whose root list has the children `top`, and moves the inventory's references
-    /// from the previous tree to this one. Also stores the new lists, next to each other, because a
-    /// reader needs all lists first, and can then fetch them with few requests.
+    /// Walks the tree whose root list has the children `top_chunks`, and moves the inventory's
+    /// references from the previous tree to this one. Also stores the new lists, next to each
+    /// other, because a reader needs all lists first, and can then fetch them with few requests.
     ///
     /// Returns the ID of the root list, and the other chunks that were visited.
-    async fn walk(&mut self, top: &[ChunkId]) -> Result<(ChunkId, Visited)> {
-        let top = list_of(top);
+    async fn walk(&mut self, top_chunks: &[ChunkId]) -> Result<(ChunkId, Visited)> {
+        let root_list = list_of(top_chunks);
         let archiver = self.series.archiver;
-        let root = list_id(&top);
+        let root = list_id(&root_list);
         let mut pending = vec![root];
         let mut visited = Visited::default();
-        self.add(root, top.clone()).await?;
+        self.add(root, root_list.clone()).await?;
+
+        // Walk depth-first. A list that was already referenced has an unchanged subtree whose
+        // references are already counted, so the walk does not descend into it.
         while let Some(id) = pending.pop() {
-            let is_first = self.series.inventory.refer(id);
-            let is_missing = is_first && id != root && !self.series.inventory.has(&id);
-            if is_first && is_list(&id) {
+            let is_first_reference = self.series.inventory.refer(id);
+            let is_missing = is_first_reference && id != root && !self.series.inventory.has(&id);
+            if is_first_reference && is_list(&id) {
                 let list = if id == root {
-                    top.clone()
+                    root_list.clone()
                 } else {
                     archiver.read_chunks(&[id]).await?.remove(0)
                 };
@@ -255,21 +287,23 @@ impl Packer<'_, '_> {
         Ok((root, visited))
     }
 
-    /// Stores the live chunks of mostly unused or small packs again, so that those packs can be
-    /// deleted. The chunks for which `at_hand` is true are returned, and the caller adds them from
-    /// the server's snapshot. The others are fetched from their old packs.
+    /// Stores the still needed chunks of mostly unused or small packs again, so that those packs
+    /// can be deleted. The list `root` is left out, because `walk` has already stored it.
+    ///
+    /// Returns the chunks for which `is_in_snapshot` is true, which the caller must add from the
+    /// server's snapshot. The other chunks are fetched from their old packs.
     async fn repack(
         &mut self,
         root: ChunkId,
-        at_hand: fn(&ChunkId) -> bool,
+        is_in_snapshot: fn(&ChunkId) -> bool,
     ) -> Result<Vec<ChunkId>> {
-        let mut returned = Vec::new();
+        let mut from_snapshot = Vec::new();
         for (pack, ids) in self.series.inventory.worth_repacking(self.pack_bytes() as u64) {
             let mut wanted = Vec::new();
             for id in ids.into_iter().filter(|id| *id != root) {
                 match self.series.inventory.splice_of(&id) {
                     Some(splice) => self.add_spliced(id, splice.into()).await?,
-                    None if at_hand(&id) => returned.push(id),
+                    None if is_in_snapshot(&id) => from_snapshot.push(id),
                     None => wanted.push(id),
                 }
             }
@@ -290,7 +324,7 @@ impl Packer<'_, '_> {
                 self.add(id, chunk.clone()).await?;
             }
         }
-        Ok(returned)
+        Ok(from_snapshot)
     }
 
     /// Waits until all chunks are stored, and adds the point to the next catalogue.
@@ -301,6 +335,8 @@ impl Packer<'_, '_> {
         state: StateSummary,
     ) -> Result {
         self.flush().await?;
+
+        // Every visited chunk must be either in a pack, or known to be corrupted on this server.
         self.corrupted.retain(|id| !self.series.inventory.has(id));
         let is_handled = |id| self.series.inventory.has(id) || self.corrupted.contains(id);
         if !visited.ids.iter().all(is_handled) {
@@ -312,14 +348,17 @@ impl Packer<'_, '_> {
 
         // Ask the server which files are corrupted, because the chunks do not tell: a small file
         // has no chunk of its own, and the chunk of an unfinished upload has no file.
-        let lacking = self.corrupted_files().await;
-        let is_complete = lacking.is_empty();
+        let corrupted_files = self.corrupted_files().await;
+        let is_complete = corrupted_files.is_empty();
+
+        // If chunks were left out, do not trust that list while the server is rebuilding its state.
         if !self.corrupted.is_empty() && self.series.archiver.server.summary().await.is_none() {
             return Err(unavailable(REBUILDING));
         }
 
-        // Close the packs that the point does not use, and record the point. An incomplete point
-        // leaves the catalogue without a checksum, so that earlier points are not pruned.
+        // Close the packs that the point does not use, so that no later point uses them either, and
+        // record the point. An incomplete point leaves the catalogue without a checksum, so that
+        // earlier points are not pruned.
         let StateSummary { index, items, bytes, checksum } = state;
         let series = &mut *self.series;
         for pack in series.inventory.unused_packs() {
@@ -334,16 +373,18 @@ impl Packer<'_, '_> {
             // already archived.
             series.inventory.forget_references();
         }
-        series.archiver.progress.report(|status| status.corrupted_files = lacking);
+        series.archiver.progress.report(|status| status.corrupted_files = corrupted_files);
         Ok(())
     }
 }
 
-/// Whether the first frame of a backup says that its state machine has never applied a command.
+/// Returns whether the first frame of a backup says that its state machine has never applied a
+/// command.
 fn is_unused(description: &[u8]) -> bool {
     serde_json::from_slice::<serde_json::Value>(description).is_ok_and(|it| it["unused"] == true)
 }
 
+/// Returns the content of the list that refers to these chunks.
 fn list_of(ids: &[ChunkId]) -> Bytes {
     ids.iter().flat_map(|id| id.0).collect()
 }

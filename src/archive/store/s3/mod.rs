@@ -1,5 +1,8 @@
 //! Keeps an archive in an S3 bucket. The client detects which checksum the object store accepts,
 //! and whether the host name of the URL includes the bucket.
+//!
+//! The crate `object_store` builds and signs the requests. `Transport` sends them through jangada's
+//! own HTTP client. The client makes no retries; `Retrying` adds them.
 
 mod response;
 
@@ -38,16 +41,17 @@ const NO_CREDENTIALS: &str = "the archive's bucket needs credentials: put AWS_AC
 /// The client of an S3 bucket.
 pub(super) struct S3 {
     /// The name of the bucket in messages.
-    what: String,
+    description: String,
     /// One client for each [`Protection`], in the order of its variants.
     clients: [Objects; 4],
-    /// The protection that puts use, once the first has succeeded.
+    /// The protection that all puts use. The first successful put determines it.
     protection: OnceLock<Protection>,
     /// Whether the store has echoed a CRC in a response, which shows that it verifies CRCs.
     verifies_crc: Arc<AtomicBool>,
     /// The client for listings if the host name turns out to include the bucket; see
     /// [`Addressing::Unknown`].
     host_as_bucket: Option<Objects>,
+    /// Whether a listing has shown that the host name includes the bucket.
     is_host_a_bucket: AtomicBool,
 }
 
@@ -55,12 +59,15 @@ pub(super) struct S3 {
 /// a checksum header, but some stores reject all checksum headers.
 #[derive(Clone, Copy, PartialEq)]
 enum Protection {
-    /// A signed payload, and a CRC that shows whether the store verifies CRCs.
+    /// A signed payload and a CRC header. The response shows whether the store verifies CRCs.
     SignedWithCrc,
-    /// A CRC without a payload signature. A signature needs SHA-256, which takes half the time of
-    /// writing a restore point on a processor without SHA instructions.
+    /// A CRC without a payload signature, for a store that is known to verify CRCs. A signature
+    /// needs SHA-256, which takes half the time of writing a restore point on a processor without
+    /// SHA instructions.
     Crc,
+    /// A signed payload and a SHA-256 checksum header.
     SignedWithSha256,
+    /// A signed payload without any checksum header. All requests other than puts use this, too.
     Signed,
 }
 
@@ -72,7 +79,7 @@ struct Transport {
     verifies_crc: Arc<AtomicBool>,
 }
 
-/// Makes one attempt at a request, as [`OtherServer::exchange`] does.
+/// A function that sends one HTTP request without retries, as [`OtherServer::exchange`] does.
 pub(crate) type Exchange =
     dyn Fn(http::Request<Bytes>) -> BoxFuture<'static, Exchanged> + Send + Sync;
 
@@ -82,11 +89,11 @@ impl S3 {
     pub(super) fn open(
         location: &S3Location,
         credentials: &Credentials,
-        silence: Duration,
+        idle_timeout: Duration,
     ) -> Result<Self> {
-        let authority = credentials.get("AWS_CA_BUNDLE").map(AsRef::as_ref);
+        let ca_bundle = credentials.get("AWS_CA_BUNDLE").map(AsRef::as_ref);
         Self::connect(location, credentials, |endpoint| {
-            let server = OtherServer::new(endpoint, authority, silence)
+            let server = OtherServer::new(endpoint, ca_bundle, idle_timeout)
                 .map_err(|error| invalid(advice_for_archive(&error.to_string())))?;
             Ok(Arc::new(move |request| {
                 let server = server.clone();
@@ -95,29 +102,34 @@ impl S3 {
         })
     }
 
-    /// Prepares a client whose requests go to the function that `reach` returns for the endpoint.
+    /// Creates a client without contacting the store. `make_exchange` receives the store's
+    /// endpoint, and returns the function that sends the requests. Tests use it to simulate a
+    /// store.
     pub(super) fn connect(
         location: &S3Location,
         credentials: &Credentials,
-        reach: impl FnOnce(Endpoint) -> Result<Arc<Exchange>>,
+        make_exchange: impl FnOnce(Endpoint) -> Result<Arc<Exchange>>,
     ) -> Result<Self> {
         let S3Location { bucket, prefix, addressing, .. } = location;
         let get = |name| credentials.get(name);
 
-        // Require both of these, because `object_store` would otherwise ask a metadata service.
-        let both = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY"));
-        let (id, secret) = both.ok_or_else(|| invalid(NO_CREDENTIALS))?;
+        // Require the key ID and the secret. Without them, `object_store` would ask a cloud's
+        // metadata service for credentials.
+        let id = get("AWS_ACCESS_KEY_ID").ok_or_else(|| invalid(NO_CREDENTIALS))?;
+        let secret = get("AWS_SECRET_ACCESS_KEY").ok_or_else(|| invalid(NO_CREDENTIALS))?;
         let region = location.region.as_deref().or(get("AWS_REGION")).or(get("AWS_DEFAULT_REGION"));
         let region = region.unwrap_or("us-east-1");
         let token = get("AWS_SESSION_TOKEN");
-        let in_headers = [id, region, token.unwrap_or_default()].concat();
-        if !in_headers.bytes().all(|it| it.is_ascii_graphic()) {
+
+        // These values are sent in HTTP headers.
+        let header_text = [id, region, token.unwrap_or_default()].concat();
+        if !header_text.bytes().all(|it| it.is_ascii_graphic()) {
             return Err(invalid("the credentials must have only visible ASCII characters"));
         }
 
         // Configure `object_store` to use our transport, and to leave retries to the caller.
         let endpoint = endpoint_of(location, credentials, region)?;
-        let exchange = reach(endpoint.clone())?;
+        let exchange = make_exchange(endpoint.clone())?;
         let verifies_crc = Arc::<AtomicBool>::default();
         let builder = AmazonS3Builder::new()
             .with_access_key_id(id)
@@ -140,23 +152,28 @@ impl S3 {
             let store = builder.build().map_err(invalid)?;
             Ok(Objects::new(store, Path::parse(prefix).map_err(invalid)?))
         };
-        let with = |checksum| signed.clone().with_checksum_algorithm(checksum);
+        let with_checksum = |checksum| signed.clone().with_checksum_algorithm(checksum);
         let clients = [
-            client(with(Checksum::CRC64NVME), prefix)?,
-            client(with(Checksum::CRC64NVME).with_unsigned_payload(true), prefix)?,
-            client(with(Checksum::SHA256), prefix)?,
+            client(with_checksum(Checksum::CRC64NVME), prefix)?,
+            client(with_checksum(Checksum::CRC64NVME).with_unsigned_payload(true), prefix)?,
+            client(with_checksum(Checksum::SHA256), prefix)?,
             client(signed.clone(), prefix)?,
         ];
-        let host_as_bucket = (*addressing == Addressing::Unknown).then(|| {
-            client(signed.with_virtual_hosted_style_request(true), &format!("{bucket}/{prefix}"))
-        });
+
+        // If the host name includes the real bucket, the supposed bucket is part of the prefix.
+        let host_as_bucket = if *addressing == Addressing::Unknown {
+            let virtual_hosted = signed.with_virtual_hosted_style_request(true);
+            Some(client(virtual_hosted, &format!("{bucket}/{prefix}"))?)
+        } else {
+            None
+        };
 
         Ok(Self {
-            what: format!("the bucket `{bucket}` at {endpoint}"),
+            description: format!("the bucket `{bucket}` at {endpoint}"),
             clients,
             protection: OnceLock::new(),
             verifies_crc,
-            host_as_bucket: host_as_bucket.transpose()?,
+            host_as_bucket,
             is_host_a_bucket: AtomicBool::new(false),
         })
     }
@@ -165,7 +182,8 @@ impl S3 {
         &self.clients[protection as usize]
     }
 
-    /// Stores an object with the best protection that the store accepts, and remembers which that is.
+    /// Stores an object with the best protection that the store accepts, and remembers which that
+    /// is.
     async fn first_put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
         let mut rejections = Vec::new();
         for tried in [Protection::SignedWithCrc, Protection::SignedWithSha256, Protection::Signed] {
@@ -173,6 +191,7 @@ impl S3 {
                 Err(failure) if failure.is_rejection() => rejections.push(failure),
                 Err(failure) => return Err(failure),
                 Ok(()) => {
+                    // If the store verifies CRCs, later puts can do without the slow signature.
                     self.protection.get_or_init(|| match tried {
                         Protection::SignedWithCrc if self.verifies_crc.load(Relaxed) => {
                             Protection::Crc
@@ -183,9 +202,11 @@ impl S3 {
                 }
             }
         }
-        Err(most_telling(rejections))
+        Err(rejection_to_report(rejections))
     }
 
+    /// Lists a folder. If the URL leaves open whether the host name includes the bucket, first
+    /// assumes that it does not, and switches for good if the store proves that wrong.
     async fn names_in(&self, folder: &str) -> Result<Listing, Failure> {
         let by_path = self.client(Protection::Signed);
         let Some(by_host) = &self.host_as_bucket else { return by_path.list(folder).await };
@@ -201,10 +222,12 @@ impl S3 {
     }
 }
 
-/// Chooses which rejection of the first put to report. Prefers one with a known remedy. Otherwise
-/// returns the last one, whose request had no checksum. An earlier rejection may still be the real
-/// cause, so its code is added to the message.
-fn most_telling(mut rejections: Vec<Failure>) -> Failure {
+/// Returns the failure to report when the store has rejected the first put with every protection.
+///
+/// A rejection with a known remedy is preferred. Otherwise the result is the last rejection, whose
+/// request had no checksum. An earlier rejection may still be the real cause, so its error code is
+/// added to the message.
+fn rejection_to_report(mut rejections: Vec<Failure>) -> Failure {
     if let Some(known) = rejections.iter().position(|it| it.remedy().is_some()) {
         return rejections.swap_remove(known);
     }
@@ -212,11 +235,11 @@ fn most_telling(mut rejections: Vec<Failure>) -> Failure {
     let mut last = rejections.pop().expect("invariant: each attempt was rejected");
     if let Failure::Refused { code, message, .. } = &mut last {
         for earlier in rejections {
-            if let Failure::Refused { code: other, .. } = earlier
-                && other != *code
-                && !message.contains(&other)
+            if let Failure::Refused { code: earlier_code, .. } = earlier
+                && earlier_code != *code
+                && !message.contains(&earlier_code)
             {
-                *message += &format!(" (with a checksum: {other})");
+                *message += &format!(" (with a checksum: {earlier_code})");
             }
         }
     }
@@ -225,9 +248,9 @@ fn most_telling(mut rejections: Vec<Failure>) -> Failure {
 
 /// Returns the server to which all requests go.
 fn endpoint_of(location: &S3Location, credentials: &Credentials, region: &str) -> Result<Endpoint> {
-    let of_variables =
+    let url_in_credentials =
         credentials.get("AWS_ENDPOINT_URL").or(credentials.get("AWS_ENDPOINT_URL_S3"));
-    let endpoint = match (&location.endpoint, of_variables) {
+    let endpoint = match (&location.endpoint, url_in_credentials) {
         (Some(endpoint), _) => endpoint.clone(),
         (None, Some(url)) => url.parse().map_err(invalid)?,
         (None, None) => {
@@ -238,6 +261,8 @@ fn endpoint_of(location: &S3Location, credentials: &Credentials, region: &str) -
     if location.addressing != Addressing::VirtualHost {
         return Ok(endpoint);
     }
+
+    // For virtual-hosted addressing, put the bucket in front of the host name.
     let with_bucket = format!("://{}.", location.bucket);
     endpoint.to_string().replacen("://", &with_bucket, 1).parse().map_err(invalid)
 }
@@ -249,28 +274,28 @@ impl Bucket for S3 {
                 Some(protection) => self.client(*protection).put(name, bytes).await,
                 None => self.first_put(name, bytes).await,
             };
-            stored.map_err(|it| it.explain(&self.what, Operation::Put, name))
+            stored.map_err(|it| it.explain(&self.description, Operation::Put, name))
         })
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>> {
         Box::pin(async move {
             let read = self.client(Protection::Signed).get(name, range).await;
-            read.map_err(|it| it.explain(&self.what, Operation::Get, name))
+            read.map_err(|it| it.explain(&self.description, Operation::Get, name))
         })
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing> {
         Box::pin(async move {
             let names = self.names_in(folder).await;
-            names.map_err(|it| it.explain(&self.what, Operation::List, folder))
+            names.map_err(|it| it.explain(&self.description, Operation::List, folder))
         })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
             let deleted = self.client(Protection::Signed).delete(name).await;
-            deleted.map_err(|it| it.explain(&self.what, Operation::Delete, name))
+            deleted.map_err(|it| it.explain(&self.description, Operation::Delete, name))
         })
     }
 }
@@ -293,10 +318,13 @@ impl HttpService for Transport {
         request: HttpRequest,
     ) -> BoxFuture<'b, Result<HttpResponse, HttpError>> {
         Box::pin(async move {
+            // Collect the body of the request into one buffer, without a copy if it is one piece.
             let (head, mut body) = request.into_parts();
             let mut pieces = Vec::new();
             while let Some(frame) = poll_fn(|it| Pin::new(&mut body).poll_frame(it)).await {
-                pieces.extend(frame?.into_data().ok());
+                if let Ok(piece) = frame?.into_data() {
+                    pieces.push(piece);
+                }
             }
             let body =
                 if let [whole] = &pieces[..] { whole.clone() } else { pieces.concat().into() };
@@ -304,6 +332,8 @@ impl HttpService for Transport {
             let request = http::Request::from_parts(head, body);
             let expected = Expected::by(&request);
 
+            // Send the request. A `Failure` is wrapped in an `HttpError`, and is recovered later
+            // from the error that `object_store` returns.
             let outcome = match (self.exchange)(request).await {
                 Ok(response) => expected.accept(response),
                 Err((FailureKind::Unreachable, why)) => Err(Failure::Unreachable(why)),
@@ -311,6 +341,7 @@ impl HttpService for Transport {
             };
             let response = outcome.map_err(|it| HttpError::new(HttpErrorKind::Unknown, it))?;
 
+            // A store that echoes the CRC of a put has verified it.
             let has_crc = response.headers().contains_key("x-amz-checksum-crc64nvme");
             self.verifies_crc.fetch_or(is_put && has_crc, Relaxed);
             Ok(response.map(Into::into))

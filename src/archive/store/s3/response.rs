@@ -10,7 +10,7 @@ use crate::store::failure::Failure;
 /// How many bytes of an XML document are searched for its root element.
 const PROLOG_BYTES: usize = 512;
 
-/// What a request has asked for.
+/// The kind of response body that a request expects.
 #[derive(Clone, Copy)]
 pub(super) enum Expected {
     Listing,
@@ -24,6 +24,7 @@ pub(super) enum Expected {
 }
 
 impl Expected {
+    /// Returns the kind of body that `request` expects.
     pub(super) fn by(request: &Request<Bytes>) -> Self {
         if request.method() != Method::GET {
             return Self::NoBody;
@@ -42,6 +43,7 @@ impl Expected {
 
     /// Returns the response as Amazon would have sent it, or the failure that it stands for.
     pub(super) fn accept(self, mut response: Response<Bytes>) -> Result<Response<Bytes>, Failure> {
+        // A store may also send an error document with the status 200.
         if !response.status().is_success() || has_root(&response, "Error") {
             return Err(Failure::of(&response));
         }
@@ -70,10 +72,10 @@ impl Expected {
 /// Turns a response into a 206 for the requested range. HTTP allows a server to send the whole
 /// object instead, in which case the range is cut out of it.
 fn cut_to_range(response: &mut Response<Bytes>, first: usize, last: usize) -> Result<(), Failure> {
-    let is_whole =
+    let is_whole_object =
         response.status() == StatusCode::OK && !response.headers().contains_key(CONTENT_RANGE);
     *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-    if !is_whole {
+    if !is_whole_object {
         return Ok(());
     }
 
@@ -97,18 +99,28 @@ fn cut_to_range(response: &mut Response<Bytes>, first: usize, last: usize) -> Re
 /// Returns the beginning of the body if the response is a 200 whose body looks like XML or HTML. No
 /// object of an archive is markup.
 fn markup_of(response: &Response<Bytes>) -> Option<String> {
+    // Skip a byte order mark and leading whitespace.
     let body = response.body().strip_prefix("\u{feff}".as_bytes()).unwrap_or(response.body());
     let body = body.trim_ascii_start();
     let is_markup = response.status() == StatusCode::OK && body.starts_with(b"<");
-    is_markup.then(|| String::from_utf8_lossy(&body[..body.len().min(PROLOG_BYTES)]).into_owned())
+    if !is_markup {
+        return None;
+    }
+    let beginning = &body[..body.len().min(PROLOG_BYTES)];
+    Some(String::from_utf8_lossy(beginning).into_owned())
 }
 
-/// Whether the body is an XML document whose root element has this name.
+/// Returns whether the body is an XML document whose root element has this name.
 fn has_root(response: &Response<Bytes>, name: &str) -> bool {
     let Some(markup) = markup_of(response) else { return false };
-    let root = markup.split('<').skip(1).find(|tag| !tag.starts_with(['?', '!']));
-    let root = root.and_then(|tag| tag.split(['>', '/', ' ', '\t', '\r', '\n']).next());
-    root.and_then(|it| it.rsplit(':').next()) == Some(name)
+
+    // The root is the first tag that is not a declaration (`<?`), a comment or a doctype (`<!`).
+    let root_tag = markup.split('<').skip(1).find(|tag| !tag.starts_with(['?', '!']));
+    let qualified_name =
+        root_tag.and_then(|tag| tag.split(['>', '/', ' ', '\t', '\r', '\n']).next());
+    // Ignore a namespace prefix, as in `s3:Error`.
+    let local_name = qualified_name.and_then(|it| it.rsplit(':').next());
+    local_name == Some(name)
 }
 
 fn is_web_page(response: &Response<Bytes>) -> bool {
@@ -117,7 +129,8 @@ fn is_web_page(response: &Response<Bytes>) -> bool {
     markup.starts_with("<!doctype html") || markup.starts_with("<html")
 }
 
-/// Describes a response that no object store sends.
+/// Returns the failure for a response that no object store would send. `what` says what is wrong
+/// with it.
 fn foreign(response: &Response<Bytes>, what: &str) -> Failure {
     let status = response.status().as_u16();
     let kind = response.headers().get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
