@@ -10,27 +10,28 @@
 //! ```
 //!
 //! A [`Sandbox`] runs a supervisor and its servers in one process; a [`Replica`] runs one server of
-//! a cluster of processes. Handlers step the Raft core and perform its effects; none of them
-//! blocks. No other crate has actors.
+//! a cluster of processes. A server's message handlers pass each input to the Raft core of
+//! `jangada-raft`, and perform the effects that the core returns. No handler blocks. No other crate
+//! has actors.
 //!
-//! Each folder uses only those above it:
+//! Each folder uses only the folders above it in this table:
 //!
 //! | folder | contents |
 //! |---|---|
 //! | `runtime/` | the actor system, real and virtual time, seeded random numbers |
-//! | `messages/` | what the actors are sent, and what losing each message means |
+//! | `messages/` | the messages that the actors receive, and what losing each one means |
 //! | `observe/` | events, traces, metrics and statuses |
-//! | `seam/` | [`StateMachine`] and its hooks: all that the actors know of a state machine |
+//! | `seam/` | the interface between the actors and a state machine: [`StateMachine`] and its hooks |
 //! | **`state_machine/`** | the [`StateMachineActor`] |
 //! | **`server/`** | the [`Server`] |
 //! | `client/` | finds the leader and retries, for any state machine |
 //! | `network/` | carries messages, and injects faults |
 //! | **`supervisor/`** | the [`Supervisor`] |
-//! | `files/` | the file store's side of the seam, and its [`Client`] |
+//! | `files/` | implements the traits of `seam/` for the file store, and has its [`Client`] |
 //! | `sandbox/`, `replica/` | start the actors, in one process or in several |
 //!
-//! [`ClockKind::Virtual`] needs the feature `virtual-time`. The crate `jangada-actors` is this one
-//! with that feature.
+//! [`ClockKind::Virtual`] needs the feature `virtual-time`. The crate `jangada-actors` re-exports
+//! this crate with that feature enabled.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only processes use some parts"))]

@@ -1,8 +1,13 @@
 //! Chooses the hooks through which the actors call code that is specific to one state machine.
 //!
-//! The hooks are defined in the [seam](crate::seam). `Admission` decides which commands enter the
-//! log, and `Upkeep` proposes background work. The file store has both, a typed machine of
-//! `jangada-machine` only rewrites its commands, and any other state machine gets the defaults.
+//! The hooks are two traits of the [seam](crate::seam), which is the interface between the actors
+//! and a state machine. `Admission` decides which commands enter the log, and `Upkeep` proposes
+//! background work. There are three cases:
+//!
+//! - The file store implements both traits.
+//! - A *typed machine*, which is a custom state machine built with `jangada-machine`, only rewrites
+//!   its commands before they enter the log.
+//! - Any other state machine gets the default `Admission`, and no `Upkeep`.
 
 use std::sync::Arc;
 
@@ -20,7 +25,7 @@ use crate::seam::owner::Owner;
 use crate::seam::shared_status::SharedStatus;
 use crate::seam::{Seam, Upkeep};
 
-/// Chooses the hooks for the empty machine with which a server starts.
+/// Returns the hooks that suit `machine`, the still empty state machine of a starting server.
 pub(crate) fn choose_seam(
     machine: &dyn StateMachine,
     server: &Owner,

@@ -1,7 +1,8 @@
 //! Decides which state machine a server runs, and whether a disk or a log belongs to it.
 //!
-//! Each state machine has a name, which is recorded on its disk. Two names are *reserved*: one for
-//! the file store, and one that all unnamed state machines share.
+//! A server must not apply a log that a different state machine wrote. So each state machine has a
+//! name, which is recorded in the *label* of its disk, and checked when a server starts. Two names
+//! are *reserved*: one for the file store, and one that all unnamed state machines share.
 //!
 //! Release 0.1.0 (2026-12-25) recorded no names, so its disks are classified by their data. The
 //! file store is recognised by its snapshots and commands. Other state machines cannot be told
@@ -45,7 +46,7 @@ pub(crate) enum Evidence {
     Unclear,
 }
 
-/// Counts the logged commands that are valid, and invalid, as commands of the file store.
+/// Counts how many logged commands are valid as commands of the file store, and how many are not.
 ///
 /// A single command proves little. A file store logs whatever a client sends, and a short command
 /// of another machine may happen to be a valid command of the file store.
@@ -53,8 +54,8 @@ pub(crate) enum Evidence {
 struct Tally {
     /// The indexes of the entries that would open a session of the file store.
     sessions: BTreeSet<u64>,
-    /// Whether a request refers to one of these sessions. That is no coincidence, so it proves that
-    /// the log is a file store's.
+    /// Whether a logged request refers to one of `sessions`. Such a match does not happen by
+    /// chance, so it proves that a file store wrote the log.
     has_request: bool,
     valid: u64,
     invalid: u64,
@@ -81,17 +82,22 @@ impl Tally {
 }
 
 impl Evidence {
-    /// Classifies a storage, as it would be with the `new` entries appended after the given index.
+    /// Classifies the snapshot and the log in `storage`.
+    ///
+    /// If `new` is `Some((after, entries))`, the log is classified as if `entries` had been
+    /// appended after the index `after`.
     pub(crate) fn of(storage: &dyn Storage, new: Option<(Index, &Entries)>) -> Self {
-        // The first chunk of a snapshot settles the question, if it can be read.
-        let mut read = Index(0);
+        // If there is a snapshot and its first chunk can be read, that chunk alone is conclusive.
+        let mut examined_up_to = Index(0);
         if let Some(snapshot) = storage.snapshot() {
-            read = snapshot.meta.last_included.index;
+            examined_up_to = snapshot.meta.last_included.index;
             let first_id = ChunkWalk::new(snapshot.chunks).next_leaf(storage);
+            // This is `None` if the snapshot has no chunks, and `Some(None)` if the first chunk
+            // cannot be read. `next_leaf` returns the ID of a list only if that list is unreadable.
             let first_chunk = first_id.map(|id| storage.chunk(&id).filter(|_| !is_list(&id)));
             match first_chunk {
                 // A snapshot that covers no entry reveals nothing.
-                _ if read == Index(0) => {}
+                _ if examined_up_to == Index(0) => {}
                 Some(Some(chunk)) if begins_snapshot(&chunk) => {
                     return Self::Of(MachineName::FILES);
                 }
@@ -103,16 +109,16 @@ impl Evidence {
         }
 
         // Otherwise, count the commands in the log, until one proves that this is the file store.
-        let has_snapshot = read > Index(0);
+        let has_snapshot = examined_up_to > Index(0);
         let mut tally = Tally::default();
         let last = new.map_or(Index(u64::MAX), |(after, _)| after);
-        while !tally.has_request && read < last {
-            let entries = storage.read(read, last, READ_BYTES);
+        while !tally.has_request && examined_up_to < last {
+            let entries = storage.read(examined_up_to, last, READ_BYTES);
             if entries.is_empty() {
                 break;
             }
-            tally.add(read, &entries);
-            read = Index(read.0 + entries.len() as u64);
+            tally.add(examined_up_to, &entries);
+            examined_up_to = Index(examined_up_to.0 + entries.len() as u64);
         }
         if let Some((after, entries)) = new {
             tally.add(after, entries);
@@ -126,9 +132,11 @@ impl Evidence {
         }
     }
 
-    /// Whether the log, with these entries appended, would belong to a state machine other than
-    /// `machine`, which is one of the reserved names. The log is read only if one of the entries
-    /// looks suspicious.
+    /// Returns whether the log, with `entries` appended after the index `after`, would belong to a
+    /// state machine other than `machine`, which is one of the reserved names.
+    ///
+    /// The log is read only if one of the entries is suspicious: an invalid command if `machine` is
+    /// the file store, or a request of the file store if `machine` is not.
     pub(crate) fn speaks_against(
         machine: MachineName,
         storage: &dyn Storage,
@@ -142,8 +150,12 @@ impl Evidence {
             },
             Payload::NoOp | Payload::Configuration(_) => false,
         };
-        entries.iter().any(|entry| is_suspicious(&entry.payload))
-            && matches!(Self::of(storage, Some((after, entries))), Self::Of(it) if it != machine)
+        if !entries.iter().any(|entry| is_suspicious(&entry.payload)) {
+            return false;
+        }
+
+        let evidence = Self::of(storage, Some((after, entries)));
+        matches!(evidence, Self::Of(owner) if owner != machine)
     }
 }
 
@@ -156,12 +168,16 @@ pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>,
         let invalid = |why| StartError::MachineName { name: name.to_owned(), why };
         return name.parse().map(Some).map_err(invalid);
     }
+
     let Some(mut snapshot) = restorable_snapshot(machine, None) else {
-        // The digest of an empty file store is the hash of no bytes, which any empty machine may
-        // return. So only a different digest is conclusive.
+        // The machine has no snapshots, so compare its digest with that of an empty file store.
+        // That digest is the hash of no bytes, which any empty machine may return. So only a
+        // different digest is conclusive.
         let differs = machine.digest() != FileStore::default().digest().0;
         return Ok(differs.then_some(MachineName::UNNAMED));
     };
+
+    // Check whether the machine's snapshot begins like a file store's.
     while snapshot.prepare() {}
     Ok(Some(match snapshot.next_chunk() {
         Some((_, Some(chunk))) if begins_snapshot(&chunk) => MachineName::FILES,
@@ -170,7 +186,7 @@ pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>,
 }
 
 /// Checks that a disk belongs to `runs`, the state machine that this server runs. If the disk has
-/// no name yet, records that name on it.
+/// no name yet, records the name `runs` on it.
 ///
 /// # Errors
 /// If the disk belongs to another state machine, or if a named state machine cannot rule that out.
@@ -209,7 +225,8 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
     }
 
     match label.record(runs) {
-        // A server with a full disk must start, so that files can be deleted.
+        // Recording the name fails if the disk is full. The server must start all the same, so that
+        // files can be deleted. It then keeps the name only in memory.
         Err(why) if runs.is_reserved() => {
             // Finding: disk_fills
             log::warn!("{}", MachineMismatch::Unrecorded(why));

@@ -5,12 +5,13 @@
 //! | module | job |
 //! |---|---|
 //! | `store` | implements [`StateMachine`](crate::StateMachine) for the file store |
-//! | `admission`, `upkeep` | implement the two traits of the [seam](crate::seam) |
+//! | `admission` | implements the hooks of the [seam](crate::seam) that prepare commands for the log |
+//! | `upkeep` | implements the hooks for background work, such as expiring locks |
+//! | `hooks` | chooses between these hooks and the hooks of another state machine |
 //! | `bulk` | holds back the chunks of uploads while small requests arrive |
-//! | `hooks` | chooses those, or the ones of another state machine |
-//! | `locks` | keeps what one server knows about locks |
+//! | `locks` | keeps the state of locks that is not replicated, such as their timers and queues |
 //! | `expiry` | paces the search for files that have expired |
-//! | `identity` | tells the data of the file store from that of other state machines |
+//! | `identity` | checks whether a disk or a log belongs to the file store or another state machine |
 //! | `corruption` | recovers the intact data from a disk that has lost chunks |
 //! | `client` | is the [`Client`] of the file store |
 

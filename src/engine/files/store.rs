@@ -79,6 +79,9 @@ impl StateMachine for FileStore {
         FileStoreExt::dismantle(self)
     }
 
+    /// Does one step of the first background job that has work left: evicting data that a durable
+    /// snapshot holds, searching for lost blocks, or verifying the chunks that new uploads share
+    /// with older files. Returns whether there may be more to do.
     fn release(&mut self) -> bool {
         self.evict_next_block() || self.search_next_lost_block() || self.verify_next_duplicate()
     }
@@ -113,8 +116,8 @@ impl ChunkStore for Chunks {
         self.0.chunk(&ChunkId(id.0))
     }
 
-    fn chunk_range(&self, id: &ContentHash, place: Range<usize>) -> Option<Bytes> {
-        self.0.chunk_range(&ChunkId(id.0), place)
+    fn chunk_range(&self, id: &ContentHash, range: Range<usize>) -> Option<Bytes> {
+        self.0.chunk_range(&ChunkId(id.0), range)
     }
 
     fn has_chunk(&self, id: &ContentHash) -> bool {
@@ -142,8 +145,8 @@ impl StateRestorer for jangada_files::Restore {
     }
 
     fn feed(&mut self, id: ChunkId, chunk: &Bytes) -> Result<(), String> {
-        let fed = jangada_files::Restore::feed(self, ContentHash(id.0), chunk);
-        fed.map_err(|error| error.to_string())
+        let result = jangada_files::Restore::feed(self, ContentHash(id.0), chunk);
+        result.map_err(|error| error.to_string())
     }
 
     fn finish(self: Box<Self>, index: Index) -> Result<Box<dyn StateMachine>, String> {

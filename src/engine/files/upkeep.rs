@@ -1,11 +1,16 @@
 //! Runs the file store's periodic maintenance: it expires locks, files and abandoned multipart
 //! uploads, and wakes the clients that wait for a lock.
 //!
+//! The `StateMachineActor` calls this code through the `Upkeep` trait, around the entries that it
+//! applies and whenever a timer that `run_due` asked for fires.
+//!
 //! Nothing here changes the store directly. A leader proposes each expiry as a command, so that all
 //! servers apply it at the same index. While there is nothing to wait for, no timer is set.
 //!
 //! A wall clock that jumps forward could expire files and uploads early. A server may therefore
-//! keep a *clock history* (`runtime/clock_history.rs`), which postpones such expiries.
+//! keep a *clock history* (`runtime/clock_history.rs`): a record of how its wall clock has jumped.
+//! An expiry is postponed until the data has also expired by the clocks from before recent jumps.
+//! Servers exchange their histories, because a server that was down has missed some jumps.
 
 use std::time::Duration;
 
@@ -34,7 +39,7 @@ use crate::seam::{Treatment, Upkeep};
 
 /// How often a leader looks for abandoned multipart uploads, while any upload is open.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// How often a leader checks whether it has learned the clocks of its peers.
+/// How often a leader checks whether the clock histories of its peers have arrived.
 const CLOCKS_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The [`Upkeep`] of a file server.
@@ -42,19 +47,21 @@ pub(crate) struct FileUpkeep {
     server: Owner,
     shared: SharedStatus,
     recorder: Recorder,
+    /// The time that each lock has left.
     countdown: Countdown,
+    /// The clients that wait for locks.
     waiters: Waiters,
     /// The term of the last applied entry. Once this equals a leader's own term, the leader has
-    /// applied all renewals that earlier leaders confirmed.
+    /// applied all lock renewals that earlier leaders confirmed, and so may expire locks.
     applied_term: Term,
     /// The last entry whose changes have been passed on to the waiters.
-    seen: Index,
+    waiters_notified_up_to: Index,
     /// When a leader next looks for abandoned multipart uploads, by the runtime's monotonic clock.
     next_sweep: Time,
     /// The scan for data that has expired under the lifecycle rules of buckets.
     sweeper: Sweeper,
-    /// The term and the checksum of the lifecycle rules when the buckets with rules were last
-    /// published to the server.
+    /// The `applied_term` and the checksum of the lifecycle rules, as of the last time that the
+    /// server was told which buckets have rules. The checksum is `None` if no bucket had any.
     published_rules: (Term, Option<u64>),
 }
 
@@ -71,7 +78,9 @@ impl Upkeep for FileUpkeep {
             let now = self.server.local.date(self.server.clock.now());
             return Treatment::ApplyInstead(timed(request.encode(&data), now));
         }
-        // Reports of the ages of locks would drown all other events.
+
+        // The leader regularly logs how long ago each lock was renewed. Record no event for these
+        // reports, because they would drown out all other events.
         if reports_ages(command) { Treatment::ApplyQuietly } else { Treatment::Apply }
     }
 
@@ -84,10 +93,11 @@ impl Upkeep for FileUpkeep {
     ) {
         self.applied_term = entry.term;
 
-        // Detect when the log with which the server started has been applied. An entry of a later
-        // term may have replaced the end of that log.
-        if let Some(last) = self.shared.unapplied_start()
-            && (index >= last.index || entry.term > last.term)
+        // Detect the moment when the log that was on disk at startup has been applied. Either its
+        // last entry has been reached, or an entry of a later term has replaced the end of that
+        // log.
+        if let Some(last_at_startup) = self.shared.unapplied_start()
+            && (index >= last_at_startup.index || entry.term > last_at_startup.term)
         {
             self.shared.set_unapplied_start(None);
             self.recall_logged_clock(machine, index);
@@ -134,7 +144,8 @@ impl Upkeep for FileUpkeep {
         Some(StateSummary { index: self.shared.applied(), items, bytes, checksum })
     }
 
-    /// Holds the queries of clients that wait for their turn to take a lock.
+    /// If the query is from a client that waits for its turn to take a lock, queues it and returns
+    /// `None`. For any other query, returns its reply channel, so that the caller sends `answer`.
     fn hold_query(
         &mut self,
         machine: &dyn StateMachine,
@@ -156,10 +167,13 @@ impl Upkeep for FileUpkeep {
 
     fn run_due(&mut self, machine: &dyn StateMachine) -> Option<Time> {
         let store = machine.file_store()?;
-        let seen = std::mem::replace(&mut self.seen, self.shared.applied());
+        let notified_up_to = self.waiters_notified_up_to;
+        self.waiters_notified_up_to = self.shared.applied();
         if !self.waiters.is_empty() {
-            self.wake_waiters(store, seen);
+            self.wake_waiters(store, notified_up_to);
         }
+
+        // Run each kind of expiry, and return the earliest time at which more work is due.
         let deadlines = [
             self.expire_locks(store),
             self.expire_multiparts(store),
@@ -206,15 +220,16 @@ impl FileUpkeep {
             countdown: Countdown::default(),
             waiters: Waiters::default(),
             applied_term: Term::default(),
-            seen: Index(0),
+            waiters_notified_up_to: Index(0),
             next_sweep: Time::default(),
             sweeper: Sweeper::default(),
             published_rules: Default::default(),
         }
     }
 
-    /// Adds the last date in the log with which the server started to the clock history, unless the
-    /// history already covers that part of the log.
+    /// Tells the clock history the last date in the startup log, which has just been applied up to
+    /// `index`. If the history was lost in a crash, this date is the only evidence of what the
+    /// clock showed before. Does nothing if the history already covers that part of the log.
     fn recall_logged_clock(&self, machine: &dyn StateMachine, index: Index) {
         if let Some((history, store)) = self.shared.clock_history().zip(machine.file_store())
             && history.covered() < index
@@ -224,12 +239,17 @@ impl FileUpkeep {
         }
     }
 
-    /// Returns the term in which this server leads, if it may search for expired data. A leader that
-    /// checks dates against its history must first have applied all entries of earlier terms,
-    /// because the date in its proposal applies to those, too.
+    /// Returns the current term if this server may search for expired data, which only a leader
+    /// does.
+    ///
+    /// A leader with a clock history must first have applied all entries of earlier terms. It
+    /// checks only applied data against the history, but the expiry date that it proposes would
+    /// also affect the data in entries that it has not applied yet.
     fn searching_term(&self) -> Option<Term> {
         let (RoleKind::Leader, term) = self.shared.role()? else { return None };
-        (self.shared.clock_history().is_none() || term == self.applied_term).then_some(term)
+        let has_applied_earlier_terms = term == self.applied_term;
+        let may_search = self.shared.clock_history().is_none() || has_applied_earlier_terms;
+        may_search.then_some(term)
     }
 
     /// Returns when to retry, if the server is still waiting for the clock histories of its peers.
@@ -238,27 +258,30 @@ impl FileUpkeep {
         awaits_peers.then(|| self.server.clock.now() + CLOCKS_RETRY_INTERVAL)
     }
 
-    /// Resets the published count of postponed expiries, for a search that this server no longer
-    /// runs.
+    /// Resets the count of expiries that the clock history has postponed in this kind of `search`
+    /// for expired data. Called when this server does not run that search, so that it does not keep
+    /// publishing a stale count.
     fn clear_postponed(&self, search: Search) {
         if let Some(history) = self.shared.clock_history() {
             history.set_postponed(search, Postponed::default());
         }
     }
 
-    /// Tells the waiters which names the entries after `seen` have taken or freed, and ends the
-    /// waits that have timed out.
-    fn wake_waiters(&mut self, store: &FileStore, seen: Index) {
+    /// Tells the clients that wait for locks which file names the entries after `notified_up_to`
+    /// have taken or freed, and ends the waits that have timed out.
+    fn wake_waiters(&mut self, store: &FileStore, notified_up_to: Index) {
         let now = self.server.clock.now();
         let is_free = |name: &str| store.is_free(name);
         let moment = Moment { now, applied: self.shared.applied(), is_free: &is_free };
+
         let mut names = Vec::new();
-        for change in store.changes_since(seen.0) {
+        for change in store.changes_since(notified_up_to.0) {
             names.push(change.name.as_str());
             if let ChangeKind::Renamed { from } = &change.kind {
                 names.push(from.as_str());
             }
         }
+
         // Report each name only once, because every report would wake another waiter.
         names.sort_unstable();
         names.dedup();
@@ -275,22 +298,28 @@ impl FileUpkeep {
         if self.countdown.is_empty() || self.shared.role() != Some((RoleKind::Leader, term)) {
             return None;
         }
+
         let ages = store.reported_ages();
         let mut proposals = Vec::new();
-        let next = self.countdown.collect_due(term, ages, self.server.local_time(), &mut proposals);
+        let local_now = self.server.local_time();
+        let next_check = self.countdown.collect_due(term, ages, local_now, &mut proposals);
+
         // These proposals queue behind the renewals that have already arrived. If one is refused,
         // the countdown repeats it later.
         for payload in proposals {
             self.server.propose(payload);
         }
-        Some(self.server.local.when(next))
+
+        // The countdown uses the server's own clock, so convert its time to the runtime's clock.
+        Some(self.server.local.when(next_check))
     }
 
     /// If this server is the leader, proposes to expire abandoned multipart uploads. Returns when
     /// to check again.
     ///
-    /// The entry carries only a date, not a list of uploads. So an upload survives if one of its
-    /// parts enters the log before that entry.
+    /// The proposed entry carries only a date, not a list of uploads: each server works out which
+    /// uploads are abandoned when it applies the entry. So an upload survives if a new part of it
+    /// enters the log before that entry.
     fn expire_multiparts(&mut self, store: &FileStore) -> Option<Time> {
         if !store.has_multiparts() || self.searching_term().is_none() {
             self.clear_postponed(Search::AbandonedUploads);
@@ -299,19 +328,26 @@ impl FileUpkeep {
         if let Some(retry) = self.waits_for_clocks() {
             return Some(retry);
         }
+
         let now = self.server.clock.now();
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_INTERVAL;
-            // Below this feature level, peers may not report their dates, so use the local clock.
+
+            // Use the date on which the voters agree. Below the feature level `BUCKET_SETTINGS`,
+            // peers might not report their dates, so use the local wall clock instead.
             let mut date = if store.level() < FeatureLevel::BUCKET_SETTINGS {
                 Some(self.server.local.date(now))
             } else {
                 self.shared.agreed_date().map(AgreedDate::for_expiry)
             };
+            // Move the date back if the clock history postpones the expiry of any upload.
             if let Some(history) = self.shared.clock_history() {
                 date = date.map(|present| date_for_uploads(store, history, present));
             }
-            if let Some(date) = date.filter(|date| store.has_abandoned_multiparts(*date)) {
+
+            if let Some(date) = date
+                && store.has_abandoned_multiparts(date)
+            {
                 self.server.propose(expire_multiparts(date));
             }
         }
@@ -329,7 +365,8 @@ impl FileUpkeep {
             self.shared.set_expiring(self.applied_term, store.buckets_with_rules());
         }
 
-        // Only a leader sweeps, and only if some bucket has rules.
+        // Only a leader sweeps, and only if some bucket has rules. Without rules, there is no
+        // checksum.
         if checksum.is_none() {
             self.sweeper = Sweeper::default();
             self.clear_postponed(Search::LifecycleRules);
@@ -345,9 +382,9 @@ impl FileUpkeep {
 
         let history = self.shared.clock_history();
         let date = self.shared.agreed_date().map(AgreedDate::for_expiry);
-        if let Some(entry) = self.sweeper.step(store, term, self.server.clock.now(), date, history)
-        {
-            self.server.propose(entry);
+        let expiry = self.sweeper.step(store, term, self.server.clock.now(), date, history);
+        if let Some(command) = expiry {
+            self.server.propose(command);
         }
         Some(self.sweeper.next_step)
     }

@@ -21,8 +21,9 @@ pub(crate) struct Call {
 /// Sends opaque commands and queries to one server, for state machines other than the file store.
 /// Without a session, a command that is proposed again is applied again.
 ///
-/// It can be used on any thread, and in any runtime. There is no timeout: a paused server does not
-/// answer. A command whose future is dropped may be applied all the same.
+/// A `Proposer` can be used on any thread, and in any runtime. There is no timeout, so a call waits
+/// for as long as its server is paused. Dropping the future of a call does not cancel it: the
+/// command may still be applied.
 ///
 /// The caller decides which server to ask, and how long to retry. A
 /// [`StateMachineClient`](crate::StateMachineClient) makes these decisions itself, but cannot leave
@@ -53,12 +54,12 @@ pub(crate) struct Call {
 pub struct Proposer(Arc<dyn Fn(Call) + Send + Sync>);
 
 impl Proposer {
-    /// Sends calls with this function.
+    /// Creates a proposer that passes each call to `send`.
     pub(crate) fn new(send: impl Fn(Call) + Send + Sync + 'static) -> Self {
         Self(Arc::new(send))
     }
 
-    /// Proposes a command of at most 4 MiB, and returns the answer when it was applied.
+    /// Proposes a command of at most 4 MiB, and returns the answer once the command is applied.
     ///
     /// # Errors
     /// [`CallError`] lists the ways in which this can fail. A server that does not lead refuses,
@@ -81,6 +82,8 @@ impl Proposer {
         answer.await.unwrap_or(Err(CallError::Unknown))
     }
 
+    /// Sends a request, and returns the channel on which its response arrives. The channel closes
+    /// without a response if the server dies.
     fn ask(&self, request: Request) -> oneshot::Receiver<Result<Response, CallError>> {
         let (reply, answer) = oneshot::channel();
         (self.0)(Call { request, reply: reply.into() });
@@ -96,7 +99,8 @@ pub(crate) type ReplySender = oneshot::Sender<Result<Response, CallError>>;
 pub(crate) enum Reply {
     /// Directly to a caller in this process.
     SameThread(ReplySender),
-    /// To a caller on another thread, where a task hands out answers in batches.
+    /// To a caller on another thread. The answer and the caller's channel (the first field) are
+    /// sent through the second field to a task on that thread, which hands out answers in batches.
     OtherThread(ReplySender, mpsc::UnboundedSender<(ReplySender, Result<Response, CallError>)>),
     /// To the process that sent the call over a connection.
     #[cfg(feature = "tcp")]
@@ -104,16 +108,16 @@ pub(crate) enum Reply {
 }
 
 impl From<ReplySender> for Reply {
-    fn from(waiting: ReplySender) -> Self {
-        Self::SameThread(waiting)
+    fn from(sender: ReplySender) -> Self {
+        Self::SameThread(sender)
     }
 }
 
 impl Reply {
-    /// Whether the caller is known to have given up waiting.
+    /// Returns whether the caller is known to have given up waiting.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
-            Self::SameThread(waiting) | Self::OtherThread(waiting, _) => waiting.is_closed(),
+            Self::SameThread(sender) | Self::OtherThread(sender, _) => sender.is_closed(),
             #[cfg(feature = "tcp")]
             Self::Remote(_) => false,
         }
@@ -126,11 +130,12 @@ impl Call {
     }
 }
 
-/// Answers a client, which may have given up waiting.
+/// Sends `result` to the caller behind `reply`. If the caller has given up waiting, the result is
+/// discarded.
 pub(crate) fn answer(reply: Reply, result: Result<Response, CallError>) {
     match reply {
-        Reply::SameThread(waiting) => drop(waiting.send(result)),
-        Reply::OtherThread(waiting, thread) => drop(thread.send((waiting, result))),
+        Reply::SameThread(sender) => drop(sender.send(result)),
+        Reply::OtherThread(sender, caller_thread) => drop(caller_thread.send((sender, result))),
         #[cfg(feature = "tcp")]
         Reply::Remote(caller) => caller.answer(result),
     }

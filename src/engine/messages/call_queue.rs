@@ -24,8 +24,10 @@ pub(crate) struct CallQueue {
 #[derive(Debug, Default)]
 struct Queue {
     calls: VecDeque<Call>,
+    /// The total size of the requests in `calls`.
     bytes: usize,
-    /// Whether the server was notified, and has not taken calls since.
+    /// Whether the server already knows that calls are waiting, and so needs no further
+    /// `CallsQueued` message.
     notified: bool,
     /// Whether the server has ended.
     closed: bool,
@@ -41,7 +43,7 @@ impl CallQueue {
         Arc::new(Self { server, queue: Mutex::default() })
     }
 
-    /// Drops the waiting calls, and rejects later ones: the server has ended.
+    /// Drops the waiting calls, and rejects later ones. Called when the server has ended.
     pub(crate) fn close(&self) {
         let closed = Queue { closed: true, ..Queue::default() };
         let old_queue = std::mem::replace(&mut *lock(&self.queue), closed);
@@ -49,7 +51,7 @@ impl CallQueue {
         drop(old_queue);
     }
 
-    /// Accepts calls again, for a test that looks at them.
+    /// Undoes `close`, so that a test can inspect the calls that are pushed afterwards.
     #[cfg(test)]
     pub(crate) fn reopen(&self) {
         lock(&self.queue).closed = false;
@@ -74,8 +76,8 @@ impl CallQueue {
             queue.bytes += call.request.size();
             queue.calls.push_back(call);
         }
-        let notify = !queue.calls.is_empty() && !queue.notified;
-        if notify {
+        let must_notify = !queue.calls.is_empty() && !queue.notified;
+        if must_notify {
             queue.notified = true;
         }
         drop(queue);
@@ -84,7 +86,7 @@ impl CallQueue {
         for call in calls {
             call.refuse(Refusal::Busy);
         }
-        if notify {
+        if must_notify {
             self.server.do_send(CallsQueued);
         }
     }
@@ -95,9 +97,12 @@ impl CallQueue {
         let mut queue = lock(&self.queue);
         let count = limit.min(queue.calls.len());
         into.extend(queue.calls.drain(..count));
-        let taken: usize = into.iter().map(|call| call.request.size()).sum();
-        queue.bytes -= taken;
-        queue.notified = !queue.calls.is_empty();
-        queue.notified
+        let taken_bytes: usize = into.iter().map(|call| call.request.size()).sum();
+        queue.bytes -= taken_bytes;
+
+        // If calls remain, the return value serves as the server's notification.
+        let has_more = !queue.calls.is_empty();
+        queue.notified = has_more;
+        has_more
     }
 }

@@ -15,11 +15,12 @@ pub(crate) trait Links {
     /// Sends a Raft message from one server to another. It may be lost.
     fn send(&self, from: ServerId, to: ServerId, message: Message, attachment: Attachment);
 
-    /// Sends a message about a server's state or disk, which may be lost.
+    /// Sends an audit: a message outside Raft, with which servers compare their states, report full
+    /// disks and repair lost data. It may be lost.
     fn audit(&self, from: ServerId, to: ServerId, audit: Audit);
 
-    /// Whether the link from one server to another is transferring data, or was at most `within`
-    /// ago. Messages may be delayed behind that data.
+    /// Returns whether the link from one server to another is transferring data, or was at most
+    /// `within` ago. Messages may be delayed behind that data.
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
 
     /// Broadcasts a server's free disk space. The message may be lost.
@@ -36,19 +37,20 @@ pub(crate) trait Links {
     /// Broadcasts a server's wall-clock time since the Unix epoch. The message may be lost.
     fn tell_date(&self, _from: ServerId, _date: Duration) {}
 
-    /// Returns the date that a server last reported, and the report's age. This also works for the
-    /// local server.
+    /// Returns the wall-clock time that a server last reported through `tell_date`, and how long
+    /// ago it did so. This also works for the local server.
     fn date_of(&self, _server: ServerId) -> Option<(Duration, Duration)> {
         None
     }
 
-    /// If some peers do not report a state machine name, returns this server's name and those
-    /// peers.
+    /// Returns the name of this server's state machine, and the peers that did not report the name
+    /// of theirs, as servers of release 0.1.0 do not. Returns `None` if there are no such peers.
     fn nameless_peers(&self) -> Option<(MachineName, Vec<ServerId>)> {
         None
     }
 
-    /// Records whether a peer without a state machine name turned out to run another state machine.
+    /// Records whether one of the `nameless_peers` appears, from the commands in the log, to run a
+    /// different state machine than this server.
     fn set_foreign(&self, _peer: ServerId, _is_other: bool) {}
 
     /// Returns the cluster's bootstrap ID, if it has one.
@@ -56,7 +58,7 @@ pub(crate) trait Links {
         None
     }
 
-    /// Records a committed configuration, and its index.
+    /// Records a committed membership configuration, whose log entry has the index `at`.
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>);
 
     /// Disconnects a server that has ended by itself.

@@ -1,11 +1,11 @@
 //! This module defines the messages that the actors send each other. Raft tolerates the loss of a
-//! message between servers, but those within one process must arrive.
+//! message between servers, but messages within one process must arrive.
 //!
 //! | message | from | to | losing it is |
 //! |---|---|---|---|
-//! | [`Rpc`], [`PeerAudit`] | server | server | part of the model |
-//! | [`TakeOver`] | server | itself | part of the model |
-//! | [`PeerGone`] | connections | server | part of the model |
+//! | [`Rpc`], [`PeerAudit`] | server | server | tolerated by design |
+//! | [`TakeOver`] | server | itself | tolerated by design |
+//! | [`PeerGone`] | connections | server | tolerated by design |
 //! | [`CallsQueued`] | call queue | server | a bug: calls wait |
 //! | [`Tick`] | the server's timer | server | a bug |
 //! | [`Synced`] | the disk's thread | server | a bug |
@@ -55,9 +55,12 @@ pub(crate) struct Rpc<M> {
     pub(crate) attachment: Attachment,
 }
 
-/// A leader's `TimeoutNow`, which a server resends to itself in order to handle it after everything
-/// else in its mailbox. The `TimeoutNow` may be stale: it may have waited while the server was
-/// suspended, and a later message may show that the leader has resumed.
+/// A `TimeoutNow`, with which a leader asks this server to take over the leadership.
+///
+/// The server resends the `TimeoutNow` to itself as a `TakeOver`, in order to handle it after
+/// everything else in its mailbox. The request may be stale, for example if it waited while the
+/// server was suspended. A later message in the mailbox may then show that the leader has given up
+/// the handover and resumed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct TakeOver {
@@ -73,7 +76,7 @@ pub(crate) struct PeerAudit {
     pub(crate) audit: Audit,
 }
 
-/// An operator's request to the leader. Always answered.
+/// An operator's request to the leader. The server always sends a response to `reply`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct AdminCall {
@@ -85,7 +88,8 @@ pub(crate) struct AdminCall {
 pub(crate) enum AdminRequest {
     /// Change the members. Answered when the change has begun.
     Change(ChangeRequest),
-    /// Hand over to this server, or to the best one. Answered when the handover has begun.
+    /// Hand the leadership over to the given server, or with `None` to the most suitable server.
+    /// Answered when the handover has begun.
     HandOver(Option<ServerId>),
     /// Hand over before this server shuts down. Answered when the server is no longer the leader,
     /// or the handover has failed.
@@ -106,7 +110,7 @@ pub(crate) enum SnapshotRequest {
     /// Return the next chunks of the snapshot that is being taken.
     Next,
     /// The snapshot is durable. The state machine may evict the snapshot's contents from memory,
-    /// and forget the data that entries up to `outdated` have removed.
+    /// and forget any data that was deleted by the entries up to `outdated`.
     Saved {
         /// The last entry of the previous snapshot, if there is one.
         outdated: Option<Index>,
@@ -115,12 +119,14 @@ pub(crate) enum SnapshotRequest {
     ChunksInUse(Time),
     /// Begin to restore a snapshot that ends with this entry and consists of these chunks.
     Restore(Index, Arc<[ChunkId]>),
-    /// The requested chunk to restore; `None` after the last.
+    /// Restore this chunk, which the state machine asked for with `SnapshotReply::WantsChunk`.
+    /// `None` means that all chunks have been fed.
     Feed(Option<(ChunkId, Bytes)>),
-    /// Discard the state: the disk has lost this chunk of it. The answer is the same as if the
-    /// state machine had failed to read the chunk.
+    /// Discard the state, because the disk has lost this chunk of it. The state machine replies
+    /// with `SnapshotReply::Lost`, as if it had failed to read the chunk itself.
     Discard(ChunkId),
-    /// The disk has this chunk again, or the server has stopped looking for it.
+    /// Try again to read this chunk. Either the disk has it again, or the server has stopped
+    /// looking for a copy.
     Retry(ChunkId),
     /// The server has found no copy of this chunk. Go on without it, until a `Retry` names it.
     GoWithout(ChunkId),
@@ -163,7 +169,8 @@ pub(crate) enum SnapshotReply {
     /// A chunk of the state cannot be read any more. Nothing is applied or answered until the state
     /// has been restored.
     Lost(ChunkId),
-    /// Like `Lost`, but the state remains usable if the chunk cannot be repaired.
+    /// Like `Lost`, but the state machine keeps its state. If the chunk cannot be repaired, the
+    /// server can send `SnapshotRequest::Resume` to continue with that state.
     Suspended(ChunkId),
     /// The state machine continues with the suspended state, and has dropped the entries that it
     /// had not applied.
@@ -173,23 +180,24 @@ pub(crate) enum SnapshotReply {
     /// The state machine has abandoned the snapshot, because it could not read this chunk. The
     /// state is intact.
     Abandoned(ChunkId),
-    /// The disk has lost the chunk with these bytes, but the state machine had them elsewhere.
+    /// The bytes of a chunk that the disk has lost, and of which the state machine had a copy.
     Found(Bytes),
     /// An on-disk state machine has failed for this reason. This reply can arrive at any time.
     Failed(String),
 }
 
-/// Client calls wait in the queue.
+/// Tells a server that client calls are waiting in its `CallQueue`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CallsQueued;
 
-/// Something that timers depend on has changed: a clock, the disk, or the end of a pause.
+/// Tells an actor to check its timers, because a clock or the disk has changed, or a pause has
+/// ended.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Wake;
 
-/// The disk has made progress.
+/// Tells a server that its disk has made progress, so that more writes may be durable.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Synced;
@@ -204,27 +212,30 @@ pub(crate) struct Tick;
 #[rtype(result = "()")]
 pub(crate) struct Campaign;
 
-/// A change to the Raft core that only a sandbox makes.
+/// A manual change to a server's Raft core, which only the orders of a sandbox make.
 #[derive(Clone, Message)]
 #[rtype(result = "()")]
 pub(crate) enum ByHand {
+    /// Replace the options of the Raft core.
     SetOptions(Options),
+    /// Restart the election timer, with a new random timeout.
     RestartTimer,
+    /// Make the election timer expire now.
     ExpireTimer,
 }
 
-/// Asks whether the server backs a leader's lease: the lease may rely on this server not starting
-/// an election yet.
+/// Asks whether a leader's lease may still rely on this server not starting an election.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub(crate) struct BacksLease;
 
-/// The process of this server has ended. If this message is lost, the election comes later.
+/// Tells a server that the process of the given peer has ended. If the peer was the leader, an
+/// election can then start early. Losing this message only delays that election.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct PeerGone(pub(crate) ServerId);
 
-/// End now.
+/// Tells an actor to stop now.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct End;
@@ -242,17 +253,17 @@ pub(crate) struct Observe;
 /// What a server reports about itself.
 #[derive(Clone, Debug)]
 pub struct Observation {
-    /// Its view of the cluster.
+    /// The server's view of the cluster.
     pub raft: Status,
     /// The index of the last entry that its state machine has applied (`last_applied`).
     pub applied: Index,
-    /// Whether it is getting a snapshot that is newer than its state, from the leader or its own
-    /// disk.
+    /// Whether the server is loading a snapshot that is newer than its state, from the leader or
+    /// from its own disk.
     pub catching_up: bool,
 }
 
-/// Makes a state machine that runs on its own thread check its state, and makes the actor re-check
-/// its `Gate`, which can stop it from applying entries.
+/// Makes an on-disk state machine, which runs on its own thread, check its state. Also makes the
+/// actor look at its `Gate` again: while that gate is closed, the actor applies no entries.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CheckState;
@@ -275,7 +286,7 @@ pub struct StateSummary {
     pub checksum: u64,
 }
 
-/// Whether a command would remove anything from the state as it is now.
+/// Asks a state machine whether this command would remove anything from the state as it is now.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub(crate) struct WouldRemove(pub(crate) Bytes);
@@ -295,7 +306,7 @@ pub(crate) struct Apply {
     pub(crate) report: bool,
 }
 
-/// The entries that the server waited for have been applied.
+/// Tells a server that the entries of an `Apply` with `report` set have been applied.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Applied;
@@ -327,7 +338,7 @@ pub(crate) struct Inspection {
     pub(crate) digest: [u8; 32],
 }
 
-/// How long each batch of entries takes to apply; `None` stalls the state machine.
+/// Sets how long each batch of entries takes to apply; `None` stalls the state machine.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct SetApplyDelay(pub(crate) Option<Duration>);

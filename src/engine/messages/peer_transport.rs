@@ -20,29 +20,31 @@ pub trait PeerTransport: Send + Sync {
     /// Sends a message about this server's state or disk, which may be lost.
     fn audit(&self, to: ServerId, audit: Audit);
 
-    /// Sends a call. Its outcome is delivered once, with this number.
+    /// Forwards a client's request to the server `to`. The transport later delivers the outcome
+    /// once, tagged with `number`, so that it can be matched with its request.
     ///
     /// # Errors
     /// If the call was not sent, so that no outcome will come.
     fn call(&self, to: ServerId, number: u64, request: Request) -> Result<(), CallError>;
 
-    /// Whether a large message from a server is still arriving, or was at most `within` ago. A
-    /// transport that implements this keeps slow links from causing elections.
+    /// Returns whether a large message from a server is still arriving, or was at most `within`
+    /// ago. A transport that implements this keeps slow links from causing elections.
     fn is_receiving(&self, _from: ServerId, _within: Duration) -> bool {
         false
     }
 
-    /// Whether a large message is still being transferred to a server, or was at most `within` ago.
-    /// Return `true` only if the data is known to be arriving, not merely because it was sent.
+    /// Returns whether a large message is still being transferred to a server, or was at most
+    /// `within` ago. Return `true` only if the data is known to be arriving, not merely because it
+    /// was sent.
     fn is_sending(&self, _to: ServerId, _within: Duration) -> bool {
         false
     }
 
-    /// Tells all servers how much free space this one's disk has, if the transport can.
+    /// Broadcasts the free space on this server's disk, if the transport supports that.
     #[doc(hidden)]
     fn report_free_space(&self, _free_space: FreeSpace) {}
 
-    /// Returns what a server has last reported about the free space on its disk, this server included.
+    /// Returns the free space that a server last reported. This also works for the local server.
     #[doc(hidden)]
     fn free_space_of(&self, _server: ServerId) -> Option<FreeSpace> {
         None
@@ -52,13 +54,13 @@ pub trait PeerTransport: Send + Sync {
     /// [`date_of`](Self::date_of), a leader expires files by its own clock alone.
     fn tell_date(&self, _date: Duration) {}
 
-    /// Returns the date that a server last reported, and the report's age. This also works for the
-    /// local server.
+    /// Returns the wall-clock time that a server last reported through `tell_date`, and how long
+    /// ago it did so. This also works for the local server.
     fn date_of(&self, _server: ServerId) -> Option<(Duration, Duration)> {
         None
     }
 
-    /// Whether a server may be reachable, as far as the transport can tell.
+    /// Returns whether a server may be reachable, as far as the transport can tell.
     #[doc(hidden)]
     fn reaches(&self, _server: ServerId) -> bool {
         true

@@ -16,6 +16,7 @@ use crate::messages::peer_transport::PeerTransport;
 #[derive(Debug)]
 pub(crate) struct PendingCalls {
     calls: Mutex<BTreeMap<u64, Reply>>,
+    /// The number of the next call.
     next: AtomicU64,
 }
 
@@ -37,7 +38,8 @@ impl PendingCalls {
             drop(calls);
             return answer(reply, Err(CallError::Refused(Refusal::Busy)));
         }
-        // Inserted first, because the answer may come at once.
+
+        // Register the call before sending it, because the response may arrive immediately.
         calls.insert(number, reply);
         drop(calls);
         if let Err(error) = transport.call(to, number, request) {

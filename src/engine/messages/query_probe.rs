@@ -3,11 +3,14 @@
 
 use bytes::Bytes;
 
-/// The prefix of a probe, which is a query of kind 6 in the wire format of typed state machines.
-/// The length of the query follows as a little-endian `u64`, and then its first bytes.
+/// The first bytes of a probe. A probe is itself sent as a query, in the wire format of
+/// `jangada-machine`: the marker `0x7f`, format 1, and message kind 6.
+///
+/// After these bytes come the length of the probed query, as a little-endian `u64`, and then the
+/// first bytes of that query.
 const HEAD: [u8; 3] = [0x7f, 1, 6];
-/// How many bytes of a query a probe repeats, at most, to identify it. If two queries are confused,
-/// that costs only a retry.
+/// How many bytes of a query a probe repeats, at most, to identify it. Two queries with the same
+/// length and prefix can be mistaken for each other, but that costs only a retry.
 const MAX_PREFIX_BYTES: usize = 1024;
 
 /// Asks for the progress of a query, which is identified by its length and its first bytes.
@@ -28,16 +31,19 @@ pub(crate) enum Progress {
 }
 
 impl<'a> Probe<'a> {
+    /// Returns the encoded probe that asks for the progress of `query`.
     pub(crate) fn encode(query: &[u8]) -> Bytes {
         let prefix = &query[..query.len().min(MAX_PREFIX_BYTES)];
         [&HEAD[..], &(query.len() as u64).to_le_bytes(), prefix].concat().into()
     }
 
+    /// Decodes a probe. Returns `None` if `bytes` are any other query.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (length, prefix) = bytes.strip_prefix(&HEAD)?.split_first_chunk()?;
         Some(Self { length: u64::from_le_bytes(*length), prefix })
     }
 
+    /// Returns whether this probe asks about `query`.
     pub(crate) fn is_for(&self, query: &[u8]) -> bool {
         query.len() as u64 == self.length && query.starts_with(self.prefix)
     }
@@ -48,8 +54,14 @@ impl Progress {
         vec![self as u8].into()
     }
 
+    /// Decodes the response to a probe. Any response that is not recognised counts as `Absent`.
     pub(crate) fn parse(answer: &[u8]) -> Self {
-        let known = [Self::Queued, Self::Running].into_iter().find(|it| answer == [*it as u8]);
-        known.unwrap_or(Self::Absent)
+        if answer == [Self::Queued as u8] {
+            Self::Queued
+        } else if answer == [Self::Running as u8] {
+            Self::Running
+        } else {
+            Self::Absent
+        }
     }
 }

@@ -20,6 +20,7 @@ pub(crate) enum AnyServer {
 }
 
 impl AnyServer {
+    /// Returns the status that the server shares with other actors, such as its role.
     pub(crate) fn shared(&self) -> &SharedStatus {
         let (Self::Own(RunningServer { shared, .. }) | Self::Student(_, shared)) = self;
         shared

@@ -1,5 +1,8 @@
-//! Turns orders such as `partition`, `cut` and `delay` into the rules of links. A sandbox applies
-//! them to all its servers, and a server in its own process to the links on which it sends.
+//! Carries out orders such as `partition`, `cut` and `delay`, by changing the `LinkRule` that
+//! describes the faults of each directed link.
+//!
+//! A sandbox applies an order to the links of all its servers. A server in its own process applies
+//! it only to the links on which that server sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +16,8 @@ use crate::messages::order::{
 
 impl Network {
     /// Carries out an order about links, but only for the links from `senders`, because a link's
-    /// rule applies where messages are sent. `resolve` turns a selection into server IDs.
+    /// rule takes effect at the sender. `resolve` turns a selection such as `followers` into server
+    /// IDs. Orders that are not about links are ignored.
     ///
     /// # Errors
     /// If the order is invalid, or a selection of servers cannot be resolved. Nothing was changed.
@@ -23,21 +27,23 @@ impl Network {
         senders: &[ServerId],
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, E>,
     ) -> Result<(), E> {
-        // `change` updates the rule of every link from one selection of servers to another.
-        let change = |from: &Servers, to: &Servers, changed: &dyn Fn(LinkRule) -> LinkRule| {
+        // `change` applies `update` to the rule of every link from one selection of servers to
+        // another.
+        let change = |from: &Servers, to: &Servers, update: &dyn Fn(LinkRule) -> LinkRule| {
             let from = resolve(from)?;
             let to = resolve(to)?;
             // A link from a server to itself is an error, except in a cluster of one server, which
             // has no links at all.
-            if let [one] = from[..]
+            if let [only_server] = from[..]
                 && from == to
                 && resolve(&Servers::All)?.len() > 1
             {
-                return Err(E::from(OrderError::OwnLink(one)));
+                return Err(E::from(OrderError::OwnLink(only_server)));
             }
-            for from in from.iter().filter(|from| senders.contains(from)) {
-                for to in to.iter().filter(|to| *to != from) {
-                    self.set_rule(*from, *to, changed(self.rule(*from, *to)));
+
+            for sender in from.iter().filter(|id| senders.contains(id)) {
+                for receiver in to.iter().filter(|id| *id != sender) {
+                    self.set_rule(*sender, *receiver, update(self.rule(*sender, *receiver)));
                 }
             }
             Ok::<(), E>(())
@@ -75,15 +81,15 @@ impl Network {
                 change(from, to, &|rule| LinkRule { latency, jitter, ..rule })?;
             }
             Order::Loss { from, to, probability } => {
-                let loss = valid(*probability)?;
+                let loss = check_probability(*probability)?;
                 change(from, to, &|rule| LinkRule { loss, ..rule })?;
             }
             Order::Duplicate { from, to, probability } => {
-                let duplicate = valid(*probability)?;
+                let duplicate = check_probability(*probability)?;
                 change(from, to, &|rule| LinkRule { duplicate, ..rule })?;
             }
             Order::Reorder { from, to, probability } => {
-                let reorder = valid(*probability)?;
+                let reorder = check_probability(*probability)?;
                 change(from, to, &|rule| LinkRule { reorder, ..rule })?;
             }
             _ => {}
@@ -101,12 +107,12 @@ impl Network {
 }
 
 /// Returns the probability, or an error if it is not between 0 and 1.
-fn valid(probability: f64) -> Result<f64, OrderError> {
+fn check_probability(probability: f64) -> Result<f64, OrderError> {
     if (0.0..=1.0).contains(&probability) { Ok(probability) } else { Err(OrderError::Probability) }
 }
 
-/// Returns the side of a partition that each of these servers is on. Fails with a server that is
-/// named twice.
+/// Maps each server in `groups` to its side of the partition, which is the index of its group. If a
+/// server is named twice, returns its ID as the error.
 fn sides(groups: &[Vec<ServerId>]) -> Result<BTreeMap<ServerId, usize>, ServerId> {
     let mut sides = BTreeMap::new();
     for (side, group) in groups.iter().enumerate() {

@@ -6,14 +6,15 @@
 //!
 //! A message between servers passes these stages:
 //!
-//! 1. If its link has a bandwidth limit, it waits in that link's *pipe* (`rates`).
+//! 1. If its link has a bandwidth limit, it waits in that link's send queue, the *pipe* (`rates`).
 //! 2. The link's rule decides whether the message is lost or duplicated, and when it arrives.
 //! 3. A *trap*, which is an order such as `drop next RequestVote`, may catch it
 //!    (`single_messages`).
 //! 4. It stays *in flight* until its arrival time.
 //! 5. It is delivered, or held for as long as its receiver is paused.
 //!
-//! While no fault is injected, a *fast path* delivers messages at once.
+//! While no fault is injected, a *fast path* skips these stages and delivers messages at once.
+//! Otherwise, a timer task wakes up whenever the next message is due.
 
 mod any_server;
 mod link_orders;
@@ -76,32 +77,36 @@ struct Inner {
     traps: Vec<Trap>,
     /// The messages that a `hold` order has caught, by sequence number.
     withheld: BTreeMap<u64, Caught>,
-    /// When the latest message on each link arrives. Later ones do not overtake it.
+    /// The arrival time of the last message sent on each link, by sender and receiver. To keep the
+    /// link in order, later messages arrive no earlier than this.
     arrivals: BTreeMap<(ServerId, ServerId), Time>,
     /// Messages and calls in flight with their receivers, by time of arrival, then in the order of
     /// sending.
     in_flight: BTreeMap<(Time, u64), (ServerId, Envelope)>,
     /// The latest sequence number used as a key of `in_flight` or `withheld`.
     last_sequence: u64,
-    /// When the delivery task will wake, if one is scheduled.
+    /// When the timer task that delivers due messages will wake, if such a task is scheduled.
     armed: Option<Time>,
-    /// Servers that have failed, and why, until the supervisor asks.
+    /// The servers whose disks have failed, with the errors. The supervisor collects them with
+    /// `take_failed`.
     failed: BTreeMap<ServerId, StorageError>,
     /// Whether nothing delays messages: no rule, rate or order, no slow or paused server, nothing
     /// in flight, and only one cluster.
     fast_path: bool,
     /// Whether servers are notified when another one ends.
     announces_exits: bool,
-    /// The number of the latest Raft message.
+    /// The number of the latest Raft message. Traces and orders identify a message by its number.
     last_number: u64,
     traffic: Traffic,
-    /// The transport to servers of other processes, and the one server that runs in this process.
+    /// The ID of the one server that runs in this process (its *home* server), and the transport to
+    /// the servers of other processes. `None` in a sandbox.
     transport: Option<(ServerId, Arc<dyn PeerTransport>)>,
 }
 
 /// What the network knows about one server.
 #[derive(Default)]
 struct Endpoint {
+    /// The server's actor; `None` if the server is down, or runs in another process.
     running: Option<AnyServer>,
     /// How many times the server has crashed or stopped.
     incarnation: u64,
@@ -119,6 +124,7 @@ struct Endpoint {
 
 /// A peer's message or a client's call on its way to a server.
 enum Envelope {
+    /// A message, with its sender.
     Peer(ServerId, PeerMessage),
     Call(Call),
 }
@@ -129,10 +135,11 @@ enum PeerMessage {
     Raft {
         message: Message,
         attachment: Attachment,
-        /// Its number in the trace.
+        /// The message's number in the trace.
         number: u64,
         sent: Time,
     },
+    /// A message outside Raft, about the sender's state or disk.
     Audit(Audit),
     /// The sender's process has ended, which closes its connections.
     Gone,
@@ -180,12 +187,13 @@ impl Network {
         })))
     }
 
-    /// From now on, reaches all servers through this transport, except `home`, which runs in this
-    /// process.
+    /// Routes all further messages through `transport`, except messages to `home`, the server that
+    /// runs in this process.
     pub(crate) fn set_transport(&self, home: ServerId, transport: Arc<dyn PeerTransport>) {
         let inner = &mut *self.0.borrow_mut();
-        // Broadcast the date that `home` has already reported. Otherwise, if it were elected before
-        // its next broadcast, it would rely on its own clock alone.
+        // `home` may have reported its wall-clock time before there was a transport, so pass that
+        // report on. Otherwise, if `home` became the leader before its next report, it would rely
+        // on its own clock alone.
         if let Some((date, _)) = inner.endpoints.get(&home).and_then(|endpoint| endpoint.date) {
             transport.tell_date(date);
         }
@@ -226,8 +234,8 @@ impl Network {
     /// Assigns a server to a new cluster, as its only member.
     pub(crate) fn bootstrap_cluster(&self, id: ServerId, cluster: Uuid) {
         self.set_cluster(id, cluster);
-        let only = Arc::new(Configuration::new([id]));
-        self.0.borrow_mut().members = Some((Index(0), only));
+        let configuration = Arc::new(Configuration::new([id]));
+        self.0.borrow_mut().members = Some((Index(0), configuration));
     }
 
     /// Connects a server that has started.
@@ -239,6 +247,7 @@ impl Network {
     }
 
     /// Disconnects a server. It counts as ended at once, and everything in flight to it is lost.
+    /// Returns the server, or `None` if it was not running.
     pub(crate) fn detach(&self, id: ServerId) -> Option<AnyServer> {
         let inner = &mut *self.0.borrow_mut();
         let endpoint = inner.endpoints.get_mut(&id)?;
@@ -247,6 +256,7 @@ impl Network {
         endpoint.incarnation += 1;
         endpoint.held.clear();
         endpoint.free_space = None;
+
         inner.close_pipes(id);
         inner.drop_in_flight(id);
         inner.update_fast_path();
@@ -262,6 +272,7 @@ impl Network {
         std::mem::take(&mut self.0.borrow_mut().failed)
     }
 
+    /// Returns the server's actor, or `None` if the server is not running in this process.
     pub(crate) fn running(&self, id: ServerId) -> Option<AnyServer> {
         self.0.borrow().endpoints.get(&id)?.running.clone()
     }
@@ -276,18 +287,20 @@ impl Network {
         self.0.borrow().endpoints.keys().copied().collect()
     }
 
-    /// Fails if none of these servers may become the leader. A removed server is not rejected: it
-    /// may not know of its removal yet, and so may still start an election.
+    /// Checks that at least one of these servers may become the leader. Learners and servers with
+    /// priority 0 may not. A removed server is not rejected: it may not know of its removal yet,
+    /// and so may still start an election.
     pub(crate) fn check_eligible(&self, servers: &[ServerId]) -> Result<(), OrderError> {
         let inner = self.0.borrow();
         let Some((_, members)) = &inner.members else { return Ok(()) };
-        let barred = |id: &ServerId| match members.priority(*id) {
+        let refusal_of = |id: &ServerId| match members.priority(*id) {
             0 => Some(HandoverRefusal::NeverLeads(*id)),
             _ if members.learners().contains(id) => Some(HandoverRefusal::NotVoter(*id)),
             _ => None,
         };
-        // This is `None` if any of the servers is eligible.
-        let refusals: Option<Vec<_>> = servers.iter().map(barred).collect();
+
+        // `refusals` is `None` if any of the servers is eligible. Otherwise, report the first one.
+        let refusals: Option<Vec<_>> = servers.iter().map(refusal_of).collect();
         match refusals.and_then(|refusals| refusals.into_iter().next()) {
             Some(why) => Err(OrderError::Election(why)),
             None => Ok(()),
@@ -297,11 +310,11 @@ impl Network {
     /// Returns the running server that leads in the highest term.
     pub(crate) fn leader(&self) -> Option<ServerId> {
         let inner = self.0.borrow();
-        let leads = |(id, endpoint): (&ServerId, &Endpoint)| {
+        let term_and_id_if_leader = |(id, endpoint): (&ServerId, &Endpoint)| {
             let (role, term) = endpoint.running.as_ref()?.shared().role()?;
             (role == RoleKind::Leader).then_some((term, *id))
         };
-        inner.endpoints.iter().filter_map(leads).max().map(|(_, id)| id)
+        inner.endpoints.iter().filter_map(term_and_id_if_leader).max().map(|(_, id)| id)
     }
 
     /// Resolves a selection of servers, whether they are running or not.
@@ -324,6 +337,7 @@ impl Network {
         self.0.borrow().traffic.clone()
     }
 
+    /// Returns the latency that is added to every message and call to this server.
     pub(crate) fn latency(&self, id: ServerId) -> Duration {
         self.0.borrow().endpoints.get(&id).map_or(Duration::ZERO, |endpoint| endpoint.latency)
     }
@@ -386,11 +400,14 @@ impl Network {
         self.arm(inner);
     }
 
-    /// Makes sure that a task wakes when the next delivery is due.
+    /// Arms the delivery timer: makes sure that a task wakes when the next message arrives or
+    /// leaves its pipe. Call this after every change to `in_flight` or `pipes`.
     fn arm(&self, inner: &mut Inner) {
-        let arrival = inner.in_flight.first_key_value().map(|(&(due, _), _)| due);
-        let sent = inner.pipes.values().filter_map(Pipe::next_due);
-        let Some(due) = sent.chain(arrival).min() else { return };
+        let next_arrival = inner.in_flight.first_key_value().map(|(&(due, _), _)| due);
+        let pipe_departures = inner.pipes.values().filter_map(Pipe::next_due);
+        let Some(due) = pipe_departures.chain(next_arrival).min() else { return };
+
+        // Spawn a task, unless one is already scheduled to wake in time.
         if inner.armed.is_none_or(|armed| due < armed) {
             // The task must not keep the network alive.
             let network = Rc::downgrade(&self.0);
@@ -413,11 +430,12 @@ impl Network {
     /// scheduled.
     fn deliver_due(&self, armed: Time) {
         let inner = &mut *self.0.borrow_mut();
-        // Another task has superseded this one.
+        // If `arm` has since spawned a task for another time, that task has superseded this one.
         if inner.armed != Some(armed) {
             return;
         }
         inner.armed = None;
+
         let now = inner.clock.now();
         while let Some(next) = inner.in_flight.first_entry()
             && next.key().0 <= now
@@ -438,9 +456,11 @@ impl Links for Network {
         if let Message::RequestVoteReply(reply) = &message {
             inner.recorder.record_vote(from, to, reply);
         }
+
         inner.last_number += 1;
         let number = inner.last_number;
         inner.recorder.trace(|| TraceKind::Sent { from, to, number, message });
+
         if inner.fast_path
             && inner.endpoints.get(&to).is_some_and(|endpoint| endpoint.running.is_some())
         {
@@ -451,7 +471,7 @@ impl Links for Network {
         self.arm(inner);
     }
 
-    /// An audit is not part of Raft, and is neither traced nor counted.
+    /// Sends an audit. It is not part of Raft, so it is neither traced nor counted.
     fn audit(&self, from: ServerId, to: ServerId, audit: Audit) {
         let inner = &mut *self.0.borrow_mut();
         inner.add_remote(to);
@@ -468,7 +488,8 @@ impl Links for Network {
         }
     }
 
-    /// In a sandbox, all servers learn of a disk's free space at once.
+    /// Broadcasts a server's free space. In a sandbox, no message is sent: the value is stored
+    /// where all servers can read it at once.
     fn report_free_space(&self, from: ServerId, free_space: FreeSpace) {
         let inner = &mut *self.0.borrow_mut();
         match &inner.transport {
@@ -485,7 +506,8 @@ impl Links for Network {
         }
     }
 
-    /// In a sandbox, all servers learn of a date at once.
+    /// Broadcasts a server's wall-clock time. In a sandbox, no message is sent: the value is stored
+    /// where all servers can read it at once.
     fn tell_date(&self, from: ServerId, date: Duration) {
         let inner = &mut *self.0.borrow_mut();
         match &inner.transport {
@@ -499,8 +521,8 @@ impl Links for Network {
         if let Some((_, transport)) = &inner.transport {
             return transport.date_of(server);
         }
-        let (date, at) = inner.endpoints.get(&server)?.date?;
-        Some((date, inner.clock.now().since(at)))
+        let (date, reported_at) = inner.endpoints.get(&server)?.date?;
+        Some((date, inner.clock.now().since(reported_at)))
     }
 
     fn count_lack_of_space(&self) {
@@ -537,7 +559,7 @@ impl Links for Network {
 
     fn update_configuration(&self, at: Index, configuration: Arc<Configuration>) {
         let members = &mut self.0.borrow_mut().members;
-        if members.as_ref().is_none_or(|(known, _)| at > *known) {
+        if members.as_ref().is_none_or(|(known_at, _)| at > *known_at) {
             *members = Some((at, configuration));
         }
     }
@@ -578,24 +600,30 @@ impl ClientTransport for Network {
         Network::servers(self)
     }
 
+    /// Returns whether `server` is the leader, and is transferring data to another server.
     fn is_busy(&self, server: ServerId) -> bool {
         let is_busy = |to: &ServerId| Links::is_busy(self, server, *to, BUSY_WITHIN);
         self.leader() == Some(server) && Network::servers(self).iter().any(is_busy)
     }
 
+    /// Returns how many voters are running and not paused, and how many voters there are. Returns
+    /// `None` if there is a leader.
     fn voters_up(&self) -> Option<(usize, usize)> {
         if self.leader().is_some() {
-            // With a leader, fewer voters may be enough, because it may have changed the members.
+            // The leader may be using a newer configuration than `members`, in which fewer voters
+            // are enough for a quorum. A count based on `members` could then be misleading.
             return None;
         }
+
         let inner = self.0.borrow();
         let members = inner.members.as_ref();
-        let votes = |id: &ServerId| members.is_none_or(|(_, known)| known.is_voter(*id));
-        let voters: Vec<_> = inner.endpoints.iter().filter(|(id, _)| votes(id)).collect();
-        let up = |endpoint: &Endpoint| {
-            endpoint.running.as_ref().is_some_and(|it| !it.shared().is_paused())
+        let is_voter = |id: &ServerId| members.is_none_or(|(_, known)| known.is_voter(*id));
+        let voters: Vec<_> = inner.endpoints.iter().filter(|(id, _)| is_voter(id)).collect();
+        let is_up = |endpoint: &Endpoint| {
+            endpoint.running.as_ref().is_some_and(|server| !server.shared().is_paused())
         };
-        Some((voters.iter().filter(|(_, endpoint)| up(endpoint)).count(), voters.len()))
+        let up_count = voters.iter().filter(|(_, endpoint)| is_up(endpoint)).count();
+        Some((up_count, voters.len()))
     }
 }
 
@@ -683,6 +711,7 @@ impl Inner {
         }
     }
 
+    /// Puts a message or a call in flight, to be delivered at the time `due`.
     fn schedule(&mut self, due: Time, to: ServerId, envelope: Envelope) {
         if self.in_flight.len() >= MAX_IN_FLIGHT {
             return self.reject(to, envelope, "too many messages are in flight");
@@ -697,42 +726,46 @@ impl Inner {
     /// Drops everything in flight to a server that has ended, even if the server is back before it
     /// would have arrived.
     fn drop_in_flight(&mut self, to: ServerId) {
-        for (when, (receiver, envelope)) in std::mem::take(&mut self.in_flight) {
+        for (key, (receiver, envelope)) in std::mem::take(&mut self.in_flight) {
             if receiver == to {
                 self.trace_loss(to, &envelope, "the server crashed");
             } else {
-                self.in_flight.insert(when, (receiver, envelope));
+                self.in_flight.insert(key, (receiver, envelope));
             }
         }
         self.arrivals.retain(|(_, receiver), _| *receiver != to);
     }
 
-    /// Makes everything in flight arrive no later than the current rules allow: removing a delay
-    /// applies to messages that were sent before, too.
+    /// Brings arrival times forward, so that nothing in flight arrives later than it could if it
+    /// were sent now. Thus an order that removes a delay also speeds up the messages that were
+    /// already sent.
     fn reschedule_in_flight(&mut self) {
         let now = self.clock.now();
         let rules = &self.rules;
         let endpoints = &self.endpoints;
-        let common = self.latency;
+        let common_latency = self.latency;
+
         // The latest arrival time of something that is sent now. A client's call has no sender, and
         // uses no link.
-        let latest = |from: Option<ServerId>, to: ServerId| {
+        let latest_arrival = |from: Option<ServerId>, to: ServerId| {
             let latency = endpoints.get(&to).map_or(Duration::ZERO, |endpoint| endpoint.latency);
             let rule = from.and_then(|from| rules.get(&(from, to)));
-            let common = if from.is_some() { common } else { Duration::ZERO };
-            now + rule.map_or(Duration::ZERO, LinkRule::max_delay) + latency + common
+            let link_latency = if from.is_some() { common_latency } else { Duration::ZERO };
+            now + rule.map_or(Duration::ZERO, LinkRule::max_delay) + latency + link_latency
         };
 
         for ((from, to), arrival) in &mut self.arrivals {
-            *arrival = (*arrival).min(latest(Some(*from), *to));
+            *arrival = (*arrival).min(latest_arrival(Some(*from), *to));
         }
+
+        // The arrival time is part of each key of `in_flight`, so the map has to be rebuilt.
         let reschedule =
             |((due, sequence), (to, envelope)): ((Time, u64), (ServerId, Envelope))| {
                 let from = match &envelope {
                     Envelope::Peer(from, _) => Some(*from),
                     Envelope::Call(_) => None,
                 };
-                ((due.min(latest(from, to)), sequence), (to, envelope))
+                ((due.min(latest_arrival(from, to)), sequence), (to, envelope))
             };
         self.in_flight = std::mem::take(&mut self.in_flight).into_iter().map(reschedule).collect();
     }
@@ -740,20 +773,9 @@ impl Inner {
     /// Delivers a message or a call to a server, or holds it while the server is paused.
     fn deliver(&mut self, to: ServerId, envelope: Envelope) {
         let Some(endpoint) = self.endpoints.get_mut(&to) else { return };
-        // A server that does not run here is either in another process or down.
         let Some(running) = &endpoint.running else {
-            return match (&self.transport, envelope) {
-                (Some((home, transport)), Envelope::Peer(_, message)) if *home != to => {
-                    match message {
-                        PeerMessage::Raft { message, attachment, .. } => {
-                            transport.message(to, message, attachment);
-                        }
-                        PeerMessage::Audit(audit) => transport.audit(to, audit),
-                        PeerMessage::Gone => {}
-                    }
-                }
-                (_, envelope) => self.trace_loss(to, &envelope, "the server is down"),
-            };
+            self.forward_or_drop(to, envelope);
+            return;
         };
 
         if running.shared().is_paused() {
@@ -778,6 +800,21 @@ impl Inner {
             }
             // A student's server receives only Raft messages.
             (_, AnyServer::Student(..)) => {}
+        }
+    }
+
+    /// Handles an envelope for a server that does not run in this process. If the server runs in
+    /// another process, a message is passed to the transport. Otherwise, the envelope is lost.
+    fn forward_or_drop(&self, to: ServerId, envelope: Envelope) {
+        match (&self.transport, envelope) {
+            (Some((home, transport)), Envelope::Peer(_, message)) if *home != to => match message {
+                PeerMessage::Raft { message, attachment, .. } => {
+                    transport.message(to, message, attachment);
+                }
+                PeerMessage::Audit(audit) => transport.audit(to, audit),
+                PeerMessage::Gone => {}
+            },
+            (_, envelope) => self.trace_loss(to, &envelope, "the server is down"),
         }
     }
 
@@ -811,6 +848,7 @@ impl Inner {
         }
     }
 
+    /// Records in the trace that a Raft message was lost, and why. Other envelopes are not traced.
     fn trace_loss(&self, to: ServerId, envelope: &Envelope, why: &str) {
         if let Envelope::Peer(from, PeerMessage::Raft { number, .. }) = envelope {
             self.recorder.trace(|| TraceKind::Lost {
@@ -824,19 +862,23 @@ impl Inner {
 
     /// Enables the fast path if nothing can delay or drop a message, and disables it otherwise.
     fn update_fast_path(&mut self) {
-        let free = |endpoint: &Endpoint| {
+        let receives_at_once = |endpoint: &Endpoint| {
             let paused =
                 endpoint.running.as_ref().is_some_and(|running| running.shared().is_paused());
             endpoint.latency.is_zero() && !paused
         };
+        let all_receive_at_once = self.endpoints.values().all(receives_at_once);
+
         let mut clusters = self.endpoints.values().map(|endpoint| endpoint.cluster);
-        let first = clusters.next();
-        let one_cluster = clusters.all(|cluster| Some(cluster) == first);
-        let endpoints_free = self.endpoints.values().all(free);
-        let links_free = self.rules.is_empty()
+        let first_cluster = clusters.next();
+        let is_one_cluster = clusters.all(|cluster| Some(cluster) == first_cluster);
+
+        let are_links_clear = self.rules.is_empty()
             && self.pipes.is_empty()
             && self.traps.is_empty()
             && self.latency.is_zero();
-        self.fast_path = links_free && self.in_flight.is_empty() && one_cluster && endpoints_free;
+
+        self.fast_path =
+            are_links_clear && self.in_flight.is_empty() && is_one_cluster && all_receive_at_once;
     }
 }

@@ -14,7 +14,8 @@ use crate::messages::order::Rate;
 
 /// The maximum number of queued messages on one connection, as between real processes.
 const MAX_WAITING: usize = 4096;
-/// What TCP sends in one packet. Anything larger reaches the receiver gradually.
+/// The payload of one TCP segment, in bytes. Anything larger reaches the receiver gradually, so the
+/// receiver can see that a transfer is in progress.
 const SEGMENT_BYTES: u64 = 1460;
 /// Progress is counted in nanobits (billionths of a bit), so that any rate in bits per second sends
 /// a whole number of them in each nanosecond.
@@ -26,7 +27,7 @@ pub(super) struct Pipe<T> {
     /// The connection for consensus messages, then the one for bulk data.
     connections: [Connection<T>; 2],
     /// The time up to which sending has been simulated.
-    at: Time,
+    simulated_until: Time,
     /// The last time at which a connection had more than one segment queued.
     busy_at: Option<Time>,
 }
@@ -42,16 +43,18 @@ struct Connection<T> {
 }
 
 impl<T> Connection<T> {
-    /// Returns how many nanobits of the first message remain to be sent.
-    fn left(&self) -> Option<u128> {
+    /// Returns how many nanobits of the first message remain to be sent, or `None` if the queue is
+    /// empty.
+    fn nanobits_left(&self) -> Option<u128> {
         let (bytes, _) = self.waiting.front()?;
         Some((u128::from(*bytes) * NANOBITS_PER_BYTE).saturating_sub(self.sent))
     }
 
-    fn remove(&mut self, place: usize) -> Option<T> {
-        let (bytes, message) = self.waiting.remove(place)?;
+    /// Removes and returns the message at `position` in the queue, if there is one.
+    fn remove(&mut self, position: usize) -> Option<T> {
+        let (bytes, message) = self.waiting.remove(position)?;
         self.bytes -= bytes;
-        if place == 0 {
+        if position == 0 {
             self.sent = 0;
         }
         Some(message)
@@ -61,7 +64,7 @@ impl<T> Connection<T> {
 impl<T> Pipe<T> {
     pub(super) fn new(rate: Rate, now: Time) -> Self {
         let idle = || Connection { waiting: VecDeque::new(), bytes: 0, sent: 0 };
-        Self { rate, connections: [idle(), idle()], at: now, busy_at: None }
+        Self { rate, connections: [idle(), idle()], simulated_until: now, busy_at: None }
     }
 
     pub(super) fn rate(&self) -> Rate {
@@ -78,6 +81,8 @@ impl<T> Pipe<T> {
         let connection = &mut self.connections[usize::from(lane == Lane::Bulk)];
         connection.waiting.push_back((bytes, message));
         connection.bytes += bytes;
+
+        // Position 0 is being sent, so the oldest message that may be dropped is at position 1.
         let mut dropped = Vec::new();
         while (connection.bytes > self.rate.queue || connection.waiting.len() > MAX_WAITING)
             && let Some(oldest) = connection.remove(1)
@@ -87,62 +92,82 @@ impl<T> Pipe<T> {
         dropped
     }
 
-    /// Returns when the next message will be sent completely, if nothing is added before.
+    /// Returns when the next message will have been sent completely, assuming that no message is
+    /// added until then. Returns `None` if nothing is queued.
     pub(super) fn next_due(&self) -> Option<Time> {
-        let left = self.connections.iter().filter_map(Connection::left).min()?;
+        let left = self.connections.iter().filter_map(Connection::nanobits_left).min()?;
+        // Bits per second equal nanobits per nanosecond. The active connections share that rate.
         let nanoseconds =
             (left * self.active_connections()).div_ceil(self.rate.bits_per_second.get().into());
-        Some(self.at + Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX)))
+        let time_left = Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX));
+        Some(self.simulated_until + time_left)
     }
 
     /// Simulates sending until `now`. Returns the messages that were sent completely, in the order
     /// of their completion.
     pub(super) fn advance(&mut self, now: Time) -> Vec<T> {
         let mut done = Vec::new();
+
+        // Advance from one completed message to the next, because each completion may change the
+        // number of connections that share the bandwidth.
         while let Some(due) = self.next_due() {
             let until = due.min(now);
             let rate = u128::from(self.rate.bits_per_second.get());
-            let share = until.since(self.at).as_nanos() * rate / self.active_connections();
-            self.at = until;
+            let elapsed = until.since(self.simulated_until);
+            let nanobits_per_connection = elapsed.as_nanos() * rate / self.active_connections();
+            self.simulated_until = until;
             if self.has_backlog() {
                 self.busy_at = Some(until);
             }
-            for connection in self.connections.iter_mut().filter(|it| !it.waiting.is_empty()) {
-                connection.sent += share;
-                if connection.left() == Some(0) {
-                    done.extend(connection.remove(0));
+
+            for connection in &mut self.connections {
+                if connection.waiting.is_empty() {
+                    continue;
+                }
+                connection.sent += nanobits_per_connection;
+                if connection.nanobits_left() == Some(0)
+                    && let Some(message) = connection.remove(0)
+                {
+                    done.push(message);
                 }
             }
             if due > now {
                 break;
             }
         }
-        self.at = now;
+
+        self.simulated_until = now;
         done
     }
 
-    /// Whether a transfer of more than one segment is in progress, or was at most `within` ago.
+    /// Returns whether a transfer of more than one TCP segment is in progress, or was at most
+    /// `within` ago.
     pub(super) fn is_busy(&self, now: Time, within: Duration) -> bool {
         self.has_backlog() || self.busy_at.is_some_and(|at| now.since(at) <= within)
     }
 
+    /// Returns whether either connection has more than one TCP segment queued.
     fn has_backlog(&self) -> bool {
         self.connections.iter().any(|connection| connection.bytes > SEGMENT_BYTES)
     }
 
+    /// Returns the queued messages of both connections.
     pub(super) fn waiting(&self) -> impl Iterator<Item = &T> {
-        self.connections.iter().flat_map(|it| &it.waiting).map(|(_, message)| message)
+        self.connections
+            .iter()
+            .flat_map(|connection| &connection.waiting)
+            .map(|(_, message)| message)
     }
 
-    /// Removes the first message that is `wanted`.
+    /// Removes and returns the first queued message for which `wanted` returns `true`.
     pub(super) fn take(&mut self, wanted: impl Fn(&T) -> bool) -> Option<T> {
         self.connections.iter_mut().find_map(|connection| {
-            let place = connection.waiting.iter().position(|(_, message)| wanted(message))?;
-            connection.remove(place)
+            let position = connection.waiting.iter().position(|(_, message)| wanted(message))?;
+            connection.remove(position)
         })
     }
 
-    /// Removes all messages.
+    /// Removes and returns all queued messages.
     pub(super) fn drain(&mut self) -> Vec<T> {
         self.busy_at = None;
         std::iter::from_fn(|| self.take(|_| true)).collect()
@@ -150,7 +175,7 @@ impl<T> Pipe<T> {
 
     /// Returns how many connections have something to send, and so share the bandwidth.
     fn active_connections(&self) -> u128 {
-        self.connections.iter().filter(|it| !it.waiting.is_empty()).count() as u128
+        self.connections.iter().filter(|connection| !connection.waiting.is_empty()).count() as u128
     }
 }
 

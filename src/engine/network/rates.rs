@@ -1,5 +1,6 @@
-//! Limits the bandwidth of links in a sandbox. A message on such a link first waits in a `Pipe`.
-//! When its last byte has left, the link's rule for latency and loss applies to it.
+//! Limits the bandwidth of links in a sandbox. A message on such a link first waits in a `Pipe`,
+//! the link's send queue. When its last byte has left the pipe, `send_over_link` applies the link's
+//! latency and loss to it.
 
 use std::time::Duration;
 
@@ -20,14 +21,15 @@ impl Network {
         let inner = &mut *self.0.borrow_mut();
         inner.advance_pipes();
         let now = inner.clock.now();
-        let all = servers.iter().flat_map(|from| servers.iter().map(|to| (*from, *to)));
-        for (from, to) in all.filter(|(from, to)| links.contains(*from, *to)) {
+
+        let all_links = servers.iter().flat_map(|from| servers.iter().map(|to| (*from, *to)));
+        for (from, to) in all_links.filter(|(from, to)| links.contains(*from, *to)) {
             if let Some(rate) = rate {
                 let pipe = inner.pipes.entry((from, to)).or_insert_with(|| Pipe::new(rate, now));
                 pipe.set_rate(rate);
             } else if let Some(mut pipe) = inner.pipes.remove(&(from, to)) {
-                for sent in pipe.drain() {
-                    inner.send_over_link(from, to, sent);
+                for message in pipe.drain() {
+                    inner.send_over_link(from, to, message);
                 }
             }
         }
@@ -38,20 +40,22 @@ impl Network {
     /// Returns the orders that would reproduce the current bandwidth limits. Consecutive links with
     /// the same sender and rate share one order.
     pub(super) fn rates(&self) -> Vec<Intervention> {
-        let mut rates: Vec<(ServerId, Rate, Vec<ServerId>)> = Vec::new();
+        // Each group is a sender, a rate, and the receivers to which the sender has that rate.
+        let mut groups: Vec<(ServerId, Rate, Vec<ServerId>)> = Vec::new();
         for (&(from, to), pipe) in &self.0.borrow().pipes {
-            match rates.last_mut() {
-                Some((sender, rate, others)) if (*sender, *rate) == (from, pipe.rate()) => {
-                    others.push(to);
+            match groups.last_mut() {
+                Some((sender, rate, receivers)) if *sender == from && *rate == pipe.rate() => {
+                    receivers.push(to);
                 }
-                _ => rates.push((from, pipe.rate(), vec![to])),
+                _ => groups.push((from, pipe.rate(), vec![to])),
             }
         }
+
         let order = |(from, rate, to): (ServerId, Rate, Vec<ServerId>)| Intervention::Rate {
             links: LinkSet { from: from.into(), to: to.into(), both_ways: false },
             rate: Some(rate),
         };
-        rates.into_iter().map(order).collect()
+        groups.into_iter().map(order).collect()
     }
 }
 
@@ -64,17 +68,22 @@ impl Inner {
             Some(pipe) if is_up => pipe,
             _ => return self.send_over_link(from, to, message),
         };
-        let sent = pipe.advance(self.clock.now());
-        let load = |packet: Packet| (packet.lane(), packet.size());
+
+        // Bring the pipe up to date first, so that the message is queued at the current time.
+        let completed = pipe.advance(self.clock.now());
+
+        // Use the connection and the size that the message would have between real processes.
+        let lane_and_size = |packet: Packet| (packet.lane(), packet.size());
         let (lane, bytes) = match &message {
             PeerMessage::Raft { message, attachment, .. } => {
-                load(Packet::Message { message: *message, attachment: attachment.clone() })
+                lane_and_size(Packet::Message { message: *message, attachment: attachment.clone() })
             }
-            PeerMessage::Audit(audit) => load(Packet::Audit(audit.clone())),
+            PeerMessage::Audit(audit) => lane_and_size(Packet::Audit(audit.clone())),
             PeerMessage::Gone => (Lane::Consensus, 0),
         };
         let dropped = pipe.push(lane, bytes as u64, message);
-        for message in sent {
+
+        for message in completed {
             self.send_over_link(from, to, message);
         }
         for message in dropped {
@@ -82,16 +91,22 @@ impl Inner {
         }
     }
 
-    /// Whether both ends of a link can see a transfer in progress, or could at most `within` ago.
-    /// As between real processes, this requires that packets get through in both directions, and
-    /// the link counts as busy for four more round trips.
+    /// Returns whether both ends of a link can see a transfer in progress, or could at most
+    /// `within` ago.
+    ///
+    /// This mimics the connections between real processes in two ways. A transfer is visible only
+    /// if packets get through in both directions. And after the transfer, the link counts as busy
+    /// for four more round trips.
     pub(super) fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
         let Some(pipe) = self.pipes.get(&(from, to)) else { return false };
         let mut round_trip = Duration::ZERO;
-        for (from, to) in [(from, to), (to, from)] {
-            let rule = self.rules.get(&(from, to)).copied().unwrap_or_default();
-            let running = self.endpoints.get(&to).and_then(|it| it.running.as_ref());
-            if rule.cut || rule.loss >= 1.0 || running.is_none_or(|it| it.shared().is_paused()) {
+        for (sender, receiver) in [(from, to), (to, from)] {
+            let rule = self.rules.get(&(sender, receiver)).copied().unwrap_or_default();
+            let drops_everything = rule.cut || rule.loss >= 1.0;
+            let running =
+                self.endpoints.get(&receiver).and_then(|endpoint| endpoint.running.as_ref());
+            let is_down_or_paused = running.is_none_or(|server| server.shared().is_paused());
+            if drops_everything || is_down_or_paused {
                 return false;
             }
             round_trip += rule.latency + self.latency;
@@ -114,11 +129,11 @@ impl Inner {
     /// Drops the messages queued in the pipes from and to a server that has ended.
     pub(super) fn close_pipes(&mut self, id: ServerId) {
         self.advance_pipes();
-        let own = self.pipes.iter_mut().filter(|((from, to), _)| id == *from || id == *to);
-        let unsent: Vec<_> = own.map(|(link, pipe)| (*link, pipe.drain())).collect();
-        for ((from, to), unsent) in unsent {
+        let pipes = self.pipes.iter_mut().filter(|((from, to), _)| id == *from || id == *to);
+        let unsent: Vec<_> = pipes.map(|(link, pipe)| (*link, pipe.drain())).collect();
+        for ((from, to), messages) in unsent {
             let why = if id == to { "the server crashed" } else { "its sender crashed" };
-            for message in unsent {
+            for message in messages {
                 self.trace_loss(to, &Envelope::Peer(from, message), why);
             }
         }

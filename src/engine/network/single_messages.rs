@@ -2,7 +2,8 @@
 //!
 //! An order such as `drop next RequestVote` first looks for matching messages in flight. To catch
 //! messages that have not been sent yet, it leaves a *trap* in the network. The trap of a `next`
-//! order fires once, and that of an `every` order stays until it is released.
+//! order is *one-shot*: it fires once. The trap of an `every` order is *permanent*: it stays until
+//! a `release` order removes it.
 
 use std::fmt;
 use std::time::Duration;
@@ -27,20 +28,21 @@ const COPY_LAG: Duration = Duration::from_millis(1);
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[non_exhaustive]
 pub struct InFlight {
-    /// Its number, as in the trace. A random duplicate made by a link has the same number as the
-    /// original.
+    /// The message's number, as in the trace. A random duplicate made by a link has the same number
+    /// as the original.
     pub number: u64,
     /// The sender.
     pub from: ServerId,
     /// The receiver.
     pub to: ServerId,
-    /// What it says.
+    /// The Raft message itself.
     pub message: Message,
-    /// When it was sent.
+    /// When the message was sent.
     pub sent: Time,
-    /// When it arrives; `None` while it is held, or waits on a link with a rate.
+    /// When the message will arrive; `None` while it is held, or is queued on a link with a
+    /// bandwidth limit.
     pub due: Option<Time>,
-    /// Whether it is held until an order releases it.
+    /// Whether the message is held until an order releases it.
     pub held: bool,
 }
 
@@ -82,9 +84,9 @@ pub(super) struct Caught {
 enum Place {
     /// In the send queue of a link with a bandwidth limit.
     Pipe,
-    /// In `Inner::in_flight`, under this key.
+    /// Travelling on its link. The value is the message's key in `Inner::in_flight`.
     Link((Time, u64)),
-    /// In `Inner::withheld`, under this key.
+    /// Held by a `hold` order. The value is the message's key in `Inner::withheld`.
     Withheld(u64),
 }
 
@@ -119,35 +121,37 @@ impl Network {
         // Select the messages in flight that the order applies to. An order that also applies to
         // future messages sets a trap for them.
         let mut found = inner.find_all();
-        let applies = |it: &InFlight, filter: &MessageFilter| {
-            let changes = match action {
-                MessageAction::Hold => !it.held,
-                MessageAction::Release => it.held,
+        let applies = |candidate: &InFlight, filter: &MessageFilter| {
+            let has_effect = match action {
+                MessageAction::Hold => !candidate.held,
+                MessageAction::Release => candidate.held,
                 _ => true,
             };
-            changes && filter.matches(it.from, it.to, &it.message)
+            has_effect && filter.matches(candidate.from, candidate.to, &candidate.message)
         };
         match choice {
             MessageChoice::Number(number) => {
-                found.retain(|(it, _)| it.number == *number);
+                found.retain(|(candidate, _)| candidate.number == *number);
                 found.truncate(1);
                 if found.is_empty() {
                     return Err(OrderError::NoSuchMessage(*number));
                 }
             }
             MessageChoice::Next(filter) => {
-                found.retain(|(it, _)| applies(it, filter));
+                found.retain(|(candidate, _)| applies(candidate, filter));
                 found.truncate(1);
                 if found.is_empty() {
                     inner.set_trap(Trap { action, filter: filter.clone(), once: true })?;
                 }
             }
             MessageChoice::Every(filter) => {
-                found.retain(|(it, _)| applies(it, filter));
+                found.retain(|(candidate, _)| applies(candidate, filter));
                 match action {
+                    // `release every ...` also removes the traps that its filter covers.
                     MessageAction::Release => {
                         inner.traps.retain(|trap| !filter.covers(&trap.filter, &servers));
                     }
+                    // `deliver every ...` applies only to the messages that are in flight now.
                     MessageAction::Deliver => {}
                     _ => inner.set_trap(Trap { action, filter: filter.clone(), once: false })?,
                 }
@@ -166,6 +170,7 @@ impl Network {
 impl Inner {
     /// Returns every Raft message in flight, oldest first, with the place where it is queued.
     fn find_all(&self) -> Vec<(InFlight, Place)> {
+        // List the sender, receiver, message and place of everything in the three kinds of queue.
         let queued = self.pipes.iter().flat_map(|(&(from, to), pipe)| {
             pipe.waiting().map(move |message| (from, to, message, Place::Pipe))
         });
@@ -173,30 +178,39 @@ impl Inner {
             Envelope::Peer(from, message) => Some((*from, *to, message, Place::Link(*key))),
             Envelope::Call(_) => None,
         });
-        let withheld = self.withheld.iter();
-        let withheld =
-            withheld.map(|(key, it)| (it.from, it.to, &it.message, Place::Withheld(*key)));
-        let all = queued.chain(flying).chain(withheld).filter_map(|(from, to, message, place)| {
+        let withheld = self
+            .withheld
+            .iter()
+            .map(|(key, caught)| (caught.from, caught.to, &caught.message, Place::Withheld(*key)));
+
+        // Keep only the Raft messages.
+        let all = queued.chain(flying).chain(withheld);
+        let raft_messages = all.filter_map(|(from, to, message, place)| {
             let &PeerMessage::Raft { message, number, sent, .. } = message else { return None };
             let due = if let Place::Link((due, _)) = place { Some(due) } else { None };
             let held = matches!(place, Place::Withheld(_));
             Some((InFlight { number, from, to, message, sent, due, held }, place))
         });
-        let mut all: Vec<_> = all.collect();
-        all.sort_by_key(|(message, _)| message.number);
-        all
+
+        let mut found: Vec<_> = raft_messages.collect();
+        found.sort_by_key(|(message, _)| message.number);
+        found
     }
 
     /// Adds a trap. A permanent trap replaces an identical one, and takes precedence over older
     /// permanent traps.
     fn set_trap(&mut self, trap: Trap) -> Result<(), OrderError> {
-        self.traps.retain(|known| trap.once || *known != trap);
+        if !trap.once {
+            self.traps.retain(|existing| *existing != trap);
+        }
         if self.traps.len() == MAX_TRAPS {
             return Err(OrderError::TooManyWaiting(MAX_TRAPS));
         }
-        // One-shot traps come first, oldest first. The permanent traps follow, newest first.
-        let place = self.traps.partition_point(|known| known.once);
-        self.traps.insert(place, trap);
+
+        // One-shot traps come first, oldest first. The permanent traps follow, newest first. So a
+        // new trap of either kind belongs between the two groups.
+        let position = self.traps.partition_point(|existing| existing.once);
+        self.traps.insert(position, trap);
         Ok(())
     }
 
@@ -217,27 +231,27 @@ impl Inner {
                 _ => None,
             },
             Place::Pipe => {
-                let is_it = |it: &PeerMessage| it.number() == Some(message.number);
-                let taken = self.pipes.get_mut(&(from, to)).and_then(|pipe| pipe.take(is_it));
+                let is_wanted = |queued: &PeerMessage| queued.number() == Some(message.number);
+                let taken = self.pipes.get_mut(&(from, to)).and_then(|pipe| pipe.take(is_wanted));
                 let due = self.clock.now() + self.latency;
                 taken.map(|message| Caught { from, to, message, due })
             }
         };
         let Some(caught) = caught else { return };
 
-        // Duplication sends on both the original and the copy, or holds both if the original was
-        // held.
+        // After a duplication, both the original and the copy continue on their way. If the
+        // original was held, both are held instead.
         if action == MessageAction::Duplicate {
-            let stays = if held { MessageAction::Hold } else { MessageAction::Release };
+            let next_action = if held { MessageAction::Hold } else { MessageAction::Release };
             let copy = self.copy(&caught);
             match place {
                 // The original keeps its place among the messages that arrive at the same time.
                 Place::Link(key) => {
                     self.in_flight.insert(key, (to, Envelope::Peer(from, caught.message)));
                 }
-                _ => self.dispose(caught, stays),
+                _ => self.dispose(caught, next_action),
             }
-            return self.dispose(copy, stays);
+            return self.dispose(copy, next_action);
         }
 
         self.dispose(caught, action);
@@ -259,15 +273,20 @@ impl Inner {
         }
     }
 
-    /// Fires the first trap that satisfies `among` and matches this message, and returns its
-    /// action.
-    fn trigger_trap(&mut self, caught: &Caught, among: fn(&Trap) -> bool) -> Option<MessageAction> {
+    /// Finds the first trap that satisfies `is_eligible` and matches this message, and returns the
+    /// trap's action for the caller to apply. A one-shot trap is removed.
+    fn trigger_trap(
+        &mut self,
+        caught: &Caught,
+        is_eligible: fn(&Trap) -> bool,
+    ) -> Option<MessageAction> {
         let PeerMessage::Raft { message, .. } = &caught.message else { return None };
-        let waits = |it: &Trap| among(it) && it.filter.matches(caught.from, caught.to, message);
-        let place = self.traps.iter().position(waits)?;
-        let Trap { action, once, .. } = self.traps[place];
+        let catches_message =
+            |trap: &Trap| is_eligible(trap) && trap.filter.matches(caught.from, caught.to, message);
+        let position = self.traps.iter().position(catches_message)?;
+        let Trap { action, once, .. } = self.traps[position];
         if once {
-            self.traps.remove(place);
+            self.traps.remove(position);
         }
         Some(action)
     }
@@ -279,11 +298,12 @@ impl Inner {
             self.traffic.doubled += 1;
             self.last_number += 1;
             *number = self.last_number;
-            let from = caught.from;
-            let to = caught.to;
-            let number = *number;
-            let message = *message;
-            self.recorder.trace(|| TraceKind::Sent { from, to, number, message });
+            self.recorder.trace(|| TraceKind::Sent {
+                from: caught.from,
+                to: caught.to,
+                number: *number,
+                message: *message,
+            });
         }
         copy
     }
@@ -300,8 +320,8 @@ impl Inner {
         match action {
             MessageAction::Drop => self.trace_loss(to, &envelope, "dropped by order"),
             MessageAction::Hold => self.trace_loss(to, &envelope, "too many messages are held"),
-            // A salvage may have moved one of the servers to a new cluster while the message was
-            // held.
+            // While the message was held, a `salvage` order may have moved its sender or its
+            // receiver to a new cluster.
             _ if self.cluster(from) != self.cluster(to) => {
                 self.trace_loss(to, &envelope, "is of another cluster");
             }

@@ -20,15 +20,15 @@ use crate::messages::order::{Order, OrderError};
 pub struct Event {
     /// The time since the sandbox, or the server in its own process, was started.
     pub at: Time,
-    /// What it was.
+    /// What happened.
     pub kind: EventKind,
 }
 
 /// What happened.
 #[derive(Clone, PartialEq, Debug)]
 pub enum EventKind {
-    /// The supervisor was given an order. An [`OrderRefused`](Self::OrderRefused) follows if it did
-    /// not carry it out.
+    /// The supervisor was given an order. An [`OrderRefused`](Self::OrderRefused) follows if the
+    /// order was not carried out.
     OrderIssued(Order),
     /// The supervisor did not carry out the preceding order.
     OrderRefused(OrderError),
@@ -72,7 +72,7 @@ pub enum EventKind {
     Configured {
         /// The server.
         server: ServerId,
-        /// The index of its entry in the log.
+        /// The log index of the configuration's entry.
         at: Index,
         /// The configuration.
         configuration: Arc<Configuration>,
@@ -97,26 +97,26 @@ pub enum EventKind {
     Snapshotted {
         /// The server.
         server: ServerId,
-        /// The last entry that it covers.
+        /// The last entry that the snapshot covers.
         last_included: Position,
     },
     /// A server has replaced its log with the leader's snapshot.
     Installed {
         /// The server.
         server: ServerId,
-        /// The last entry that it covers.
+        /// The last entry that the snapshot covers.
         last_included: Position,
         /// The number of chunks that had to be sent, and the total number of chunks.
         chunks: (u64, u64),
     },
-    /// A server got a chunk of its snapshot from another one, because its disk had lost it.
+    /// A server's disk had lost a chunk of its snapshot, and the server has fetched a copy.
     Repaired {
         /// The server.
         server: ServerId,
         /// The chunk.
         chunk: ChunkId,
-        /// The other server. It is `server` itself if that has found the bytes elsewhere, such as
-        /// in the archive.
+        /// The peer that supplied the chunk. This equals `server` if the copy came from somewhere
+        /// other than a peer, such as the archive.
         from: ServerId,
     },
     /// A server has replaced its snapshot with another server's, because its disk had lost a chunk
@@ -134,8 +134,8 @@ pub enum EventKind {
         /// The server.
         server: ServerId,
     },
-    /// A server with a new disk has recovered from a quorum, and counts towards quorums from now
-    /// on.
+    /// A server with a new disk has recovered its state from a quorum of the other servers. From
+    /// now on, it counts towards quorums itself.
     Recovered {
         /// The server.
         server: ServerId,
@@ -148,10 +148,10 @@ pub enum EventKind {
         peer: ServerId,
         /// The first entry that the other server had acknowledged and no longer has.
         first: Index,
-        /// The last one.
+        /// The last such entry.
         last: Index,
     },
-    /// A server was made a cluster of its own, from what its disk held.
+    /// A new cluster was created from the disk of one server, which is its only member.
     Salvaged {
         /// The server.
         server: ServerId,
@@ -165,8 +165,8 @@ pub enum EventKind {
         /// The first entry after which the states differ.
         index: Index,
     },
-    /// The leader has applied a committed command. The next leader reports the same command again
-    /// if it applies the command only after its election.
+    /// The leader has applied a committed command. A command can be reported twice, if a lagging
+    /// server becomes the leader before it has applied that command.
     Applied {
         /// The leader.
         server: ServerId,
@@ -180,14 +180,13 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// The server whose data this event shows to be lost or wrong.
+    /// Returns the server whose data this event shows to be lost or wrong, if there is one.
     pub(crate) fn server_with_loss(&self) -> Option<ServerId> {
         match self {
             // `Backlog` only means that the server gave up waiting for a slow disk.
-            Self::Failed { server, error } => {
-                (!matches!(error, StorageError::Backlog { .. })).then_some(*server)
-            }
-            Self::Repaired { server, .. }
+            Self::Failed { error: StorageError::Backlog { .. }, .. } => None,
+            Self::Failed { server, .. }
+            | Self::Repaired { server, .. }
             | Self::Replaced { server, .. }
             | Self::Diverged { server, .. }
             | Self::RolledBack { peer: server, .. } => Some(*server),

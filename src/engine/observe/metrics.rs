@@ -9,15 +9,16 @@ use jangada_raft::Refusal;
 /// Receives the measurements of one server. The methods are called from the actors' message
 /// handlers, so they must be quick.
 pub trait MetricsSink {
-    /// The state machine has applied this many entries, in this time.
+    /// Records that the state machine has applied a batch of `entries` entries, and how long that
+    /// took.
     fn record_applied(&self, entries: usize, took: Duration);
 
-    /// The state now has this many files, with this many bytes in total.
+    /// Records how many files the state has now, and their total size in bytes.
     fn record_size(&self, files: u64, bytes: u64);
 
-    /// The state is a file store, and has these limits now.
+    /// Records the current limits of the file store. Not called for other state machines.
     fn record_capacity(&self, _capacity: Capacity) {}
 
-    /// A call was refused.
+    /// Records that the server has refused a client's call.
     fn record_refusal(&self, refusal: Refusal);
 }

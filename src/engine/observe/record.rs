@@ -48,15 +48,16 @@ struct Record {
     command_watcher: Option<CommandWatcher>,
     entry_watcher: Option<EntryWatcher>,
     /// Whether applied commands and votes are recorded.
-    commands: bool,
+    records_commands: bool,
     /// The latest responses to vote requests, both granted and refused.
     votes: VecDeque<TraceEvent>,
     /// The first violation of each property, oldest first.
     violations: Vec<(Time, Violation)>,
-    /// Whether to drop violations that may be mere consequences of an earlier violation.
+    /// Whether to drop violations that may be mere consequences of an earlier violation. This is
+    /// set when the servers run a student's Raft, for `jangada exercise`.
     ignores_consequences: bool,
     chronicle: Chronicle,
-    /// The latest lines of debug output of student servers.
+    /// The latest lines of debug output that a student's Raft has printed in `jangada exercise`.
     output: VecDeque<(Time, ServerId, String)>,
 }
 
@@ -69,8 +70,9 @@ pub(crate) struct PanicGuard {
 
 /// The maximum number of events, and of votes, that are kept. Older ones are dropped.
 const MAX_EVENTS: usize = 10_000;
-/// The maximum number of lines of debug output that are kept, and of characters in each line.
+/// The maximum number of lines of debug output that are kept.
 const MAX_OUTPUT_LINES: usize = 200;
+/// The maximum number of characters that are kept of each line of debug output.
 const MAX_OUTPUT_WIDTH: usize = 500;
 
 impl Recorder {
@@ -98,8 +100,8 @@ impl Recorder {
     /// Calls `watcher` with every event from now on.
     ///
     /// # Panics
-    /// When an event is recorded, if the watcher itself uses the recorder or the sandbox: neither
-    /// can answer before the watcher returns. It may spawn a task that does.
+    /// Recording an event panics if the watcher itself uses the recorder or the sandbox, because
+    /// both are busy until the watcher returns. The watcher may spawn a task that uses them.
     pub fn watch(&self, watcher: impl FnMut(&Event) + 'static) {
         self.record.borrow_mut().watchers.push(Box::new(watcher));
     }
@@ -112,12 +114,22 @@ impl Recorder {
         self.record.borrow_mut().trace_watchers.push(Box::new(watcher));
     }
 
-    pub(crate) fn report_command(&self, at: Index, command: &Bytes, answer: &[u8], to: &FileStore) {
+    /// Passes a command that was just applied at index `at` to the watcher of commands, if there is
+    /// one, along with the response and the resulting store.
+    pub(crate) fn report_command(
+        &self,
+        at: Index,
+        command: &Bytes,
+        answer: &[u8],
+        store: &FileStore,
+    ) {
         if let Some(watcher) = &mut self.record.borrow_mut().command_watcher {
-            watcher(at, command, answer, to);
+            watcher(at, command, answer, store);
         }
     }
 
+    /// Passes committed entries, which begin at index `first`, to the watcher of entries, if there
+    /// is one.
     pub(crate) fn report_committed(&self, first: Index, entries: &Entries) {
         if let Some(watcher) = &mut self.record.borrow_mut().entry_watcher {
             watcher(first, entries);
@@ -128,17 +140,21 @@ impl Recorder {
     /// out: without a quorum they repeat endlessly, and they explain nothing.
     pub(crate) fn record_vote(&self, from: ServerId, to: ServerId, reply: &RequestVoteReply) {
         let record = &mut *self.record.borrow_mut();
-        if !record.commands || (reply.pre_vote && reply.vote.is_ok()) {
+        let is_granted_pre_vote = reply.pre_vote && reply.vote.is_ok();
+        if !record.records_commands || is_granted_pre_vote {
             return;
         }
+
         if record.votes.len() == MAX_EVENTS {
             record.votes.pop_front();
         }
-        // A trace numbers its messages, but no other line refers to this one, so 0 will do.
+        // The vote is stored as a trace line, which needs a message number. Nothing refers to this
+        // line by its number, so 0 will do.
         let sent = TraceKind::Sent { from, to, number: 0, message: Message::from(*reply) };
         record.votes.push_back(TraceEvent::new(record.clock.now(), sent));
     }
 
+    /// Keeps the debug output that a student's Raft has printed on `server`.
     pub(crate) fn record_output(&self, server: ServerId, text: &str) {
         let Record { output, clock, .. } = &mut *self.record.borrow_mut();
         for line in text.lines() {
@@ -175,28 +191,39 @@ impl Recorder {
         count: usize,
         limit: usize,
     ) {
-        let count = count as u64;
-        let limit = limit as u64;
-        self.report(&Fact::ResourceUsage { server, what, count, limit });
+        self.report(&Fact::ResourceUsage {
+            server,
+            what,
+            count: count as u64,
+            limit: limit as u64,
+        });
     }
 
-    /// Not inlined, so that without a monitor the caller does no work for the fact.
+    /// Passes a fact to the watcher of facts, the chronicle and the monitor, and records any
+    /// violation that the monitor finds.
+    ///
+    /// This is the slow path of `report`. It is never inlined, so that without a monitor the caller
+    /// does no work for the fact.
     #[inline(never)]
     fn report_to_monitor(&self, fact: &Fact<'_>) {
         if let Record { fact_watcher: Some(watcher), clock, .. } = &mut *self.record.borrow_mut() {
             watcher(clock.now(), fact);
         }
         self.record.borrow_mut().chronicle.observe(fact);
+
         if let Some(monitor) = &self.monitor
             && let Err(violation) = monitor.borrow_mut().observe(fact)
         {
             let record = &mut *self.record.borrow_mut();
-            // The monitor drops a fact that it rejects, which can cause further violations. A
-            // student must not be blamed for those. Two leaders in one term, however, are always a
-            // real violation.
+            // The monitor drops a fact that violates an invariant. Its picture of the cluster is
+            // then incomplete, so it may report further violations that are not real. A student's
+            // Raft must not be blamed for those. Two leaders in one term (`ElectionSafety`),
+            // however, are always a real violation.
+            let has_earlier_violation =
+                record.violations.iter().any(|(_, earlier)| earlier.property != Property::Figure2);
             let may_be_consequence = record.ignores_consequences
                 && violation.property != Property::ElectionSafety
-                && record.violations.iter().any(|(_, it)| it.property != Property::Figure2);
+                && has_earlier_violation;
             if !may_be_consequence {
                 record.add_violation(violation);
             }
@@ -208,15 +235,18 @@ impl Recorder {
         PanicGuard { server, recorder: self.clone() }
     }
 
+    /// Returns whether applied commands and votes are recorded.
     pub(crate) fn records_commands(&self) -> bool {
-        self.record.borrow().commands
+        self.record.borrow().records_commands
     }
 
-    /// Adds a line to the trace, if there is one.
+    /// Adds the line that `line` builds to the trace. Does nothing if the trace is neither written
+    /// nor watched.
     #[inline]
     pub(crate) fn trace(&self, line: impl FnOnce() -> TraceKind) {
         let record = &mut *self.record.borrow_mut();
-        // Reading the clock takes longer than everything else here.
+        // Check for a trace first, because reading the clock takes longer than everything else
+        // here.
         if record.has_trace() {
             let now = record.clock.now();
             record.trace(&TraceEvent::new(now, line()));
@@ -224,13 +254,14 @@ impl Recorder {
     }
 }
 
-/// The methods of [`Recorder`] that are for the other crates, and not for programs.
+/// The methods of [`Recorder`] that only jangada's own crates use. They are not a stable API.
 #[ext(RecorderExt)]
 pub impl Recorder {
-    /// Creates a recorder that has no events and no watchers yet.
+    /// Creates a recorder that has no events and no watchers yet. If `records_commands` is set,
+    /// applied commands and votes are recorded too. The trace is written to `trace`, if given.
     fn new(
         clock: Clock,
-        commands: bool,
+        records_commands: bool,
         trace: Option<Box<dyn Write>>,
         monitor: Option<Monitor>,
     ) -> Self {
@@ -244,7 +275,7 @@ pub impl Recorder {
             fact_watcher: None,
             command_watcher: None,
             entry_watcher: None,
-            commands,
+            records_commands,
             votes: VecDeque::new(),
             violations: Vec::new(),
             chronicle: Chronicle::default(),
@@ -303,12 +334,13 @@ pub impl Recorder {
         }
     }
 
-    /// Returns the latest lines that student servers have printed, oldest first.
+    /// Returns the latest lines that a student's Raft has printed, oldest first, each with its time
+    /// and its server.
     fn output(&self) -> Vec<(Time, ServerId, String)> {
         self.record.borrow().output.iter().cloned().collect()
     }
 
-    /// Returns the latest votes and refusals, oldest first.
+    /// Returns the latest responses to vote requests, both granted and refused, oldest first.
     fn votes(&self) -> Vec<TraceEvent> {
         self.record.borrow().votes.iter().cloned().collect()
     }
@@ -354,6 +386,7 @@ pub impl Recorder {
 }
 
 impl Record {
+    /// Writes an event to the trace, passes it to the watchers, and keeps it.
     fn add(&mut self, kind: EventKind) {
         let event = Event { at: self.clock.now(), kind };
         if self.has_trace() {
@@ -362,27 +395,39 @@ impl Record {
         for watcher in &mut self.watchers {
             watcher(&event);
         }
+
         if self.events.len() == MAX_EVENTS {
-            // Evict a routine event, so that the events which show how an outage began, and who
-            // leads, are kept. Pre-votes repeat for as long as there is no quorum, and a busy
-            // server takes snapshots all day, so each of these events evicts the previous one like
-            // it. Otherwise evict the oldest applied command, or else the oldest event.
-            let similar = match event.kind {
-                EventKind::Became { role: RoleKind::PreCandidate, .. } => {
-                    self.events.iter().rposition(|it| it.kind == event.kind)
-                }
-                EventKind::Snapshotted { server: own, .. } => self.events.iter().rposition(
-                    |it| matches!(it.kind, EventKind::Snapshotted { server, .. } if server == own),
-                ),
-                _ => None,
-            };
-            let is_command = |it: &Event| matches!(it.kind, EventKind::Applied { .. });
-            let evicted = similar.or_else(|| self.events.iter().position(is_command));
-            self.events.remove(evicted.unwrap_or(0));
+            let position = self.position_to_evict(&event);
+            self.events.remove(position);
         }
         self.events.push_back(event);
     }
 
+    /// Returns the position in `events` of the event to drop, in order to make room for `new`.
+    ///
+    /// Routine events are dropped first, so that the events which show how an outage began, and who
+    /// leads, are kept. The order of preference is:
+    ///
+    /// 1. If `new` is a pre-vote or a snapshot, the previous event like it. Pre-votes repeat for as
+    ///    long as there is no quorum, and a busy server takes snapshots all day.
+    /// 2. The oldest applied command.
+    /// 3. The oldest event.
+    fn position_to_evict(&self, new: &Event) -> usize {
+        let similar = match new.kind {
+            EventKind::Became { role: RoleKind::PreCandidate, .. } => {
+                self.events.iter().rposition(|old| old.kind == new.kind)
+            }
+            EventKind::Snapshotted { server, .. } => self.events.iter().rposition(
+                |old| matches!(old.kind, EventKind::Snapshotted { server: id, .. } if id == server),
+            ),
+            _ => None,
+        };
+        let is_command = |old: &Event| matches!(old.kind, EventKind::Applied { .. });
+        similar.or_else(|| self.events.iter().position(is_command)).unwrap_or(0)
+    }
+
+    /// Keeps a violation, unless its property has been violated before. Only the first violation of
+    /// the run also becomes an event.
     fn add_violation(&mut self, violation: Violation) {
         if self.violations.iter().any(|(_, known)| known.property == violation.property) {
             return;
@@ -393,6 +438,7 @@ impl Record {
         }
     }
 
+    /// Returns whether the trace is written or watched.
     fn has_trace(&self) -> bool {
         self.trace.is_some() || !self.trace_watchers.is_empty()
     }
@@ -413,7 +459,8 @@ impl Record {
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
-        // A panic in the middle of recording cannot be recorded.
+        // If the actor panicked while it was recording something, the record may still be borrowed.
+        // Such a panic cannot be recorded.
         if std::thread::panicking()
             && let Ok(mut record) = self.recorder.record.try_borrow_mut()
         {

@@ -19,7 +19,8 @@ use crate::runtime::clock::ClockSkew;
 pub struct ClusterStatus {
     /// The time since the sandbox was started.
     pub at: Time,
-    /// The current timings, if they are known: processes do not report theirs.
+    /// The current election timeouts and heartbeat interval. `None` for a cluster of real server
+    /// processes, which do not report them.
     pub timing: Option<Timing>,
     /// The servers, in order of their numbers.
     pub servers: Vec<ServerStatus>,
@@ -28,88 +29,89 @@ pub struct ClusterStatus {
 /// The status of one server.
 #[derive(Clone, Debug)]
 pub struct ServerStatus {
-    /// Its number.
+    /// The server's ID.
     pub id: ServerId,
-    /// Whether it is running.
+    /// Whether the server is running, paused or down.
     pub condition: Condition,
-    /// Its role, if it is running.
+    /// The server's role, if it is running.
     pub role: Option<RoleKind>,
-    /// Whether it believes that it leads, while another server leads a later term.
+    /// Whether the server believes that it leads, while another server leads a later term.
     pub stale: bool,
     /// The server's `current_term`. If the server is down, this field, `voted_for` and `last_log`
     /// show what its disk holds.
     pub term: Term,
     /// The candidate that the server has voted for in this term.
     pub voted_for: Option<ServerId>,
-    /// The leader that it follows.
+    /// The leader that the server follows.
     pub leader: Option<ServerId>,
-    /// The last entry of its log.
+    /// The last entry of the server's log.
     pub last_log: Position,
-    /// `commit_index`; 0 if it is down, because it is not persisted.
+    /// The server's `commit_index`. This is 0 while the server is down, because Raft does not
+    /// persist the commit index.
     pub commit_index: Index,
-    /// `last_applied`; 0 if it is down.
+    /// The server's `last_applied`. This is 0 while the server is down.
     pub applied_index: Index,
-    /// Latency added to every message that it handles.
+    /// The latency that is added to every message that the server handles.
     pub latency: Duration,
-    /// The storage error that made it fail or, while it is down, that prevents it from starting.
+    /// The storage error that made the server fail, or that prevents it from starting.
     pub failure: Option<StorageError>,
-    /// The speed of its disk.
+    /// The speed of the server's disk.
     pub disk: DiskSpeed,
-    /// The disk space taken by its log and its snapshots.
+    /// The disk space taken by the server's log and snapshots.
     pub sizes: DiskUsage,
-    /// Whether its disk is full.
+    /// Whether the server's disk is full.
     pub disk_full: bool,
-    /// How long its state machine takes to apply a batch; `None` while it is stalled.
+    /// How long the state machine takes to apply a batch of entries; `None` while it is stalled.
     pub apply: Option<Duration>,
-    /// How wrong its clock is; `None` if it is accurate.
+    /// How wrong the server's clock is; `None` if the clock is accurate.
     pub clock: Option<ClockSkew>,
-    /// Its outgoing links that have an injected fault, by receiver, with their rules.
+    /// The server's outgoing links that have an injected fault, each as its receiver and its rule.
     pub links: Vec<(ServerId, LinkRule)>,
-    /// The time until its timer fires, for an election or a leader's heartbeat; `None` while an
-    /// order holds it.
+    /// The time until the server's election timer fires, or for a leader its heartbeat timer.
+    /// `None` while an order such as `timer 1 hold` has stopped the timer.
     pub timer: Option<Duration>,
-    /// What its Raft core reports, if it is running.
+    /// The status of the server's Raft core, if the server is running.
     pub raft: Option<Status>,
 }
 
 /// The membership of a server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Membership {
-    /// It votes.
+    /// The server votes.
     Voter,
-    /// It will vote once it has caught up.
+    /// The server will vote once it has caught up.
     Joining,
-    /// It votes until the change that is under way is complete.
+    /// The server votes only until the current membership change is complete.
     Leaving,
-    /// It receives the log and does not vote.
+    /// The server receives the log and does not vote.
     Learner,
-    /// It is not a member.
+    /// The server is not a member.
     NonMember,
 }
 
 /// Whether a server is running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
-    /// It is running.
+    /// The server is running.
     Running,
-    /// It is paused.
+    /// The server is paused.
     Paused,
-    /// It has crashed.
+    /// The server has crashed.
     Crashed,
-    /// It was stopped gracefully.
+    /// The server was stopped gracefully.
     Stopped,
-    /// It ended by itself, or cannot start, because of its disk.
+    /// The server ended by itself, or cannot start, because of its disk.
     Failed,
 }
 
-/// An entry of a log, for people.
+/// A log entry in human-readable form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogLine {
-    /// Its index.
+    /// The entry's index.
     pub index: Index,
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
-    /// A short description of its payload.
+    /// A short description of the entry's payload.
     pub command: String,
 }
 
@@ -122,39 +124,44 @@ impl ClusterStatus {
     /// Returns the latest configuration in the leader's log; without a leader, the latest one that
     /// any running server has.
     pub fn configuration(&self) -> Option<&Configuration> {
-        let known = |server: &'_ &ServerStatus| server.raft.is_some();
-        let leader = self.leader().filter(known);
-        let latest = |server: &&ServerStatus| {
+        let has_raft_status = |server: &'_ &ServerStatus| server.raft.is_some();
+        // Orders servers by the log index of their configuration, and then by their term.
+        let recency = |server: &&ServerStatus| {
             server.raft.as_ref().map(|raft| (raft.configured_at, server.term))
         };
-        let server = leader.or_else(|| self.servers.iter().filter(known).max_by_key(latest))?;
+
+        let server = match self.leader().filter(has_raft_status) {
+            Some(leader) => leader,
+            None => self.servers.iter().filter(has_raft_status).max_by_key(recency)?,
+        };
         server.raft.as_ref().map(|raft| &raft.configuration)
     }
 
     /// Returns a server's membership in the current [`configuration`](Self::configuration). If no
     /// running server knows a configuration, every server counts as a voter.
     pub fn membership(&self, id: ServerId) -> Membership {
-        let Some(known) = self.configuration() else { return Membership::Voter };
-        let votes_now = known.is_voter(id);
-        let will_vote = known.future_voters().contains(&id);
+        let Some(configuration) = self.configuration() else { return Membership::Voter };
+        let votes_now = configuration.is_voter(id);
+        let will_vote = configuration.future_voters().contains(&id);
         match (votes_now, will_vote) {
             (true, true) => Membership::Voter,
             (true, false) => Membership::Leaving,
             (false, true) => Membership::Joining,
-            (false, false) if known.is_member(id) => Membership::Learner,
+            (false, false) if configuration.is_member(id) => Membership::Learner,
             (false, false) => Membership::NonMember,
         }
     }
 
     /// Returns how many voters there are, how many of them are running and not paused, and whether
-    /// these are a quorum.
+    /// those running voters form a quorum. Without a known configuration, every server counts as a
+    /// voter.
     pub fn voters(&self) -> (usize, usize, bool) {
-        let up = |id: ServerId| self.server(id).is_some_and(ServerStatus::is_up);
+        let is_up = |id: ServerId| self.server(id).is_some_and(ServerStatus::is_up);
         match self.configuration() {
-            Some(known) => {
-                let voters = known.voters();
-                let running = voters.iter().filter(|id| up(**id)).count();
-                (voters.len(), running, known.reached_by_quorum(up))
+            Some(configuration) => {
+                let voters = configuration.voters();
+                let running = voters.iter().filter(|id| is_up(**id)).count();
+                (voters.len(), running, configuration.reached_by_quorum(is_up))
             }
             None => (self.servers.len(), self.up(), self.up() > self.servers.len() / 2),
         }
@@ -171,37 +178,40 @@ impl ClusterStatus {
     }
 }
 
-/// The methods of [`ClusterStatus`] that are for the other crates, and not for programs.
+/// The methods of [`ClusterStatus`] that only jangada's own crates use. They are not a stable API.
 #[ext(ClusterStatusExt)]
 pub impl ClusterStatus {
-    /// Combines the statuses of single servers into that of their cluster.
+    /// Combines the statuses of single servers into the status of their cluster. A leader is marked
+    /// as `stale` if another server leads a later term.
     fn new(at: Time, timing: Option<Timing>, mut servers: Vec<ServerStatus>) -> Self {
-        let latest = servers.iter().filter(|server| server.leads()).map(|server| server.term).max();
+        let leaders = servers.iter().filter(|server| server.leads());
+        let latest_term = leaders.map(|leader| leader.term).max();
         for server in &mut servers {
-            server.stale = server.leads() && Some(server.term) < latest;
+            server.stale = server.leads() && Some(server.term) < latest_term;
         }
         Self { at, timing, servers }
     }
 }
 
 impl ServerStatus {
-    /// Whether it is running and not paused.
+    /// Returns whether the server is running and not paused.
     pub fn is_up(&self) -> bool {
         self.condition == Condition::Running
     }
 
-    /// Whether it is down. A paused server is not.
+    /// Returns whether the server has crashed, stopped or failed. A paused server is neither up nor
+    /// down.
     pub fn is_down(&self) -> bool {
         !matches!(self.condition, Condition::Running | Condition::Paused)
     }
 
-    /// Whether it believes that it leads.
+    /// Returns whether the server believes that it leads.
     pub fn leads(&self) -> bool {
         self.role == Some(RoleKind::Leader)
     }
 }
 
-/// The methods of [`ServerStatus`] that are for the other crates, and not for programs.
+/// The methods of [`ServerStatus`] that only jangada's own crates use. They are not a stable API.
 #[ext(ServerStatusExt)]
 pub impl ServerStatus {
     /// Returns the status of a server about which nothing else is known.
@@ -233,8 +243,9 @@ pub impl ServerStatus {
     /// Returns the error that makes the server's log unreadable, if there is one. In that case
     /// `term`, `voted_for` and `last_log` are unknown, and their values are meaningless.
     fn lost_log(&self) -> Option<&StorageError> {
-        let unread = self.last_log.index == Index(0);
-        self.failure.as_ref().filter(|failure| unread && failure.must_join_again())
+        // `last_log` keeps its default value if the log could not be read.
+        let is_log_unread = self.last_log.index == Index(0);
+        self.failure.as_ref().filter(|failure| is_log_unread && failure.must_join_again())
     }
 
     /// Adds what the running server reports, and the time until its timer fires, if that is known.
@@ -251,11 +262,12 @@ pub impl ServerStatus {
     }
 }
 
-/// The methods of [`ServerStatus`] that are for the other crates, and not for programs.
+/// Builds example values of [`ServerStatus`] for tests.
 #[cfg(any(test, feature = "testing"))]
 #[ext(ServerStatusExampleExt)]
 pub impl ServerStatus {
-    /// A running server in a cluster of five voters, with all 14 entries of the log.
+    /// Returns the status of a running server in a cluster of five voters, which S2 leads in term
+    /// 2. The server has all 14 entries of the log, and has applied 13 of them.
     fn example(id: u64, role: RoleKind) -> Self {
         let id = ServerId(id);
         let term = Term(2);
@@ -286,8 +298,14 @@ pub impl ServerStatus {
 
     /// Returns the status that the same server has when it is down.
     fn down(self, condition: Condition) -> Self {
-        let commit_index = Index(0);
-        let applied_index = Index(0);
-        Self { condition, role: None, timer: None, raft: None, commit_index, applied_index, ..self }
+        Self {
+            condition,
+            role: None,
+            timer: None,
+            raft: None,
+            commit_index: Index(0),
+            applied_index: Index(0),
+            ..self
+        }
     }
 }

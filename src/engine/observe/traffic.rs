@@ -9,16 +9,17 @@ use jangada_raft::{AppendOutcome, Message, RoleKind, ServerId, Time};
 /// Counts of the messages between the servers of a sandbox, and a digest of them.
 #[derive(Clone, Default, Debug)]
 pub struct Traffic {
-    /// Dropped because the link was cut.
+    /// The number of messages that were dropped because their link was cut.
     pub cut: u64,
-    /// Dropped at random.
+    /// The number of messages that were dropped at random.
     pub lost: u64,
-    /// Delivered a second time, later.
+    /// The number of messages that were duplicated.
     pub doubled: u64,
-    /// Held back so that later ones could overtake them.
+    /// The number of messages that were held back, so that later ones could overtake them.
     pub overtaken: u64,
-    /// Large commands that a leader refused because they would have filled the disks.
+    /// The number of large commands that a leader refused because they would have filled the disks.
     pub(crate) without_space: u64,
+    /// The number of delivered messages, by the receiver's role and then by the message's kind.
     received: [[u64; Traffic::KINDS.len()]; Traffic::ROLES.len()],
     digest: DefaultHasher,
 }
@@ -44,7 +45,7 @@ impl Traffic {
         "rejoin reply",
     ];
 
-    /// The roles of their receivers.
+    /// The roles of receivers for which messages are counted separately.
     pub const ROLES: [RoleKind; 4] =
         [RoleKind::Follower, RoleKind::PreCandidate, RoleKind::Candidate, RoleKind::Leader];
 
@@ -70,16 +71,17 @@ impl Traffic {
         role: Option<RoleKind>,
         message: &Message,
     ) {
-        if let Some(place) = Self::ROLES.iter().position(|known| Some(*known) == role) {
-            self.received[place][kind(message)] += 1;
+        if let Some(role_index) = Self::ROLES.iter().position(|known| Some(*known) == role) {
+            self.received[role_index][kind_index(message)] += 1;
         }
-        let mut fields = Fields { bytes: [0; _], length: 0, digest: &mut self.digest };
-        (at, from, to, message).hash(&mut fields);
-        fields.flush();
+
+        let mut hasher = BufferedHasher { bytes: [0; _], length: 0, digest: &mut self.digest };
+        (at, from, to, message).hash(&mut hasher);
+        hasher.flush();
     }
 }
 
-/// The methods of [`Traffic`] that are for the other crates, and not for programs.
+/// The methods of [`Traffic`] that only jangada's own crates use. They are not a stable API.
 #[ext(TrafficExt)]
 pub impl Traffic {
     /// Returns how many commands were refused for lack of disk space.
@@ -90,19 +92,22 @@ pub impl Traffic {
 
 /// A buffer that passes all fields of a message to the digest in one write. That gives the same
 /// digest as one write per field, in half the time.
-struct Fields<'a> {
+struct BufferedHasher<'a> {
     bytes: [u8; 128],
+    /// How many of `bytes` are in use.
     length: usize,
     digest: &'a mut DefaultHasher,
 }
 
-impl Fields<'_> {
+impl BufferedHasher<'_> {
+    /// Writes the buffered bytes to the digest, and empties the buffer.
     fn flush(&mut self) {
-        self.digest.write(&self.bytes[..std::mem::take(&mut self.length)]);
+        self.digest.write(&self.bytes[..self.length]);
+        self.length = 0;
     }
 }
 
-impl Hasher for Fields<'_> {
+impl Hasher for BufferedHasher<'_> {
     #[inline]
     fn write(&mut self, field: &[u8]) {
         if let Some(free) = self.bytes.get_mut(self.length..self.length + field.len()) {
@@ -122,7 +127,7 @@ impl Hasher for Fields<'_> {
 }
 
 /// Returns the index of a message's kind in [`Traffic::KINDS`].
-fn kind(message: &Message) -> usize {
+fn kind_index(message: &Message) -> usize {
     match message {
         Message::RequestVote(request) if request.pre_vote => 0,
         Message::RequestVote(_) => 1,

@@ -1,6 +1,6 @@
-//! Connects a server to its archiver, which runs on another thread. The archiver reads the server's
-//! snapshots in order to upload them, and fetches chunks that the server has lost back from the
-//! archive.
+//! Connects a server to its *archiver*, which maintains the archive from another thread. The
+//! archiver uses these methods for two jobs. It reads the server's snapshots, in order to upload
+//! them. And when the server has lost a chunk, the archiver fetches it back from the archive.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,16 +17,18 @@ use crate::server::lend::{BorrowSnapshot, ChunksRead, LOST_CHUNK, LentSnapshot, 
 use crate::server::{ArchivedChunk, UseArchive};
 
 const ENDED: &str = "the server has stopped";
+/// How often `borrow_snapshot` asks the server whether a suitable snapshot is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The most chunks that one message asks for.
+/// The maximum number of chunks that one `ReadChunks` message asks for.
 const MAX_READ: usize = 256;
-/// How long a read waits for the repair of a chunk, and how often it tries meanwhile.
+/// How long a read waits for the repair of a chunk.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often a read is retried while it waits for a repair.
 const REPAIR_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The most lost chunks that the archive looks for at a time.
+/// The maximum number of queued requests for the archiver to look for a lost chunk.
 const MAX_SEARCHES: usize = 65_536;
 
-/// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
+/// The methods of [`ReplicaHandle`] for the archiver. They are not a stable API.
 #[ext(ReplicaHandleArchiveExt)]
 pub impl ReplicaHandle {
     /// Returns a summary of a file server's state, or `None` while that state is being restored.
@@ -34,19 +36,21 @@ pub impl ReplicaHandle {
         self.0.state_machine.send(Summarize).await.ok()?
     }
 
-    /// Whether the server knows of chunks that it cannot repair.
+    /// Returns whether the server knows of chunks that it cannot repair.
     fn has_corruption(&self) -> bool {
         self.0.has_corruption.load(Ordering::Relaxed)
     }
 
     /// Runs a query on the current state, even if a snapshot is about to replace that state. The
-    /// query does not start a repair.
+    /// query does not start a repair of any chunk that it cannot read. Returns `None` if the server
+    /// has stopped.
     async fn peek(&self, query: Bytes) -> Option<Bytes> {
         let (_, answer) = self.0.state_machine.send(Peek(query)).await.ok()?;
         Some(answer)
     }
 
-    /// Waits for a snapshot of a file server that includes this entry.
+    /// Waits until this file server has a snapshot that includes the entry at `index`, and borrows
+    /// it. The disk keeps the snapshot's chunks until the result is dropped, or space runs short.
     async fn borrow_snapshot(&self, index: Index) -> Result<LentSnapshot, &'static str> {
         loop {
             match self.0.server.send(BorrowSnapshot(index)).await.map_err(|_| ENDED)?? {
@@ -56,21 +60,22 @@ pub impl ReplicaHandle {
         }
     }
 
-    /// Reads and verifies the first of these chunks, and perhaps some that follow.
+    /// Reads and verifies chunks from the start of `ids`. Returns the first chunk, and perhaps some
+    /// that follow it, so the caller must ask again for the rest.
     async fn read_chunks(&self, ids: &[ChunkId]) -> Result<Vec<Bytes>, &'static str> {
         self.read_intact_chunks(ids).await?.ok_or(LOST_CHUNK)
     }
 
-    /// Does the same as [`read_chunks`](Self::read_chunks), but returns `None` if the first chunk is
-    /// a file's content that is corrupted beyond repair.
+    /// Does the same as [`read_chunks`](Self::read_chunks), but returns `None` if the first chunk
+    /// is part of a file's content, and is corrupted beyond repair.
     async fn read_intact_chunks(
         &self,
         ids: &[ChunkId],
     ) -> Result<Option<Vec<Bytes>>, &'static str> {
-        let first = &ids[..ids.len().min(MAX_READ)];
+        let batch = &ids[..ids.len().min(MAX_READ)];
         let began = Instant::now();
         loop {
-            match self.0.server.send(ReadChunks(first.to_vec())).await.map_err(|_| ENDED)?? {
+            match self.0.server.send(ReadChunks(batch.to_vec())).await.map_err(|_| ENDED)?? {
                 ChunksRead::Intact(chunks) => return Ok(Some(chunks)),
                 ChunksRead::Corrupted => return Ok(None),
                 ChunksRead::Repairing if began.elapsed() >= REPAIR_TIMEOUT => {
@@ -93,7 +98,8 @@ pub impl ReplicaHandle {
         receiver
     }
 
-    /// Gives the server the bytes of a chunk that it has asked for, or says that there are none.
+    /// Responds to the server's request for a lost chunk. `bytes` is `None` if the chunk was not
+    /// found in the archive.
     fn return_chunk(&self, id: ChunkId, bytes: Option<Bytes>) {
         self.0.server.do_send(ArchivedChunk(id, bytes));
     }

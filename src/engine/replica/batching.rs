@@ -1,10 +1,10 @@
 //! Carries the calls of the clients on one thread to the servers, in batches.
 //!
-//! Waking another thread costs more than everything else about a small call. So what clients
-//! request in one turn of their thread's event loop is queued together: the server is woken once,
-//! and logs it as one batch. Calls that a follower forwards to the leader are batched too, so that
-//! they share writes to the socket. The responses come back to one task on the thread, which hands
-//! them out.
+//! Waking another thread costs more than everything else about a small call. So all calls that
+//! clients make in one turn of their thread's event loop are queued together. The server is woken
+//! once, and appends them to its log as one batch. Calls that a follower forwards to the leader are
+//! batched too, so that they share writes to the socket. The responses come back to one task on the
+//! clients' thread, which hands each to its client.
 //!
 //! Batching requires an actor system. Without one, each call and each response is sent
 //! individually.
@@ -29,11 +29,13 @@ use crate::runtime::watch;
 /// The transport that the clients of one thread use to reach the servers.
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,
+    /// The leader that the local server knows.
     leader: watch::Receiver<Option<ServerId>>,
     /// The calls made in this turn of the thread's event loop, each with its destination.
     queued: Rc<RefCell<Vec<(ServerId, Call)>>>,
-    /// Carries responses back to this thread. The number of calls that a server accepts bounds its
-    /// length. It is closed if the thread has no actor system, or that system has ended.
+    /// The channel that carries responses back to this thread. It needs no bound of its own,
+    /// because a server accepts only a limited number of calls. The channel is closed if the thread
+    /// has no actor system, or that system has ended.
     replies: UnboundedSender<(ReplySender, Result<Response, CallError>)>,
 }
 
@@ -47,19 +49,24 @@ impl BatchingTransport {
         let hand_out = async move {
             let mut batch: Vec<(ReplySender, _)> = Vec::new();
             while answers.recv_many(&mut batch, MAX_ANSWERS_PER_TURN).await > 0 {
-                for (waiting, answer) in batch.drain(..) {
+                for (client, answer) in batch.drain(..) {
                     // The client may have given up.
-                    let _ = waiting.send(answer);
+                    let _ = client.send(answer);
                 }
             }
         };
+
+        // If the task cannot be spawned, it is dropped. That closes `replies`, which switches
+        // batching off.
         if has_actor_system() && has_local_set() {
             actix_rt::spawn(hand_out);
         }
+
         Self { leader: handle.0.leader.subscribe(), handle, queued: Rc::default(), replies }
     }
 
-    /// Keeps a call until all tasks that are ready on this thread have had their turn.
+    /// Adds a call to the current batch. The batch is sent once all tasks that are ready on this
+    /// thread have had their turn.
     fn enqueue(&self, to: ServerId, call: Call) {
         let mut queued = self.queued.borrow_mut();
         queued.push((to, call));
@@ -70,8 +77,10 @@ impl BatchingTransport {
             let queued = self.queued.clone();
             actix_rt::spawn(async move {
                 let mut calls = queued.take();
-                let local = calls.extract_if(.., |(to, _)| *to == handle.0.id);
-                handle.0.call_queue.push(local.map(|(_, call)| call));
+
+                // Queue all calls to the local server in one step, and send the rest to its peers.
+                let local_calls = calls.extract_if(.., |(to, _)| *to == handle.0.id);
+                handle.0.call_queue.push(local_calls.map(|(_, call)| call));
                 for (to, call) in calls {
                     handle.send(to, call);
                 }
@@ -82,11 +91,12 @@ impl BatchingTransport {
 
 impl ClientTransport for BatchingTransport {
     fn call(&self, to: ServerId, mut call: Call) {
-        let batches = !self.replies.is_closed();
-        if batches && let Reply::SameThread(waiting) = call.reply {
-            call.reply = Reply::OtherThread(waiting, self.replies.clone());
-        }
-        if batches {
+        let can_batch = !self.replies.is_closed();
+        if can_batch {
+            // Route the response through the task that hands out responses on this thread.
+            if let Reply::SameThread(client) = call.reply {
+                call.reply = Reply::OtherThread(client, self.replies.clone());
+            }
             self.enqueue(to, call);
         } else if to == self.handle.0.id {
             self.handle.0.call_queue.push([call]);
@@ -105,7 +115,8 @@ impl ClientTransport for BatchingTransport {
     }
 
     fn non_member(&self) -> Option<ServerId> {
-        Some(self.handle.0.id).filter(|id| !self.servers().contains(id))
+        let local_server = self.handle.0.id;
+        if self.servers().contains(&local_server) { None } else { Some(local_server) }
     }
 
     fn upload_window(&self) -> Option<&UploadWindow> {
@@ -125,7 +136,8 @@ impl ClientTransport for BatchingTransport {
     }
 
     fn date(&self) -> Option<Timestamp> {
-        Some(Timestamp::from_seconds((self.handle.0.wall_clock)().as_secs().cast_signed()))
+        let since_epoch = (self.handle.0.wall_clock)();
+        Some(Timestamp::from_seconds(since_epoch.as_secs().cast_signed()))
     }
 
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
@@ -133,8 +145,8 @@ impl ClientTransport for BatchingTransport {
     }
 
     fn is_busy(&self, server: ServerId) -> bool {
-        self.handle.transport().is_some_and(|link| {
-            link.is_sending(server, BUSY_WITHIN) || link.is_receiving(server, BUSY_WITHIN)
+        self.handle.transport().is_some_and(|transport| {
+            transport.is_sending(server, BUSY_WITHIN) || transport.is_receiving(server, BUSY_WITHIN)
         })
     }
 

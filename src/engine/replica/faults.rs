@@ -1,5 +1,5 @@
-//! This module injects faults into a server that has its own process. It carries out those orders
-//! of a sandbox that affect links, timings and the state machine.
+//! Injects faults into a server that has its own process. Such a server accepts some of the same
+//! orders as a sandbox: the orders that affect links, timings, elections and the state machine.
 //!
 //! A link's rule applies where messages are sent, so an order only changes the links from this
 //! server. To cut two servers off from each other, give the order to both.
@@ -24,17 +24,18 @@ pub enum DisturbError {
          itself: kill it, suspend it, or fill its disk"
     )]
     NotSupported,
-    /// Leases rely on all servers having the same election timeouts.
+    /// The order would change the election timeouts while leases are on. Leases rely on all servers
+    /// having the same election timeouts.
     #[error(
         "`election-timeout` cannot be changed while leases are on: a leader that does not know of \
          the change yet could serve stale reads from its lease. Start all servers without `leases` \
          to change it"
     )]
     Leases,
-    /// The order is for the leader, and none is known.
+    /// The order refers to the leader, but this server knows no leader.
     #[error("this server knows no leader at the moment; retry after the election")]
     NoLeader,
-    /// The order is invalid, in a sandbox as well.
+    /// The order is invalid, and a sandbox would refuse it too.
     #[error(transparent)]
     Order(#[from] OrderError),
 }
@@ -54,19 +55,19 @@ impl Replica {
             | Order::Reorder { .. }
             | Order::Heal
             | Order::HealLinks { .. } => {
-                self.network.change_links(order, &[self.id()], |servers| self.meant(servers))?;
+                self.network.change_links(order, &[self.id()], |servers| self.resolve(servers))?;
             }
             // A server is slowed down by its peers, which delay what they send to it.
             Order::Speed { servers, latency } => {
-                for id in self.meant(servers)? {
+                for id in self.resolve(servers)? {
                     self.network.add_remote(id);
                     self.network.set_latency(id, *latency);
                 }
             }
             Order::Timeout(servers) => {
-                let meant = self.meant(servers)?;
-                if meant.contains(&self.id()) {
-                    self.network.check_eligible(&meant)?;
+                let selected = self.resolve(servers)?;
+                if selected.contains(&self.id()) {
+                    self.network.check_eligible(&selected)?;
                     self.running.address.do_send(Campaign);
                 }
             }
@@ -77,12 +78,12 @@ impl Replica {
                 self.running.address.do_send(SetTiming(timing));
             }
             Order::ApplyLatency { servers, latency } => {
-                if self.meant(servers)?.contains(&self.id()) {
+                if self.resolve(servers)?.contains(&self.id()) {
                     self.running.machine.do_send(SetApplyDelay(Some(*latency)));
                 }
             }
             Order::ApplyStall(servers) => {
-                if self.meant(servers)?.contains(&self.id()) {
+                if self.resolve(servers)?.contains(&self.id()) {
                     self.running.machine.do_send(SetApplyDelay(None));
                 }
             }
@@ -93,13 +94,16 @@ impl Replica {
         Ok(())
     }
 
-    /// Resolves a selection of servers, as far as this one knows them.
-    fn meant(&self, servers: &Servers) -> Result<Vec<ServerId>, DisturbError> {
+    /// Turns a selection such as `followers` into server IDs, using the leader and the members that
+    /// this server knows. All members are assumed to be up.
+    fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, DisturbError> {
         let ClusterView { leader, members } = self.handle.cluster_view();
         match servers {
             // Accept any ID, because this server may not know all servers.
             Servers::Only(ids) => Ok(ids.clone()),
-            word => word.resolve(members, leader, |_| true).map_err(|_| DisturbError::NoLeader),
+            selection => {
+                selection.resolve(members, leader, |_| true).map_err(|_| DisturbError::NoLeader)
+            }
         }
     }
 }

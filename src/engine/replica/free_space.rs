@@ -17,13 +17,14 @@ const OVERHEAD_PART: u64 = 32;
 /// A disk counts as full if the largest upload that fits is smaller than this.
 const MIN_FREE_SPACE: u64 = 1 << 20;
 
-/// A large chunk may leave a sixteenth of a segment unused. So an upload uses large chunks only
-/// while its remaining bytes would fit as small chunks, with this much to spare.
+/// On a fast link, an upload is sent in large chunks of about 1 MiB. These may leave a sixteenth of
+/// a log segment unused, which is more than `OVERHEAD_PART` allows for. So an upload uses large
+/// chunks only while its remaining bytes would fit as small chunks, with this much to spare.
 const SPARE_FOR_LARGE_CHUNKS: u64 = 128 << 20;
 
 impl ReplicaHandle {
-    /// Whether any member has too little free space to store the remaining `rest` bytes of an
-    /// upload in large chunks.
+    /// Returns whether any member has too little free space to store the remaining `rest` bytes of
+    /// an upload in large chunks.
     pub(super) fn is_short_of_space(&self, rest: u64) -> bool {
         let members = self.cluster_view().members.into_iter();
         let mut free_spaces = members.filter_map(|server| self.transport()?.free_space_of(server));
@@ -31,16 +32,16 @@ impl ReplicaHandle {
     }
 }
 
-/// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
+/// The methods of [`ReplicaHandle`] that only jangada's own crates use. They are not a stable API.
 #[ext(ReplicaHandleFreeSpaceExt)]
 pub impl ReplicaHandle {
     /// If no majority has space for an upload of this size, returns a message that names the disks
-    /// which are too full. If `hopeful`, the space that servers are about to free counts as free.
-    /// No other server is contacted.
-    async fn lack_of_space(&self, bytes: u64, hopeful: bool) -> Option<String> {
+    /// which are too full. If `counts_freeing` is set, the space that servers are about to free
+    /// counts as free. No other server is contacted.
+    async fn lack_of_space(&self, bytes: u64, counts_freeing: bool) -> Option<String> {
         let transport = self.transport()?;
         let free_space_of =
-            |server| Some(largest_content(transport.free_space_of(server)?, hopeful));
+            |server| Some(largest_content(transport.free_space_of(server)?, counts_freeing));
 
         // Usually every disk has enough space, and the server actor need not be asked.
         let is_short =
@@ -49,6 +50,7 @@ pub impl ReplicaHandle {
             return None;
         }
 
+        // Ask the server for its configuration, to find out whether the full disks block a quorum.
         let members = self.observe().await?.raft.configuration;
         let is_up = |server| server == self.id() || transport.reaches(server);
         let describe = |server: ServerId| {
@@ -69,13 +71,16 @@ pub impl ReplicaHandle {
     /// Returns the size of the largest upload that fits, for each member that has reported its free
     /// space.
     fn free_bytes(&self) -> Vec<(ServerId, u64)> {
-        let free = |&server| {
-            Some((server, largest_content(self.transport()?.free_space_of(server)?, false)))
+        let largest_upload = |&server| {
+            let free_space = self.transport()?.free_space_of(server)?;
+            Some((server, largest_content(free_space, false)))
         };
-        self.cluster_view().members.iter().filter_map(free).collect()
+        self.cluster_view().members.iter().filter_map(largest_upload).collect()
     }
 }
 
+/// Returns whether a disk has enough space to store the remaining `rest` bytes of an upload in
+/// large chunks.
 fn takes_large_chunks(free_space: FreeSpace, rest: u64) -> bool {
     largest_content(free_space, false).saturating_sub(rest) >= SPARE_FOR_LARGE_CHUNKS
 }
@@ -84,13 +89,14 @@ fn takes_large_chunks(free_space: FreeSpace, rest: u64) -> bool {
 /// the server is about to free counts as free.
 fn largest_content(free_space: FreeSpace, counts_freeing: bool) -> u64 {
     let freeing = if counts_freeing { free_space.freeing } else { 0 };
-    let bytes = free_space.bytes.saturating_add(freeing);
-    let bytes = (bytes - bytes / OVERHEAD_PART).saturating_sub(2 * CHUNK_BYTES as u64);
+    let available = free_space.bytes.saturating_add(freeing);
+    let usable = (available - available / OVERHEAD_PART).saturating_sub(2 * CHUNK_BYTES as u64);
 
-    // Round down to a tenth of the unit (KiB, MiB, ...), which is the precision of messages.
-    let unit = 1024_u64.pow(bytes.max(1).ilog(1024));
-    let whole_units = bytes / unit;
-    let tenths = bytes % unit * 10 / unit;
+    // Round down to a tenth of the unit (KiB, MiB, ...), because error messages show sizes with
+    // that precision. For example, 3.47 MiB becomes 3.4 MiB.
+    let unit = 1024_u64.pow(usable.max(1).ilog(1024));
+    let whole_units = usable / unit;
+    let tenths = usable % unit * 10 / unit;
     whole_units * unit + (tenths * unit).div_ceil(10)
 }
 

@@ -2,9 +2,9 @@
 //! but without a supervisor. It reaches the other servers through a [`PeerTransport`], and other
 //! threads reach it through its [`ReplicaHandle`].
 //!
-//! Outgoing messages pass the same link rules as in a sandbox. Concurrent calls from the clients of
-//! one thread are handed over together, because waking a thread costs more than the rest of a small
-//! call.
+//! Outgoing messages pass through the same `Network` as in a sandbox, so faults can be injected
+//! into them (`faults`). Concurrent calls from the clients of one thread are handed to the server
+//! together, because waking a thread costs more than the rest of a small call (`batching`).
 
 pub(crate) mod archive;
 mod batching;
@@ -76,8 +76,9 @@ pub struct ReplicaOptions {
     pub raft: jangada_raft::Options,
     /// When the server takes snapshots automatically.
     pub snapshots: SnapshotPolicy,
-    /// The time in which the server reads all contents on its disk once, to find corruption and
-    /// repair it from its peers. With `None`, corruption is noticed only when the data is read.
+    /// How long one scrub takes: a pass in which the server reads all contents on its disk, to find
+    /// corruption and repair it from its peers. With `None`, the server does not scrub, and notices
+    /// corruption only when the data is read.
     pub scrub_period: Option<Duration>,
     /// The server's disk.
     pub storage: Box<dyn Storage>,
@@ -115,16 +116,19 @@ impl ReplicaOptions {
 /// [`Peers`](jangada_net::Peers). `daemon::Server` is a complete file server, with HTTP and
 /// metrics.
 ///
-/// It runs until it is [ended](Self::end), even if this value is dropped, or until its actor system
-/// ends. A server that has failed ends by itself, and its [events](Self::events) say why:
-/// [`EventKind::Failed`] if it was its disk, [`EventKind::Violated`] if one of its actors panicked.
+/// Dropping this value does not stop the server. It runs until it is [ended](Self::end), or until
+/// its actor system ends. A server that has failed ends by itself, and its [events](Self::events)
+/// say why: [`EventKind::Failed`] if its disk failed, or [`EventKind::Violated`] if one of its
+/// actors panicked.
 pub struct Replica {
     handle: ReplicaHandle,
     network: Network,
     recorder: Recorder,
     clock: Clock,
     running: RunningServer,
+    /// The current election timeouts and heartbeat interval, which orders can change.
     timing: Cell<Timing>,
+    /// Whether the Raft core uses leader leases.
     leases: bool,
 }
 
@@ -137,11 +141,14 @@ pub struct ReplicaHandle(Arc<Shared>);
 struct Shared {
     id: ServerId,
     seed: u64,
+    /// The name of the state machine, if it could be determined.
     machine: Option<MachineName>,
     server: Addr<Server>,
     state_machine: Addr<StateMachineActor>,
     /// The state machine's thread, if it has its own.
     machine_thread: Arc<OnceLock<ThreadId>>,
+    /// The state machine's gate, if it has one. While the gate is closed, the server neither
+    /// applies entries nor answers queries.
     gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
     /// Whether the server knows of chunks that it cannot repair.
@@ -152,22 +159,26 @@ struct Shared {
     /// The transport, which the server owns. The reference is weak because the transport holds a
     /// handle for its deliveries, and a cycle of strong references would never be freed.
     transport: OnceLock<Weak<dyn PeerTransport>>,
-    /// `leader` and `members` make up the [`ClusterView`]. Clients wait for changes of the leader.
+    /// The leader in the [`ClusterView`]. It is a watch channel, so that clients can wait for the
+    /// leader to change.
     leader: watch::Sender<Option<ServerId>>,
+    /// The members in the `ClusterView`.
     members: Mutex<Vec<ServerId>>,
+    /// The calls that were sent to other servers, and have no response yet.
     pending_calls: PendingCalls,
     /// The number of clients created so far. Each gets its own stream of random numbers.
     clients: AtomicU64,
-    /// All uploads of the process share this window, as they share its links and the log.
+    /// Limits how many bytes of uploads are in flight. All uploads of the process share one limit,
+    /// because they share its links and the log.
     upload_window: UploadWindow,
 }
 
 /// The leader and the members that a server knows.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterView {
-    /// The leader, if it knows one.
+    /// The leader, if the server knows one.
     pub leader: Option<ServerId>,
-    /// The members, as of the latest configuration that it knows to be committed.
+    /// The members, as of the latest configuration that the server knows to be committed.
     pub members: Vec<ServerId>,
 }
 
@@ -192,16 +203,20 @@ impl Replica {
     /// now on, [`Peers`](jangada_net::Peers) refuses the servers and clients of other state
     /// machines.
     pub fn connect(&self, transport: Arc<dyn PeerTransport>) {
-        if let Some((machines, own)) = transport.machines().zip(self.handle.machine()) {
-            machines.set_own(own);
+        if let Some(machines) = transport.machines()
+            && let Some(own_name) = self.handle.machine()
+        {
+            machines.set_own(own_name);
         }
+
         // On a second call, the handle keeps the first transport, and only the network changes.
         let _ = self.handle.0.transport.set(Arc::downgrade(&transport));
         self.network.set_transport(self.handle.0.id, transport);
     }
 
-    /// Sets the directory of a state machine that keeps its state on disk; others ignore it. Call
-    /// it right after [`start`](Self::start), before awaiting anything.
+    /// Sets the directory in which an on-disk state machine keeps its state. In-memory state
+    /// machines ignore the directory. Call this right after [`start`](Self::start), before awaiting
+    /// anything.
     pub fn keep_machine_in(&self, directory: impl AsRef<Path>) {
         self.host_machine(directory.as_ref(), Some(spawn_thread));
     }
@@ -211,17 +226,17 @@ impl Replica {
         self.handle.clone()
     }
 
-    /// Returns its number.
+    /// Returns the server's ID.
     pub fn id(&self) -> ServerId {
         self.handle.0.id
     }
 
-    /// Returns the recorder of its events.
+    /// Returns the recorder of the server's events.
     pub fn events(&self) -> &Recorder {
         &self.recorder
     }
 
-    /// Returns its clock.
+    /// Returns the clock that drives the server's timers.
     pub fn clock(&self) -> Clock {
         self.clock
     }
@@ -233,25 +248,27 @@ impl Replica {
         let _ = tokio::time::timeout(timeout, self.handle.ask(AdminRequest::StepDown)).await;
     }
 
-    /// Ends the server when it no longer leads and its disk has synced everything, but after
-    /// `timeout` at the latest. From then on, the server no longer uses its disk. Its connections
-    /// end when they are [closed](jangada_net::Peers::close).
+    /// Shuts the server down. First waits until it has handed over any leadership and its disk has
+    /// synced everything, but for no longer than `timeout`. Once this returns, the server no longer
+    /// uses its disk. Its connections stay open until they are [closed](jangada_net::Peers::close).
     ///
     /// An on-disk state machine has the rest of the `timeout` for its last commit. If the commit
-    /// takes longer, the state machine's thread closes it later.
+    /// takes longer, this method returns anyway, and the machine is closed later by its own thread.
     pub async fn end(&self, timeout: Duration) {
         let began = tokio::time::Instant::now();
         let graceful = async {
-            // The server may lead again even if it has stepped down before, because other leaders
-            // transfer leadership to the highest priority.
+            // Step down even if the caller has already done so. The server may lead again, because
+            // a leader hands over to the server with the highest priority.
             self.step_down(timeout / 2).await;
-            while let Some(seen) = self.handle.observe().await
-                && seen.raft.durable_index < seen.raft.last_log.index
+
+            // Wait until the whole log is durable.
+            while let Some(observation) = self.handle.observe().await
+                && observation.raft.durable_index < observation.raft.last_log.index
             {
                 self.clock.sleep(POLL_INTERVAL).await;
             }
         };
-        // Entries that are not synced when the timeout expires were never acknowledged.
+        // A timeout is harmless: entries that are not synced yet were never acknowledged.
         let _ = tokio::time::timeout(timeout, graceful).await;
 
         // Stop both actors, and wait until they are gone.
@@ -269,8 +286,9 @@ impl Replica {
 
         // Close an on-disk state machine, or wait for its thread to do so.
         let home = self.running.shared.machine_home();
-        if let Some(MachineHome::Inline(home)) = home {
-            home.close(true);
+        if let Some(MachineHome::Inline(inline_home)) = home {
+            let orderly = true;
+            inline_home.close(orderly);
         }
         while home.is_some_and(MachineHome::is_in_use) && began.elapsed() < timeout {
             self.clock.sleep(POLL_INTERVAL).await;
@@ -278,7 +296,7 @@ impl Replica {
     }
 }
 
-/// The methods of [`Replica`] that are for the other crates, and not for programs.
+/// The methods of [`Replica`] that only jangada's own crates use. They are not a stable API.
 #[ext(ReplicaExt)]
 pub impl Replica {
     /// Starts an election without waiting for the timeout.
@@ -286,7 +304,8 @@ pub impl Replica {
         self.running.address.do_send(Campaign);
     }
 
-    /// Starts a server whose entries get their dates from this clock.
+    /// Starts a server like `Replica::start`, but takes the timestamps of log entries from
+    /// `wall_clock` instead of the system clock.
     fn start_with_clock(
         options: ReplicaOptions,
         wall_clock: WallClock,
@@ -310,7 +329,9 @@ pub impl Replica {
         let clock = Clock::start();
         let timing = Cell::new(raft.timing);
         let leases = raft.leases;
-        let recorder = Recorder::new(clock, false, None, None).with_metrics(options.metrics);
+        let records_commands = false;
+        let recorder =
+            Recorder::new(clock, records_commands, None, None).with_metrics(options.metrics);
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new([id], clock, rng, recorder.clone());
         network.set_cluster(id, options.cluster);
@@ -351,23 +372,25 @@ pub impl Replica {
             leader: watch::Sender::new(None),
             members: Mutex::default(),
             // Call numbers depend on the seed, so that a late response to a call from before a
-            // restart matches no new call.
+            // restart matches no new call. The shift leaves room to count up without wrapping.
             pending_calls: PendingCalls::new(seed >> 1),
             clients: AtomicU64::new(0),
             upload_window: UploadWindow::default(),
         }));
         handle.track_cluster(&recorder);
+
         Ok(Self { handle, network, recorder, clock, running, timing, leases })
     }
 
-    /// Makes a file server follow the feature level that is `recorded` on its disk. Call this once,
-    /// before the server handles its first message.
+    /// Gives a file server the function `recorded`, which returns the feature level that is
+    /// recorded on its disk. Call this once, before the server handles its first message.
     fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
         self.running.shared.feature_level().follow(Box::new(recorded));
     }
 
-    /// Makes a file server record its clocks in this history, and expire only data that has expired
-    /// by all clocks in it. Call this once, before the server handles its first message.
+    /// Makes a file server record the jumps of its wall clock in `history`. The server then expires
+    /// only data that has also expired by the clocks from before recent jumps. Call this once,
+    /// before the server handles its first message.
     fn keep_clock_history(&self, history: ClockHistory) {
         self.running.shared.set_clock_history(history);
     }
@@ -382,10 +405,13 @@ pub impl Replica {
     /// Sets the directory of the state machine, and the function that starts its thread. Without a
     /// `spawner`, the machine runs on the server's thread.
     fn host_machine(&self, directory: &Path, spawner: Option<Spawner>) {
-        self.running.shared.set_machine_home(match spawner {
-            Some(it) => MachineHome::Directory(directory.into(), self.handle.machine_thread(), it),
+        let home = match spawner {
+            Some(spawn) => {
+                MachineHome::Directory(directory.into(), self.handle.machine_thread(), spawn)
+            }
             None => MachineHome::inline(directory),
-        });
+        };
+        self.running.shared.set_machine_home(home);
     }
 
     /// Returns the server's current election timeouts and heartbeat interval.
@@ -395,7 +421,7 @@ pub impl Replica {
 }
 
 impl ReplicaHandle {
-    /// Returns the server's number.
+    /// Returns the server's ID.
     pub fn id(&self) -> ServerId {
         self.0.id
     }
@@ -406,7 +432,7 @@ impl ReplicaHandle {
         self.0.machine
     }
 
-    /// Delivers what arrived over a connection.
+    /// Passes a message, a call or a response that arrived over a connection to its recipient.
     pub fn deliver(&self, delivery: Delivery) {
         match delivery {
             Delivery::Message { from, message, attachment } => {
@@ -439,16 +465,18 @@ impl ReplicaHandle {
         StateMachineClient::new(self.requester())
     }
 
+    /// Creates the part of a new client that finds the leader and retries requests.
     fn requester(&self) -> Requester {
         let number = self.0.clients.fetch_add(1, Ordering::Relaxed);
         let rng = seeded_rng(self.0.seed, &RngStream::Client(number));
         Requester::new(Rc::new(BatchingTransport::new(self.clone())), Clock::start(), rng)
     }
 
-    /// Returns a way to send opaque commands and queries to one server, for a state machine other
-    /// than the file store: to this server, or to another one that it is
-    /// [connected](Replica::connect) to. A server that does not lead refuses, and names the leader
-    /// if it knows it.
+    /// Returns a `Proposer` that sends opaque commands and queries to `server`, for a state machine
+    /// other than the file store.
+    ///
+    /// `server` is this server, or a peer to which it is [connected](Replica::connect). A server
+    /// that does not lead refuses, and names the leader if it knows it.
     pub fn proposer(&self, server: ServerId) -> Proposer {
         let handle = self.clone();
         Proposer::new(move |call| {
@@ -471,7 +499,7 @@ impl ReplicaHandle {
     }
 
     /// Asks the server, as the leader, to change the members. Returns when the change has begun. If
-    /// the future is dropped, it may begin all the same.
+    /// the future is dropped, the change may still begin.
     ///
     /// # Errors
     /// If the server refuses.
@@ -479,8 +507,9 @@ impl ReplicaHandle {
         self.ask(AdminRequest::Change(request)).await
     }
 
-    /// Asks the server, as the leader, to hand over. Returns when the handover has begun. If the
-    /// future is dropped, it may begin all the same.
+    /// Asks the server, as the leader, to hand over to `to`, or with `None` to the most suitable
+    /// server. Returns when the handover has begun. If the future is dropped, the handover may
+    /// still begin.
     ///
     /// # Errors
     /// If the server refuses.
@@ -493,16 +522,20 @@ impl ReplicaHandle {
         self.0.server.do_send(TakeSnapshot);
     }
 
+    /// Sends an operator's request to the server, and waits for the response.
     async fn ask(&self, request: AdminRequest) -> Result<(), OrderError> {
         let (reply, answer) = oneshot::channel();
         self.0.server.do_send(AdminCall { request, reply });
         answer.await.unwrap_or(Err(OrderError::Unknown))
     }
 
+    /// Returns the transport to the peers, or `None` before `Replica::connect` and after the
+    /// transport has been dropped.
     fn transport(&self) -> Option<Arc<dyn PeerTransport>> {
         self.0.transport.get()?.upgrade()
     }
 
+    /// Sends a client's call to a server in another process.
     fn send(&self, to: ServerId, call: Call) {
         match self.transport() {
             Some(transport) => self.0.pending_calls.send(&*transport, to, call),
@@ -510,21 +543,23 @@ impl ReplicaHandle {
         }
     }
 
-    /// Keeps the cluster view up to date.
+    /// Initialises the `ClusterView`, and keeps it up to date from the server's events.
     fn track_cluster(&self, recorder: &Recorder) {
         let handle = self.clone();
-        let weak = Arc::downgrade(&self.0);
+        let weak_handle = Arc::downgrade(&self.0);
+
         // Fetch the initial members, unless an event has set them first.
         actix_rt::spawn(async move {
-            if let Some(seen) = handle.observe().await {
+            if let Some(observation) = handle.observe().await {
                 let members = &mut *lock(&handle.0.members);
                 if members.is_empty() {
-                    *members = seen.raft.configuration.members();
+                    *members = observation.raft.configuration.members();
                 }
             }
         });
+
         recorder.watch(move |event| {
-            let Some(handle) = weak.upgrade().map(ReplicaHandle) else { return };
+            let Some(handle) = weak_handle.upgrade().map(ReplicaHandle) else { return };
             match &event.kind {
                 EventKind::Became { leader, .. } => handle.0.leader.send_replace(*leader),
                 EventKind::Configured { configuration, .. } => {
@@ -536,7 +571,7 @@ impl ReplicaHandle {
     }
 }
 
-/// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
+/// The methods of [`ReplicaHandle`] that only jangada's own crates use. They are not a stable API.
 #[ext(ReplicaHandleExt)]
 pub impl ReplicaHandle {
     /// Returns a client for the named state machine. The client sends nothing if the server runs a
@@ -547,26 +582,27 @@ pub impl ReplicaHandle {
         StateMachineClient::new(self.requester().only_for(machine))
     }
 
-    /// Makes a state machine that runs on its own thread check its state, and continue if its
-    /// `Gate` now allows more.
+    /// Makes a state machine that runs on its own thread check its state. If its `Gate` was holding
+    /// back entries and now lets them through, it also resumes applying them.
     fn request_state_check(&self) {
         self.0.state_machine.do_send(CheckState);
     }
 
-    /// Returns why the server should get no traffic: its `Gate` is closed, or is open but has a
-    /// warning.
+    /// Returns why the server should get no traffic: the state machine's `Gate` is closed, or is
+    /// open but has a warning. Returns `None` if neither is the case.
     fn unready_because(&self) -> Option<String> {
         self.closed_because().or_else(|| self.0.gate.as_ref()?.warning())
     }
 
-    /// Returns why the last snapshot of its machine has failed, if it has.
+    /// Returns the error of the state machine's last snapshot, if that snapshot failed.
     fn snapshot_error(&self) -> Option<String> {
         self.0.gate.as_ref()?.snapshot_error()
     }
 
     /// Returns why the state machine's `Gate` keeps the server from serving, if it does.
     fn closed_because(&self) -> Option<String> {
-        self.0.gate.as_ref().filter(|gate| !gate.is_open()).map(|gate| gate.reason())
+        let gate = self.0.gate.as_ref()?;
+        if gate.is_open() { None } else { Some(gate.reason()) }
     }
 }
 

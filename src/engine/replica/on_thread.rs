@@ -23,7 +23,7 @@ impl Handler<Run> for Server {
     }
 }
 
-/// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
+/// The methods of [`ReplicaHandle`] that only jangada's own crates use. They are not a stable API.
 #[ext(ReplicaHandleBesideExt)]
 pub impl ReplicaHandle {
     /// Calls a function on the server's thread, where it may spawn local tasks. If the server has
@@ -38,7 +38,7 @@ pub impl ReplicaHandle {
         self.0.machine_thread.clone()
     }
 
-    /// Whether the server has ended.
+    /// Returns whether the server has ended.
     fn has_ended(&self) -> bool {
         !self.0.server.connected()
     }

@@ -1,8 +1,8 @@
 //! This module runs a background thread with an actor system, for clients whose own thread has
 //! none.
 //!
-//! A client needs tasks that outlive a call, such as the one that renews a lock. If it is used from
-//! a plain thread or from another runtime, these tasks run here.
+//! A client needs tasks that outlive a call, such as the task that renews a lock. If the client is
+//! used from a plain thread or from another runtime, these tasks run on the background thread.
 
 use std::io;
 use std::pin::pin;
@@ -29,8 +29,10 @@ pub struct Background {
 /// Wakes a thread that waits for a future.
 struct Unpark(Thread);
 
-/// How often to poll a future while blocking the thread of a runtime. If the future yields, tokio
-/// leaves the wake-up to that runtime, which is blocked and so cannot deliver it.
+/// How often `wait_for` polls its future if it is blocking a thread of a tokio runtime.
+///
+/// It cannot rely on the waker in that case. When a future yields, tokio defers the wake-up until
+/// the thread's runtime runs again, and that runtime is blocked until the future completes.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Background {
@@ -41,20 +43,25 @@ impl Background {
     pub fn get() -> io::Result<Self> {
         static STARTED: Mutex<Option<Background>> = Mutex::new(None);
         let started = &mut *lock(&STARTED);
-        let background = started.take().map_or_else(Self::start, Ok)?;
+        let background = match started.take() {
+            Some(running) => running,
+            None => Self::start()?,
+        };
         Ok(started.insert(background).clone())
     }
 
+    /// Spawns the background thread, and waits until its actor system runs.
     fn start() -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel();
         thread::Builder::new().name("jangada-background".to_owned()).spawn(move || {
-            let ended = run(ClockKind::Real, async {
-                let this = Self { runtime: Handle::current(), arbiter: Arbiter::current() };
-                drop(sender.send(Ok(this)));
+            // Send the handles to the caller, and then keep the actor system running for ever.
+            let failure = run(ClockKind::Real, async {
+                let background = Self { runtime: Handle::current(), arbiter: Arbiter::current() };
+                drop(sender.send(Ok(background)));
                 std::future::pending().await
             });
             // `run` returns only if the runtime could not be started.
-            drop(sender.send(ended));
+            drop(sender.send(failure));
         })?;
         receiver.recv().map_err(io::Error::other)?
     }
@@ -74,11 +81,13 @@ impl Background {
 }
 
 /// Blocks the calling thread until a future completes. The future must not need a particular
-/// executor; those of typed clients and of nodes do not.
+/// executor. The futures of nodes, and of the typed clients of custom state machines, need none.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     wait_for(future, is_in_runtime())
 }
 
+/// Polls a future on the calling thread until it completes, and parks the thread between polls.
+/// `blocks_runtime` says whether the thread belongs to a tokio runtime, which this call blocks.
 fn wait_for<T>(future: impl Future<Output = T>, blocks_runtime: bool) -> T {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     // Opt out of tokio's cooperative budget, which would never be refilled while the caller's task

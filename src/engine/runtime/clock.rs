@@ -1,10 +1,12 @@
 //! Actors read two kinds of clocks.
 //!
-//! A [`Clock`] is the true time of a run, real or virtual, and drives timers, disks and links. Each
-//! server also has a [`LocalClock`], which is all that its Raft core sees, and which fault
+//! A [`Clock`] is the *true time* of a run, real or virtual, and drives timers, disks and links.
+//! Each server also has a [`LocalClock`], which is all that its Raft core sees, and which fault
 //! injection can make drift or jump.
 //!
-//! This file calls the true time "the sandbox's clock", although a real server process has one too.
+//! Both measure elapsed time. A *date*, in contrast, is a wall-clock time, which is needed to
+//! timestamp files and to expire them. An `AgreedDate` protects these uses from one server's wrong
+//! wall clock.
 
 use std::cell::Cell;
 use std::fmt;
@@ -16,14 +18,14 @@ use easy_ext::ext;
 pub(crate) use jangada_files::Timestamp;
 use jangada_raft::Time;
 
-/// The time since the sandbox was started. This is tokio's clock, which runs by itself or, if it is
-/// paused, jumps from timer to timer.
+/// The true time since the sandbox, or the server in its own process, was started. This is tokio's
+/// clock. It follows real time unless it is paused, in which case it jumps from timer to timer.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     epoch: tokio::time::Instant,
 }
 
-/// The clock of one server. It may run faster or slower than the sandbox's, and may have jumped.
+/// The clock of one server. It may run faster or slower than the true time, and may have jumped.
 /// Clones are handles to the same clock, which keeps running while its server is down.
 #[derive(Clone)]
 pub(crate) struct LocalClock {
@@ -35,36 +37,41 @@ pub(crate) struct LocalClock {
 
 crate::impl_debug!(LocalClock);
 
-/// Returns the time of a wall clock, counted from the Unix epoch.
+/// A function that returns the wall-clock time, counted from the Unix epoch.
 pub(crate) type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// How a server's time is derived from the sandbox's.
+/// How a server's local time is derived from the true time. At the true time `t`, the local clock
+/// shows `shown + (t - since) * rate / NOMINAL_RATE`.
 #[derive(Clone, Copy, Debug)]
 struct ClockSetting {
-    /// When the clock was last set, by the sandbox's clock.
+    /// The true time at which the clock was last adjusted.
     since: Time,
-    /// What it showed then.
+    /// The local time that the clock showed right after that adjustment.
     shown: Time,
-    /// The microseconds that the clock counts in a true second. It is an integer so that converting
-    /// a time there and back never gives an earlier time. Otherwise a timer would fire too early,
-    /// again and again.
+    /// The microseconds that the clock counts in a true second.
+    ///
+    /// It is an integer so that converting a local deadline to true time and back never gives an
+    /// earlier time. Otherwise a timer could fire just before its deadline, be set for the same
+    /// moment, and fire too early again and again.
     rate: u64,
 }
 
 /// How wrong a server's clock is.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct ClockSkew {
-    /// Seconds that it counts in one second.
+    /// How many seconds the clock counts in one true second.
     pub rate: f64,
-    /// How far jumps and a wrong rate have put it ahead of the sandbox's clock.
+    /// How far jumps and a wrong rate have put the clock ahead of the true time; zero if it is not
+    /// ahead.
     pub ahead: Duration,
-    /// How far they have put it behind.
+    /// How far the clock is behind the true time; zero if it is not behind.
     pub behind: Duration,
 }
 
 /// The rate of an accurate clock, in millionths.
 const NOMINAL_RATE: u64 = 1_000_000;
-/// What the servers' clocks show when a sandbox starts. It is large enough for any jump back.
+/// The time that local clocks show at the start of a run: about thirty years. A clock cannot show
+/// less than zero, so this leaves room for it to jump back.
 const INITIAL_TIME: Duration = Duration::from_secs(1_000_000_000);
 
 impl Clock {
@@ -86,7 +93,7 @@ impl Clock {
     }
 }
 
-/// The methods of [`Clock`] that are for the other crates, and not for programs.
+/// The methods of [`Clock`] that only jangada's own crates use. They are not a stable API.
 #[ext(ClockExt)]
 pub impl Clock {
     /// Starts a clock. Call it inside the runtime that drives the actors.
@@ -112,7 +119,7 @@ impl LocalClock {
         Self { wall_clock: Some(wall_clock), ..Self::new() }
     }
 
-    /// Returns the server's date at the time `now` of the sandbox's clock. Without a wall clock,
+    /// Returns the server's date at the true time `now`. Without a wall clock,
     /// the time that this clock shows is taken as the time since the Unix epoch.
     pub(crate) fn date(&self, now: Time) -> Timestamp {
         let since_epoch = match &self.wall_clock {
@@ -122,13 +129,13 @@ impl LocalClock {
         Timestamp::from_nanos(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX))
     }
 
-    /// Returns what the clock shows at `moment` of the sandbox's clock.
+    /// Returns the local time that this clock shows at the true time `moment`.
     pub(crate) fn at(&self, moment: Time) -> Time {
         let ClockSetting { since, shown, rate, .. } = self.setting.get();
         shown + scaled(moment.since(since), rate, NOMINAL_RATE, 0)
     }
 
-    /// Returns the time of the sandbox's clock at which this clock will show `moment`, unless it is
+    /// Returns the true time at which this clock will show the local time `moment`, unless it is
     /// adjusted before then.
     pub(crate) fn when(&self, moment: Time) -> Time {
         let ClockSetting { since, shown, rate, .. } = self.setting.get();
@@ -143,13 +150,16 @@ impl LocalClock {
         self.setting.set(ClockSetting { since: now, shown: self.at(now), rate });
     }
 
-    /// Sets the clock forward or back at `now`, to at most thirty years from where it started.
+    /// Moves the clock forward by `by` at the true time `now`, or backward if `back` is set. The
+    /// result is clamped to `INITIAL_TIME` (about thirty years) on either side of where the clock
+    /// started.
     pub(crate) fn jump(&self, now: Time, by: Duration, back: bool) {
-        let shown = self.at(now);
+        let before = self.at(now);
         let shown = if back {
-            Time::default() + shown.since(Time::default() + by)
+            // This is `before - by`, but no earlier than time zero.
+            Time::default() + before.since(Time::default() + by)
         } else {
-            (shown + by).min(Time::default() + 2 * INITIAL_TIME)
+            (before + by).min(Time::default() + 2 * INITIAL_TIME)
         };
         self.setting.set(ClockSetting { since: now, shown, ..self.setting.get() });
     }
@@ -159,7 +169,11 @@ impl LocalClock {
         let rate = self.setting.get().rate;
         let shown = self.at(now);
         let accurate = now + INITIAL_TIME;
-        (rate != NOMINAL_RATE || shown != accurate).then(|| ClockSkew {
+        if rate == NOMINAL_RATE && shown == accurate {
+            return None;
+        }
+
+        Some(ClockSkew {
             rate: rate as f64 / NOMINAL_RATE as f64,
             ahead: shown.since(accurate),
             behind: accurate.since(shown),
@@ -178,7 +192,7 @@ fn scaled(duration: Duration, numerator: u64, denominator: u64, rounding: u64) -
 }
 
 impl fmt::Display for ClockSkew {
-    /// Writes it as in `2.5 s ahead, rate 1.2`.
+    /// Writes the skew as in `2.5 s ahead, rate 1.2`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rate, ahead, behind } = self;
         if !ahead.is_zero() {
@@ -197,13 +211,16 @@ fn seconds_to_millisecond(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1e3).round() / 1e3
 }
 
-/// A lower and an upper bound on the date, which a leader derives from the clocks of the voters. If
-/// all voters have reported their dates, both bounds are about the median.
+/// A lower and an upper bound on the date, which a leader derives from the wall clocks of the
+/// voters, so that it need not trust its own clock alone.
+///
+/// If all voters have reported their dates, both bounds are about the median. If only two of three
+/// have, say 10:00 and 10:05, then `reached` is 10:00 and `not_passed` is 10:05.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgreedDate {
-    /// The latest date that the clocks of a majority have reached.
+    /// The lower bound: the latest date that the clocks of a majority have reached.
     pub(crate) reached: Timestamp,
-    /// The earliest date that the clocks of a majority have not passed.
+    /// The upper bound: the earliest date that the clocks of a majority have not passed.
     pub(crate) not_passed: Timestamp,
 }
 
@@ -212,16 +229,20 @@ impl AgreedDate {
     /// timestamps.
     const TOLERANCE: i64 = 60;
 
-    /// Returns the timestamp for a change: the leader's `own` date, unless that lags far behind the
-    /// majority's. A change that `may_expire` is compared with the upper bound, so that in doubt it
-    /// gets the later timestamp and does not expire early.
+    /// Returns the timestamp for a change to the store. This is the leader's `own` date, unless
+    /// that lags behind the majority's date by more than `TOLERANCE`. Then it is the majority's
+    /// date.
+    ///
+    /// If the changed data `may_expire`, a timestamp that is too early would make it expire early.
+    /// So the majority's date is the upper bound for such a change, and the lower bound otherwise.
     pub(crate) fn for_change(self, own: Timestamp, may_expire: bool) -> Timestamp {
-        let others = if may_expire { self.not_passed } else { self.reached };
-        if own.seconds() + Self::TOLERANCE < others.seconds() { others } else { own }
+        let majority_date = if may_expire { self.not_passed } else { self.reached };
+        let lags_too_far = own.seconds() + Self::TOLERANCE < majority_date.seconds();
+        if lags_too_far { majority_date } else { own }
     }
 
-    /// Returns the date up to which data may expire. It is set back to allow for timestamps that
-    /// lag by the tolerance.
+    /// Returns the date up to which data may expire. This is the lower bound, moved back by twice
+    /// `TOLERANCE`, because `for_change` accepts timestamps that lag behind the majority's date.
     pub(crate) fn for_expiry(self) -> Timestamp {
         Timestamp::from_seconds(self.reached.seconds() - 2 * Self::TOLERANCE)
     }

@@ -1,13 +1,16 @@
 //! Decides when locks expire.
 //!
 //! A lock's *age* is the time since its last renewal, and the lock expires when its age reaches its
-//! TTL. Every server notes on its own clock when it applied the last renewal of each lock. A server
-//! applies a renewal only after the holder has sent it, so the countdown never ends early, and the
-//! next leader can continue it.
+//! TTL. Every server notes on its own clock when it applied the last renewal of each lock. That is
+//! always after the lock's holder sent the renewal, so no server's countdown ends early. Only the
+//! leader proposes expiries, but because every server counts, the next leader can carry on.
 //!
 //! A server that restarts forgets these times. The leader therefore regularly logs a *report* of
 //! the ages. For each lock, a later leader uses the greater of the reported age and the age that it
 //! has measured itself.
+//!
+//! A lock is identified by its *token index*: the log index at which it was acquired, which is part
+//! of its fencing token.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +36,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// A restart of all servers loses the time since the last report. So the leader reports this many
 /// times within the shortest TTL, and at least once in [`MAX_REPORT_INTERVAL`].
 const REPORTS_PER_TTL: u32 = 20;
+/// The longest time between two reports.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Locks whose ages differ by less than this are reported together, with the lowest of their ages.
 const AGE_STEP: Duration = Duration::from_millis(100);
@@ -40,18 +44,19 @@ const AGE_STEP: Duration = Duration::from_millis(100);
 /// The time that each lock has left, on the server's own clock.
 #[derive(Default)]
 pub(crate) struct Countdown {
-    /// The countdown of each lock, by the log index in its fencing token. There are at most
+    /// The countdown of each lock, by its token index. There are at most
     /// [`jangada_files::MAX_LOCKS`].
     counts: BTreeMap<u64, Count>,
-    /// The index of each lock's token, ordered by when the lock is due.
+    /// The same locks in the order of their expiry: each lock's `Count::due` and token index.
     due: BTreeSet<(Time, u64)>,
     /// When this server applied the latest report; `None` once that report is merged into `counts`.
     reported_at: Option<Time>,
     /// The last term in which this server was the leader, and the end of that term's grace period.
     grace: Option<(Term, Time)>,
+    /// When the leader proposes its next report of ages.
     next_report: Time,
     /// The time between two reports. It starts at [`INTERVAL`] in each term and then doubles, so
-    /// that even short-lived leaders log their progress.
+    /// that even a leader that lasts only briefly logs a report.
     report_interval: Duration,
 }
 
@@ -61,7 +66,7 @@ struct Count {
     lock: LockInfo,
     /// When the countdown began. The lock's last renewal was applied no later than this.
     since: Time,
-    /// When to propose its expiry.
+    /// When to propose the lock's expiry.
     due: Time,
 }
 
@@ -75,7 +80,8 @@ impl Countdown {
         self.counts.is_empty()
     }
 
-    /// Records the state of the lock that was acquired at this index; `None` if it is gone.
+    /// Records the new state of the lock with the token index `index`. `lock` is `None` if the lock
+    /// no longer exists. A new or renewed lock is counted down from `now`.
     pub(crate) fn note(&mut self, index: u64, lock: Option<LockInfo>, now: Time) {
         let before = self.counts.remove(&index);
         if let Some(before) = before {
@@ -93,7 +99,8 @@ impl Countdown {
         self.reported_at = Some(now);
     }
 
-    /// Replaces all locks with those of a state that was restored.
+    /// Replaces all locks with `locks`, which come from a restored snapshot. A lock that has not
+    /// changed keeps its countdown, and any other lock is counted down from `now`.
     pub(crate) fn restore(&mut self, locks: impl Iterator<Item = LockInfo>, now: Time) {
         let before = mem::take(&mut self.counts);
         self.due.clear();
@@ -101,11 +108,16 @@ impl Countdown {
             let unchanged = before.get(&lock.token.index()).filter(|before| before.lock == lock);
             self.schedule(lock, unchanged.map_or(now, |before| before.since));
         }
+
+        // The snapshot also contains the last report of ages, which has yet to be merged.
         self.note_report(now);
     }
 
-    /// Adds the commands that the leader of this term must propose now to `proposals`, and returns
-    /// when to call this again. `ages` is the store's last report.
+    /// Appends to `proposals` the expiries and the report that this server, as the leader of
+    /// `term`, must propose now. Returns when to call this method again.
+    ///
+    /// `ages` is the last report that the store has applied: the log indexes of renewals, each with
+    /// its age in milliseconds.
     pub(crate) fn collect_due(
         &mut self,
         term: Term,
@@ -114,16 +126,18 @@ impl Countdown {
         proposals: &mut Vec<Bytes>,
     ) -> Time {
         let grace_ends = match self.grace {
-            Some((led, grace_ends)) if led == term => grace_ends,
+            Some((grace_term, grace_ends)) if grace_term == term => grace_ends,
             _ => self.begin_grace(term, now),
         };
         if let Some(reported_at) = self.reported_at.take() {
             self.merge_report(ages, reported_at);
         }
 
+        // Postpones an expiry to the end of the grace period, but by no more than `MAX_GRACE`.
+        let with_grace = |due: Time| due.max(grace_ends.min(due + MAX_GRACE));
+
         // Propose the expiry of each lock that is due. The lock stays scheduled, so that the
         // proposal is repeated if it is not applied.
-        let with_grace = |due: Time| due.max(grace_ends.min(due + MAX_GRACE));
         let mut expired = Vec::new();
         while let Some(&(due, index)) = self.due.first()
             && with_grace(due) <= now
@@ -134,25 +148,28 @@ impl Countdown {
             self.due.pop_first();
             self.due.insert((count.due, index));
         }
-        proposals.extend(expired.chunks(MAX_EXPIRED).map(|due| expire_locks(due.to_vec())));
+        proposals.extend(expired.chunks(MAX_EXPIRED).map(|batch| expire_locks(batch.to_vec())));
 
-        // Log the ages of the locks if a report is due. It is due sooner if the clock was set back,
-        // or a lock with a shorter time to live was acquired.
+        // Propose a report of the locks' ages if one is due. The report is brought forward if the
+        // clock was set back, or if a new lock with a short TTL has lowered `report_interval`.
         self.next_report = self.next_report.min(now + self.report_interval);
         if self.next_report <= now {
-            let allowed = self.counts.values().map(|count| longest_interval(&count.lock));
-            self.report_interval =
-                allowed.fold(self.report_interval * 2, Duration::min).max(INTERVAL);
+            // Double the interval, up to the longest one that every lock allows.
+            let limits = self.counts.values().map(|count| longest_interval(&count.lock));
+            let doubled = self.report_interval * 2;
+            self.report_interval = limits.fold(doubled, Duration::min).max(INTERVAL);
             self.next_report = now + self.report_interval;
-            let ages = self.ages(now);
-            if !ages.is_empty() {
-                proposals.push(report_ages(ages));
+
+            let current_ages = self.ages(now);
+            if !current_ages.is_empty() {
+                proposals.push(report_ages(current_ages));
             }
         }
 
-        let next_due = self.due.first().map(|&(due, _)| with_grace(due));
+        // Ask to be called at the next expiry or report, and after `INTERVAL` at the latest.
+        let next_expiry = self.due.first().map(|&(due, _)| with_grace(due));
         let next_call = self.next_report.min(now + INTERVAL);
-        next_due.map_or(next_call, |due| due.min(next_call))
+        next_expiry.map_or(next_call, |expiry| expiry.min(next_call))
     }
 
     /// Begins the grace period of a new leader, and returns when it ends.
@@ -182,8 +199,10 @@ impl Countdown {
     /// Advances the countdown of each lock that is older according to the report than according to
     /// this server's own clock.
     ///
-    /// A report has the ages of only some log entries. A renewal is at least as old as any later
-    /// entry, so each lock takes the age of the first reported entry at or after its renewal.
+    /// To stay small, a report lists the ages of only some renewals. A renewal is at least as old
+    /// as any later one, so each lock takes the age of the first reported renewal at or after its
+    /// own. For example, if the report says that entry 10 is 9 s old and entry 20 is 4 s old, then
+    /// a lock that was renewed at entry 15 is at least 4 s old.
     fn merge_report(&mut self, ages: &[(u64, u64)], reported_at: Time) {
         let older_locks = self.counts.values().filter_map(|count| {
             let position = ages.partition_point(|&(index, _)| index < count.lock.renewed);
@@ -201,23 +220,23 @@ impl Countdown {
     /// Returns a report for [`report_ages`]: the log indexes of renewals, ascending, each with its
     /// age in milliseconds.
     fn ages(&self, now: Time) -> Vec<(u64, u64)> {
-        let mut all: Vec<_> = self
+        let mut renewals: Vec<_> = self
             .counts
             .values()
             .map(|count| (count.lock.renewed, now.since(count.since)))
             .collect();
-        all.sort_unstable_by_key(|&(index, _)| Reverse(index));
+        renewals.sort_unstable_by_key(|&(index, _)| Reverse(index));
 
-        // Going from the newest renewal to the oldest, keep one per `step` of age. Double the step
-        // until the report is short enough.
+        // Go from the newest renewal to the oldest, and keep a renewal only if it is at least
+        // `step` older than the last one kept. Double the step until the report is short enough.
         let mut step = AGE_STEP;
         loop {
             let mut ages = Vec::new();
-            let mut last = Duration::ZERO;
-            for &(index, age) in &all {
-                if age >= last + step {
+            let mut last_kept_age = Duration::ZERO;
+            for &(index, age) in &renewals {
+                if age >= last_kept_age + step {
                     ages.push((index, age.as_millis() as u64));
-                    last = age;
+                    last_kept_age = age;
                 }
             }
             if ages.len() <= MAX_AGES {

@@ -10,7 +10,8 @@ use jangada_files::{Answer, ChangeKind, Command, FileStore};
 use jangada_invariants::internal::LockEvent;
 use jangada_raft::Index;
 
-/// Returns the events of the entry that the store has just applied.
+/// Returns the lock events of the entry at `index`, which the store has just applied. `payload` is
+/// the entry's encoded command, and `answer` is the store's encoded response to it.
 pub(crate) fn lock_events(
     store: &FileStore,
     index: Index,
@@ -25,20 +26,23 @@ pub(crate) fn lock_events(
             let gone = store.touched_locks().filter(|(_, lock)| lock.is_none());
             events.extend(gone.map(|(token, _)| LockEvent::Expired { token }));
         }
-        // A repeated request only gets the answer of the first attempt, so it has no events.
+        // A retried request is not executed again: it only gets the stored answer of its first
+        // attempt. `last_executed` is then `None`, and the request has no events.
         Ok(answer) if store.last_executed().is_some() => {
             if let Some(command) = command_of(payload) {
-                let deleted = store
+                let deletions = store
                     .changes_since(index.0 - 1)
-                    .filter(|it| matches!(it.kind, ChangeKind::Deleted { .. }));
-                let deleted: Vec<_> = deleted.map(|change| change.uuid).collect();
+                    .filter(|change| matches!(change.kind, ChangeKind::Deleted { .. }));
+                let deleted_files: Vec<_> = deletions.map(|change| change.uuid).collect();
                 add_events(&command, &answer, &mut events);
 
-                // Not every answer names the files that its command has deleted.
-                for file in deleted {
-                    if !events.iter().any(
-                        |it| matches!(it, LockEvent::Removed { file: known } if *known == file),
-                    ) {
+                // Not every answer names the files that its command has deleted, so add the missing
+                // ones from the store's list of changes.
+                for file in deleted_files {
+                    let has_event = events.iter().any(
+                        |event| matches!(event, LockEvent::Removed { file: uuid } if *uuid == file),
+                    );
+                    if !has_event {
                         events.push(LockEvent::Removed { file });
                     }
                 }
@@ -52,6 +56,8 @@ pub(crate) fn lock_events(
 /// Appends the events of a command that was executed, including those of its nested commands.
 fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
     let removed = |file| LockEvent::Removed { file };
+
+    // These commands are executed only if their fencing token has passed the store's check.
     if let Command::IfLock { token, .. } | Command::Release { token } = command {
         events.push(LockEvent::Passed { token: token.index() });
     }
@@ -71,10 +77,11 @@ fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
         }
         (_, Answer::Acquired { lock, replaced, .. }) => {
             events.extend(replaced.map(removed));
-            let file = lock.uuid;
-            let token = lock.token.index();
-            let ttl = lock.ttl;
-            events.push(LockEvent::Taken { file, token, ttl });
+            events.push(LockEvent::Taken {
+                file: lock.uuid,
+                token: lock.token.index(),
+                ttl: lock.ttl,
+            });
         }
         (_, Answer::Created { replaced, .. }) => events.extend(replaced.map(removed)),
         (_, Answer::Written(written)) => events.extend(written.replaced.map(removed)),

@@ -1,8 +1,12 @@
 //! These modules keep the parts of locks that are not replicated.
 //!
-//! A lock is a file with a TTL, and the replicated state says only who holds it. Each server counts
-//! its time down (`countdown`), queues the clients that wait for it (`waiters`), batches its
-//! renewals (`renewals`), and tells the monitor of a sandbox what happened (`events`).
+//! A lock is a file with a TTL, and the replicated state says only who holds it. The rest is local
+//! to each server:
+//!
+//! - `countdown` measures how much of each lock's TTL is left.
+//! - `waiters` queues the clients that wait for a lock.
+//! - `renewals` batches the requests that renew locks.
+//! - `events` tells the invariant monitor of a sandbox what each log entry did to locks.
 
 mod countdown;
 mod events;

@@ -1,9 +1,9 @@
 //! Batches the renewals of locks on the leader, so that many share one fsync.
 //!
-//! Thousands of holders renew at unrelated times. If each renewal were proposed on arrival, all
-//! disks would fsync continuously, for requests that have seconds to spare. So a renewal that
-//! closely follows another is held back until the batching interval ends, or until any other write
-//! arrives.
+//! Thousands of clients may renew locks at unrelated times. If each renewal were proposed on
+//! arrival, all disks would fsync continuously, although a lock usually has seconds left when it is
+//! renewed. So a renewal that closely follows another is held back until the batching interval
+//! ends, or until any other write arrives.
 
 use std::time::Duration;
 
@@ -22,8 +22,9 @@ const MAX_WAITING: usize = 4096;
 /// The renewals that a leader has not proposed yet.
 pub(crate) struct Renewals {
     clock: Clock,
+    /// The renewals that are held back, in the order of their arrival.
     waiting: Vec<Call>,
-    /// When the waiting renewals are proposed at the latest.
+    /// The end of the current batching interval, when `waiting` is proposed at the latest.
     due: Time,
     /// Whether the server has been asked to set a timer for `due`.
     has_timer: bool,
@@ -34,9 +35,10 @@ impl Renewals {
         Self { clock, waiting: Vec::new(), due: Time::default(), has_timer: false }
     }
 
-    /// Either moves the renewals out of `calls` to hold them back, or releases all held renewals
-    /// into `calls`. Released renewals go to the front, so they precede any expiry that was decided
-    /// while they waited.
+    /// Adjusts `calls`, the batch of client calls that the server is about to handle. Either moves
+    /// the renewals out of the batch to hold them back, or releases all held renewals into it.
+    /// Released renewals go to the front, so they precede any lock expiry that the leader decided
+    /// on while they waited.
     ///
     /// Returns a delay if the server must set a timer to call this method again.
     pub(crate) fn hold_or_release(
@@ -44,27 +46,34 @@ impl Renewals {
         calls: &mut Vec<Call>,
         role: RoleKind,
     ) -> Option<Duration> {
-        let is_renewal = |call: &Call| matches!(&call.request, Request::Write(it) if renews(it));
+        let is_renewal =
+            |call: &Call| matches!(&call.request, Request::Write(command) if renews(command));
+        let is_read = |call: &Call| matches!(call.request, Request::Read(..));
         let Self { clock, waiting, due, has_timer } = self;
         if waiting.is_empty() && !calls.iter().any(is_renewal) {
             return None;
         }
 
         let now = clock.now();
-        let may_wait = now < *due
+        let is_interval_over = now >= *due;
+        let has_room = waiting.len() + calls.len() <= MAX_WAITING;
+        // Any other write needs an fsync anyway, which the renewals can share.
+        let may_wait = !is_interval_over
             && role == RoleKind::Leader
-            && waiting.len() + calls.len() <= MAX_WAITING
-            && calls
-                .iter()
-                .all(|call| is_renewal(call) || matches!(call.request, Request::Read(..)));
+            && has_room
+            && calls.iter().all(|call| is_renewal(call) || is_read(call));
+
+        // Release the held renewals, and begin a new interval if the current one is over.
         if !may_wait {
-            if now >= *due {
+            if is_interval_over {
                 *due = now + INTERVAL;
                 *has_timer = false;
             }
             calls.splice(..0, waiting.drain(..));
             return None;
         }
+
+        // Hold the new renewals back. One timer is enough for the whole interval.
         waiting.extend(calls.extract_if(.., |call| is_renewal(call)));
         if *has_timer {
             return None;

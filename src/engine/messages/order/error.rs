@@ -7,8 +7,10 @@ use jangada_storage::StorageError;
 use super::text::format_ranges;
 use crate::runtime::clock::LocalClock;
 
-/// Why an order was refused. Nothing was changed, except perhaps after [`Unknown`](Self::Unknown).
-/// The text names orders as the prompt does: `recover 1` is
+/// Why an order was refused. A refused order has changed nothing, except that after
+/// [`Unknown`](Self::Unknown) it may have taken effect.
+///
+/// The error messages refer to orders in the console's syntax. For example, `recover 1` is
 /// [`Order::Recover`](super::Order::Recover).
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -39,7 +41,8 @@ pub enum OrderError {
          the top of a scenario, or `jangada --disks simulated`"
     )]
     MemoryDisk(ServerId),
-    /// The disk holds nothing yet whose corruption could be told apart from a torn write.
+    /// The order would corrupt data on the server's disk, but the disk has no suitable data yet.
+    /// The server could not tell any such corruption from a write that a crash has torn.
     #[error(
         "the disk of {0} has no data yet whose loss could be detected; try again after a write"
     )]
@@ -110,7 +113,7 @@ pub enum OrderError {
     /// The order is about the election timer of a leader.
     #[error("{0} leads, and has no election timer; `timeout {n}` forces an election", n = .0.0)]
     NoElectionTimer(ServerId),
-    /// The server must not stand for election yet.
+    /// The server must not start an election yet, because a leader's lease may rely on it.
     #[error(
         "a leader's lease may rely on {0} not standing for election yet; `timeout {n}` forces an \
          election, and `raft paper` has no leases",
@@ -136,6 +139,7 @@ pub enum OrderError {
     OnlyInExercise,
 }
 
+/// Returns the advice to append to the message for `refusal`, or an empty string if there is none.
 fn hint_for(refusal: &ChangeRefusal) -> &'static str {
     match refusal {
         ChangeRefusal::Member(_) => "; `recover` restarts a member that was killed",

@@ -15,8 +15,9 @@ use jangada_raft::{Index, Message, ServerId};
 use super::Servers;
 use super::text::Time;
 
-/// An order that needs the network, the timers or the code of all servers in one process. It
-/// appears as a line in the trace, but produces no [`Event`](crate::Event).
+/// An order that only a sandbox can carry out, because it needs direct access to the network, the
+/// timers or the code of all servers. It appears as a line in the trace, but produces no
+/// [`Event`](crate::Event).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Intervention {
     /// Switches off the extensions that the Raft paper does not have: pre-vote, check-quorum with
@@ -36,14 +37,14 @@ pub enum Intervention {
         /// What is done to the timers.
         action: TimerAction,
     },
-    /// Limits the rate of links, or ends the limit.
+    /// Limits the bandwidth of links, or removes the limit.
     Rate {
         /// The links that are limited.
         links: LinkSet,
         /// The limit of each link; `None` ends it.
         rate: Option<Rate>,
     },
-    /// Does something to single messages.
+    /// Drops, holds, releases, delivers or duplicates individual messages.
     Messages {
         /// What is done to the messages.
         action: MessageAction,
@@ -115,7 +116,7 @@ pub struct LinkSet {
 pub struct Rate {
     /// The bandwidth, which the link's two connections share.
     pub bits_per_second: NonZeroU64,
-    /// The most bytes that wait on each of its two connections.
+    /// The maximum number of bytes that can be queued on each of the two connections.
     pub queue: u64,
 }
 
@@ -130,7 +131,7 @@ pub enum MessageAction {
     Release,
     /// The message arrives now.
     Deliver,
-    /// A copy with a number of its own follows the message.
+    /// A copy of the message arrives shortly after it, under a new message number.
     Duplicate,
 }
 
@@ -151,7 +152,7 @@ pub enum MessageChoice {
 pub struct MessageFilter {
     /// One of [`MESSAGE_KINDS`].
     pub kind: &'static str,
-    /// Only an `AppendEntries` that carries this entry.
+    /// If set, the filter matches only an `AppendEntries` that carries the entry with this index.
     pub entry: Option<Index>,
     /// The links on which the messages travel.
     pub links: LinkSet,
@@ -199,7 +200,7 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
 }
 
 impl Intervention {
-    /// Returns every selection of servers in it.
+    /// Returns every selection of servers in the intervention.
     pub fn servers_mut(&mut self) -> Vec<&mut Servers> {
         match self {
             Self::Request { servers, .. }
@@ -216,7 +217,8 @@ impl Intervention {
         }
     }
 
-    /// Whether it says how the whole cluster works, rather than what happens to it.
+    /// Returns whether the intervention configures the whole cluster, as `raft paper` does, rather
+    /// than making something happen to particular servers or messages.
     pub fn is_setting(&self) -> bool {
         matches!(
             self,
@@ -229,7 +231,8 @@ impl LinkSet {
     /// Every link of the cluster.
     pub const ALL: Self = Self { from: Servers::All, to: Servers::All, both_ways: false };
 
-    /// Whether this link is one of them. `leader` and `followers` must have been resolved.
+    /// Returns whether the set contains the link from `from` to `to`. The selections `leader` and
+    /// `followers` must already have been replaced by IDs, because here they match any server.
     pub(crate) fn contains(&self, from: ServerId, to: ServerId) -> bool {
         let includes = |side: &Servers, id| match side {
             Servers::Only(ids) => ids.contains(&id),
@@ -243,24 +246,27 @@ impl LinkSet {
 impl Rate {
     /// The default queue size in bytes, which is that of a real connection between processes.
     pub const QUEUE: u64 = 24 << 20;
-    /// The units of rates in bits per second, and those of queues in bytes, from the largest.
+    /// The units of bandwidth, each with its value in bits per second, largest first.
     pub const UNITS: [(&str, u64); 4] =
         [("Gbit", 1_000_000_000), ("Mbit", 1_000_000), ("kbit", 1_000), ("bit", 1)];
+    /// The units of queue sizes, each with its value in bytes, largest first.
     const QUEUE_UNITS: [(&str, u64); 3] = [("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-    /// Returns this rate with the usual queue; `None` for zero.
+    /// Returns a limit with the default queue size, or `None` if `bits_per_second` is zero.
     pub fn new(bits_per_second: u64) -> Option<Self> {
         Some(Self { bits_per_second: NonZeroU64::new(bits_per_second)?, queue: Self::QUEUE })
     }
 }
 
 impl MessageFilter {
-    /// Matches every message on these links.
+    /// Returns a filter that matches every message on these links.
     pub fn any(links: LinkSet) -> Self {
         Self { kind: "message", entry: None, links }
     }
 
+    /// Returns whether the filter selects `message` on the link from `from` to `to`.
     pub(crate) fn matches(&self, from: ServerId, to: ServerId, message: &Message) -> bool {
+        // The indexes of the entries that the message carries, if it is an `AppendEntries`.
         let entries = match message {
             Message::AppendEntries(append) => Some(append.prev_log.index.next()..=append.last),
             _ => None,
@@ -271,20 +277,23 @@ impl MessageFilter {
             "entries" => entries.as_ref().is_some_and(|entries| !entries.is_empty()),
             kind => kind == kind_of(message),
         };
-        let carries = |index| entries.is_some_and(|entries| entries.contains(&index));
-        is_of_kind && self.entry.is_none_or(carries) && self.links.contains(from, to)
+        let carries_entry = |index| entries.is_some_and(|entries| entries.contains(&index));
+        is_of_kind && self.entry.is_none_or(carries_entry) && self.links.contains(from, to)
     }
 
-    /// Whether this filter matches every message between `servers` that `other` matches.
+    /// Returns whether this filter matches every message between `servers` that `other` matches.
     pub(crate) fn covers(&self, other: &Self, servers: &[ServerId]) -> bool {
-        let is_of_kind = match (self.kind, other.kind) {
+        let covers_kind = match (self.kind, other.kind) {
             ("message", _) | ("AppendEntries", "heartbeat" | "entries") => true,
-            (own, other) => own == other,
+            (own_kind, other_kind) => own_kind == other_kind,
         };
-        let mut links = servers.iter().flat_map(|from| servers.iter().map(|to| (*from, *to)));
-        is_of_kind
-            && self.entry.is_none_or(|entry| other.entry == Some(entry))
-            && links.all(|(a, b)| self.links.contains(a, b) || !other.links.contains(a, b))
+        let covers_entry = self.entry.is_none_or(|entry| other.entry == Some(entry));
+        let covers_link = |(from, to): (ServerId, ServerId)| {
+            self.links.contains(from, to) || !other.links.contains(from, to)
+        };
+
+        let mut all_links = servers.iter().flat_map(|from| servers.iter().map(|to| (*from, *to)));
+        covers_kind && covers_entry && all_links.all(covers_link)
     }
 }
 
@@ -336,6 +345,7 @@ impl Display for LinkSet {
 
 impl Display for Rate {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        // Formats an amount in the largest unit that needs no fraction.
         let in_units = |amount: u64, units: &[(&str, u64)]| {
             let unit = units.iter().find(|(_, unit)| amount.is_multiple_of(*unit));
             let (name, unit) = unit.expect("invariant: the last unit is 1");

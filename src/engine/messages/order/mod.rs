@@ -23,7 +23,7 @@ pub use intervention::{
 pub enum Servers {
     /// Every server of the cluster.
     All,
-    /// The server that leads now. If a deposed leader still believes that it leads, this is the one
+    /// The server that leads now. If several servers believe that they lead, this selects the one
     /// with the highest term.
     Leader,
     /// Every server that is up and is not the leader.
@@ -32,7 +32,7 @@ pub enum Servers {
     Only(Vec<ServerId>),
 }
 
-/// The methods of [`Servers`] that are for the other crates, and not for programs.
+/// The methods of [`Servers`] that only jangada's own crates use. They are not a stable API.
 #[ext(ServersExt)]
 pub impl Servers {
     /// Returns the IDs of the selected servers, out of `all` that exist. Each ID appears only once,
@@ -56,15 +56,18 @@ pub impl Servers {
         }
     }
 
-    /// Returns the result of `get` for each server in `meant`. If `get` returns `None` for a
-    /// server, that is an error, except that the selection `all` just skips such servers.
+    /// Calls `get` for each server in `resolved`, the IDs that this selection stands for, and
+    /// returns the values.
+    ///
+    /// If `get` returns `None` for a server, this method fails with `error` for that server. Only
+    /// the selection `all` skips such servers instead.
     fn select<T>(
         &self,
-        meant: Vec<ServerId>,
+        resolved: Vec<ServerId>,
         get: impl Fn(ServerId) -> Option<T>,
         error: fn(ServerId) -> OrderError,
     ) -> Result<Vec<T>, OrderError> {
-        let results = meant.into_iter().map(|id| get(id).ok_or_else(|| error(id)));
+        let results = resolved.into_iter().map(|id| get(id).ok_or_else(|| error(id)));
         let skips_missing = *self == Servers::All;
         results.filter(|result| result.is_ok() || !skips_missing).collect()
     }
@@ -82,28 +85,30 @@ impl From<Vec<ServerId>> for Servers {
     }
 }
 
-/// The servers that an order meant by `leader` and `followers`. Its `Display` is a short phrase,
-/// such as `leader: S1`, and empty if the order has neither word.
+/// The servers for which the words `leader` and `followers` in an order stood when the order was
+/// carried out. It displays as a short phrase, such as `leader: S1`, which is empty if the order
+/// has neither word.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Meant(pub(crate) Vec<(Servers, Vec<ServerId>)>);
 
 impl Meant {
-    /// Resolves those of the selections that are `leader` or `followers`.
+    /// Resolves each `leader` and `followers` among `selections`, and ignores the other selections.
     pub(crate) fn of(
-        words: Vec<&mut Servers>,
+        selections: Vec<&mut Servers>,
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>,
     ) -> Self {
-        let words =
-            words.into_iter().filter(|it| matches!(it, Servers::Leader | Servers::Followers));
+        let words = selections
+            .into_iter()
+            .filter(|selection| matches!(selection, Servers::Leader | Servers::Followers));
         let mut meant: Vec<_> =
             words.filter_map(|word| Some((word.clone(), resolve(word).ok()?))).collect();
-        // Both sides of a link may be the followers.
+        // An order may use a word twice, as in `cut followers -> followers`.
         meant.dedup();
         Self(meant)
     }
 }
 
-/// The methods of [`Meant`] that are for the other crates, and not for programs.
+/// The methods of [`Meant`] that only jangada's own crates use. They are not a stable API.
 #[ext(MeantExt)]
 pub impl Meant {
     /// Resolves `leader` and `followers` in an order. A word that cannot be resolved is left out,
@@ -113,14 +118,14 @@ pub impl Meant {
     }
 }
 
-/// An order to the supervisor. Always answered.
+/// A command to the supervisor, which always responds to it.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Order {
     /// Adds this latency to every message that the servers handle, without reordering them.
     Speed {
         /// The servers.
         servers: Servers,
-        /// The added latency; zero is `fast`.
+        /// The added latency. The console calls zero `fast`.
         latency: Duration,
     },
     /// Crashes the servers: whatever their disks have not synced is lost, and so is every message
@@ -238,16 +243,16 @@ pub enum Order {
     ClockJump {
         /// The servers.
         servers: Servers,
-        /// By how much.
+        /// The size of the jump.
         by: Duration,
-        /// Whether they are set back.
+        /// Whether the clocks are set back rather than forward.
         back: bool,
     },
     /// Sets the range of election timeouts on every server.
     ElectionTimeout {
-        /// The shortest.
+        /// The shortest election timeout.
         min: Duration,
-        /// The longest.
+        /// The longest election timeout.
         max: Duration,
     },
     /// Sets the interval of a leader's heartbeats on every server.
@@ -275,7 +280,7 @@ pub enum Order {
         /// The priority.
         priority: u8,
     },
-    /// Makes the leader hand over to this server, or to the most suitable one.
+    /// Makes the leader hand over to the given server, or with `None` to the most suitable server.
     Transfer(Option<ServerId>),
     /// Formats the disks of servers that are down, and starts the servers. Each disk must be lost
     /// or corrupted, or belong to another cluster. The servers rejoin the cluster, and recover from
@@ -287,10 +292,11 @@ pub enum Order {
     Salvage(ServerId),
 }
 
-/// The methods of [`Order`] that are for the other crates, and not for programs.
+/// The methods of [`Order`] that only jangada's own crates use. They are not a stable API.
 #[ext(OrderExt)]
 pub impl Order {
-    /// Returns these timings with what the order changes in them.
+    /// Returns `timing` with the election timeouts or the heartbeat interval that this order sets.
+    /// Any other order leaves `timing` unchanged.
     ///
     /// # Errors
     /// If the result is inconsistent.

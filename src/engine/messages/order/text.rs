@@ -12,9 +12,9 @@ use super::{Meant, Order, Servers};
 /// The units that durations are written in, in nanoseconds.
 const UNITS: [(&str, u64); 3] = [("s", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)];
 
-/// The latency called `normal`; `fast` is zero.
+/// The latency that the console calls `normal`, as in `speed 1 normal`. `fast` means no latency.
 pub const NORMAL: Duration = Duration::from_millis(500);
-/// The latency called `slow`.
+/// The latency that the console calls `slow`.
 pub const SLOW: Duration = Duration::from_secs(1);
 
 /// The keywords for disk faults.
@@ -81,8 +81,8 @@ pub fn write_order(f: &mut Formatter<'_>, order: &Order, arrow: &str) -> fmt::Re
         }
         Order::DiskStall(servers) => write!(f, "disk {servers} stall"),
         Order::DiskFault { servers, fault } => {
-            let word = DISK_FAULTS.iter().find(|(_, known)| known == fault);
-            let word = word.expect("invariant: the table has every fault").0;
+            let row = DISK_FAULTS.iter().find(|(_, known)| known == fault);
+            let word = row.expect("invariant: the table has every fault").0;
             write!(f, "{word} {servers}")
         }
         Order::ApplyLatency { servers, latency } => {
@@ -123,11 +123,12 @@ pub fn numbers(servers: &[ServerId]) -> String {
 
 /// Formats servers in order, with three or more consecutive ones as a range: `S1 to S3, S6`.
 pub(super) fn format_ranges(servers: &[ServerId]) -> String {
-    let runs = servers.chunk_by(|one, next| one.0 + 1 == next.0).map(|run| match run {
+    let runs = servers.chunk_by(|previous, next| previous.0 + 1 == next.0);
+    let formatted_runs = runs.map(|run| match run {
         [first, _, .., last] => format!("{first} to {last}"),
         run => run.iter().map(ServerId::to_string).collect::<Vec<_>>().join(", "),
     });
-    runs.collect::<Vec<_>>().join(", ")
+    formatted_runs.collect::<Vec<_>>().join(", ")
 }
 
 impl Display for Meant {
@@ -171,8 +172,11 @@ pub struct Percent(pub f64);
 
 impl Display for Percent {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        // Multiply by 100, and round to ten decimal places to hide floating-point noise.
         let percent = (self.0 * 1e12).round() / 1e10;
-        // Parse it as `script/` does. The exponent avoids the second rounding of a division by 100.
+
+        // Parse the percentage back in the same way as `script/`, which appends `e-2`. Dividing by
+        // 100 after parsing would round a second time.
         let round_trips = format!("{percent}e-2").parse::<f64>() == Ok(self.0);
         if round_trips { write!(f, "{percent}%") } else { write!(f, "{}", self.0) }
     }

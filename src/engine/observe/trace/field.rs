@@ -10,27 +10,39 @@ use jangada_raft::{
     Term,
 };
 
-/// A value that a line shows with its `Display`.
+/// A value that appears in the lines of a trace.
 pub(super) trait Field: Sized {
+    /// Parses the text that the value's `Display` writes. Returns `None` if the text is invalid.
     fn parse(text: &str) -> Option<Self>;
 }
 
-/// Matches `line` against the template `form`, and returns the text of each `{field}`. For example,
+/// Matches `line` against `template`, and returns the text of each `{field}`. For example,
 /// the template `{server} failed: {why}` splits `S1 failed: disk full` into `S1` and `disk full`.
 ///
 /// A field is a single word unless it ends the line. Text from users appears only in that last
 /// field, so it cannot make a line match the wrong template.
-pub(super) fn split<'a, const N: usize>(form: &str, line: &'a str) -> Option<[&'a str; N]> {
+pub(super) fn split<'a, const N: usize>(template: &str, line: &'a str) -> Option<[&'a str; N]> {
     // Splitting at braces yields literal text and field names alternately. Keep the literal text.
-    let mut literals = form.split(['{', '}']).step_by(2);
+    let mut literals = template.split(['{', '}']).step_by(2);
     let mut rest = line.strip_prefix(literals.next()?)?;
     let mut fields = [""; N];
-    for (field, after) in fields.iter_mut().zip(literals) {
-        (*field, rest) = match after {
-            "" => (rest, ""),
-            _ => rest.split_once(after).filter(|(word, _)| !word.contains(' '))?,
-        };
+
+    // Each field extends to the literal text that follows it in the template.
+    for (field, next_literal) in fields.iter_mut().zip(literals) {
+        if next_literal.is_empty() {
+            // The field ends the template, so it takes the rest of the line.
+            *field = rest;
+            rest = "";
+        } else {
+            let (word, remainder) = rest.split_once(next_literal)?;
+            if word.contains(' ') {
+                return None;
+            }
+            *field = word;
+            rest = remainder;
+        }
     }
+
     rest.is_empty().then_some(fields)
 }
 
@@ -64,7 +76,8 @@ impl Field for Position {
 }
 
 impl Field for ChunkId {
-    /// A trace shows only the first four bytes of an ID; the other bytes are set to zero.
+    /// Parses the first four bytes of an ID, in hexadecimal. A trace shows no more than these, so
+    /// the other bytes are set to zero.
     fn parse(text: &str) -> Option<Self> {
         let mut id = [0; 32];
         id[..4].copy_from_slice(&u32::from_str_radix(text, 16).ok()?.to_be_bytes());
@@ -72,6 +85,7 @@ impl Field for ChunkId {
     }
 }
 
+/// Every reason for which a leader hands over.
 const HANDOVERS: [HandoverReason; 5] = [
     HandoverReason::Ordered,
     HandoverReason::Priority,

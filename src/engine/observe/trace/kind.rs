@@ -39,7 +39,9 @@ macro_rules! kinds {
         }
 
         impl TraceKind {
-            /// Parses a line without its time, as the first kind that prints just this line.
+            /// Parses a line, without its leading time. Tries the kinds in order, and returns the
+            /// first one whose template matches and which prints back as exactly this line. The
+            /// last kind, `Note`, matches any line.
             pub(super) fn parse(line: &str) -> Self {
                 $(
                     if let Some([$($field),*]) = split($text, line)
@@ -53,7 +55,7 @@ macro_rules! kinds {
                 unreachable!("invariant: any line is a note")
             }
 
-            /// Returns a strategy for each kind.
+            /// Returns a proptest strategy for each kind.
             #[cfg(test)]
             pub(super) fn samples() -> Vec<proptest::strategy::BoxedStrategy<Self>> {
                 use proptest::strategy::Strategy;
@@ -68,7 +70,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A server sends a message. All lines about it have its number.
+    /// A server sends a message. All lines about this message have the same `number`.
     Sent { from: ServerId, to: ServerId, number: u64, message: Message }
         "{from} -> {to} #{number} {message}"
     /// A message arrives.
@@ -83,13 +85,13 @@ kinds! {
     /// The leader has applied a committed command.
     Applied { server: ServerId, index: Index, command: String }
         "{server} applied {index}: {command}"
-    /// The top of a trace quotes its scenario, from which the run can be replayed.
+    /// A line of the header, in which a trace quotes its scenario so that the run can be replayed.
     Scenario { text: String }
         "scenario {text}"
     /// The supervisor was given an order, which is in the language of the console.
     OrderIssued { order: String }
         "order: {order}"
-    /// The supervisor did not carry out the order before this.
+    /// The supervisor did not carry out the preceding order.
     OrderRefused { why: String }
         "order refused: {why}"
     /// A server has started from what its disk holds.
@@ -110,7 +112,7 @@ kinds! {
     /// A paused server runs again.
     Resumed { server: ServerId }
         "{server} resumed"
-    /// A server has a new role or term, and follows nobody.
+    /// A server has a new role or term, and does not follow another server.
     Became { server: ServerId, role: RoleKind, term: Term, why: RoleChangeReason }
         "{server} is {role} (term {term}): {why}"
     /// A server has become the follower of a leader.
@@ -131,14 +133,14 @@ kinds! {
     /// A server has replaced its log with the leader's snapshot.
     Installed { server: ServerId, last_included: Position, sent: u64, chunks: u64 }
         "{server} installed a snapshot up to {last_included}: {sent} of {chunks} chunks were sent"
-    /// A server got a chunk of its snapshot from another one.
+    /// A server's disk had lost a chunk of its snapshot, and the server has fetched a copy.
     Repaired { server: ServerId, chunk: ChunkId, from: ServerId }
         "{server} got chunk {chunk} from {from}: its disk had lost it"
-    /// A server has replaced its snapshot by that of another one.
+    /// A server has replaced its incomplete snapshot with another server's.
     Replaced { server: ServerId, from: ServerId, last_included: Position }
         "{server} got the snapshot of {from} up to {last_included}: its disk had lost part of its \
          own"
-    /// A server that starts has cut off what a crash had torn.
+    /// A starting server has truncated a torn write that a crash left at the end of its log.
     Torn { server: ServerId, tail: String }
         "{server} truncated {tail}"
     /// A server with a new disk takes part in bootstrapping the cluster.
@@ -165,7 +167,7 @@ kinds! {
 }
 
 impl TraceKind {
-    /// Returns what a trace says about an event.
+    /// Converts an event into its line in the trace.
     pub(crate) fn of(event: &EventKind) -> Self {
         use EventKind as E;
         match *event {

@@ -11,12 +11,15 @@ use super::field::{Field, named_server};
 
 impl Field for Message {
     fn parse(text: &str) -> Option<Self> {
-        read(text)
+        parse_message(text)
     }
 }
 
 /// Parses what [`Message`] displays, such as `AppendEntries term=1 prev=3@1 commit=3 round=9`.
-fn read(text: &str) -> Option<Message> {
+///
+/// The text is the message's name, its `key=value` fields, and perhaps some trailing words, such as
+/// `forced` or `recovering`, that stand for flags.
+fn parse_message(text: &str) -> Option<Message> {
     let (name, rest) = text.split_once(' ')?;
     let fields = Fields(rest);
     let term = Term(fields.number("term")?);
@@ -34,7 +37,7 @@ fn read(text: &str) -> Option<Message> {
         }),
         "RequestVoteReply" | "RequestPreVoteReply" => {
             let vote = match rest.split_once(" refused: ") {
-                Some((_, why)) => Err(refusal(why)?),
+                Some((_, why)) => Err(parse_vote_refusal(why)?),
                 None => Ok(()),
             };
             let early = rest.ends_with(" granted early");
@@ -42,6 +45,7 @@ fn read(text: &str) -> Option<Message> {
         }
         "AppendEntries" => {
             let prev_log = Position::parse(fields.value("prev")?)?;
+            // The entries are shown as a range, such as `entries=4..7`. A heartbeat has none.
             let last = match fields.value("entries") {
                 Some(range) => Index(range.split_once("..")?.1.parse().ok()?),
                 None => prev_log.index,
@@ -58,12 +62,14 @@ fn read(text: &str) -> Option<Message> {
                     hint: Position::parse(fields.value("hint")?)?,
                 },
             };
-            let round = Round(fields.number("round")?);
-            // The trace does not contain the follower's applied index.
-            let applied = Index(0);
-            let recovering = rest.ends_with(" recovering");
-            let reply = AppendEntriesReply { term, round, outcome, applied, recovering };
-            Message::AppendEntriesReply(reply)
+            Message::AppendEntriesReply(AppendEntriesReply {
+                term,
+                round: Round(fields.number("round")?),
+                outcome,
+                // The trace does not contain the follower's applied index.
+                applied: Index(0),
+                recovering: rest.ends_with(" recovering"),
+            })
         }
         "ReadIndex" => {
             let ticket = Ticket(fields.number("read")?);
@@ -79,16 +85,17 @@ fn read(text: &str) -> Option<Message> {
             term,
             last_included: Position::parse(fields.value("last")?)?,
             round: Round(fields.number("round")?),
-            part: part(&fields),
+            part: parse_snapshot_part(&fields),
         }),
         "InstallSnapshotReply" => {
-            let (chunks, of) = fields.value("has")?.split_once('/')?;
+            // `has=3/10` means that the follower has 3 of the snapshot's 10 chunks.
+            let (chunks, total) = fields.value("has")?.split_once('/')?;
             Message::InstallSnapshotReply(InstallSnapshotReply {
                 term,
                 round: Round(fields.number("round")?),
                 last_included: Position::parse(fields.value("last")?)?,
-                want: part(&fields),
-                have: Fetched { chunks: chunks.parse().ok()?, of: of.parse().ok()? },
+                want: parse_snapshot_part(&fields),
+                have: Fetched { chunks: chunks.parse().ok()?, of: total.parse().ok()? },
                 recovering: rest.ends_with(" recovering"),
             })
         }
@@ -107,8 +114,9 @@ fn read(text: &str) -> Option<Message> {
     })
 }
 
-/// Parses `list=PAGE` or `chunk=DIGITS`.
-fn part(fields: &Fields<'_>) -> Option<SnapshotPart> {
+/// Parses the part of a snapshot that a message names, as `list=PAGE` or `chunk=DIGITS`. Returns
+/// `None` if the message names no part.
+fn parse_snapshot_part(fields: &Fields<'_>) -> Option<SnapshotPart> {
     if let Some(page) = fields.number("list") {
         return Some(SnapshotPart::List(u32::try_from(page).ok()?));
     }
@@ -129,7 +137,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Parses the reason for refusing a vote, by comparing the text with that of every possible reason.
-fn refusal(text: &str) -> Option<VoteRefusal> {
+fn parse_vote_refusal(text: &str) -> Option<VoteRefusal> {
     let server = named_server(text);
     let refusals = [
         VoteRefusal::StaleTerm,

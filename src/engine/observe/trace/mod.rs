@@ -25,9 +25,9 @@ use crate::{Event, EventKind};
 /// `Display` writes the line without its newline, and `FromStr` parses it. With serde it is one
 /// object: `at` in nanoseconds, `kind` in snake case, and the fields of the kind.
 ///
-/// The line leaves out what a reader does not need: all but four bytes of a chunk's id, and the
-/// applied index in an `AppendEntriesReply`. It has `\n` or `\r` for a line break in a text, so
-/// that no text can begin a line of its own.
+/// The line leaves out what a reader does not need: all but four bytes of a chunk's ID, and the
+/// applied index in an `AppendEntriesReply`. A line break within a text is escaped as `\n` or `\r`,
+/// so that one event is always one line.
 ///
 /// ```
 /// use jangada_engine::{TraceEvent, TraceKind};
@@ -55,12 +55,13 @@ pub struct TraceEvent {
      such as `0.253000 S5 started`"
 )]
 pub struct ParseTraceError {
+    /// The first characters of the invalid text.
     beginning: String,
 }
 
 impl TraceEvent {
-    /// Truncates the time to microseconds, as the printed line does, so that an event equals the
-    /// one parsed from its line.
+    /// Creates an event. Its time is truncated to microseconds, as in the printed line, so that
+    /// printing and parsing the event gives back the same time.
     pub(crate) fn new(at: Time, kind: TraceKind) -> Self {
         Self { at: Time::from_nanos(at.as_nanos() / 1_000 * 1_000), kind }
     }
