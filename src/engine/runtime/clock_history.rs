@@ -47,10 +47,11 @@ const FORMAT: &str = "format 1";
 #[derive(Clone, Debug, Default)]
 pub struct ClockHistory(Arc<Mutex<History>>);
 
-/// How many files and uploads have expired by the present clock, but not by a former one.
+/// Describes the files and uploads whose expiry is postponed: they have expired by the present
+/// clock, but not by a former one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Postponed {
-    /// Their number.
+    /// The number of such files and uploads.
     pub count: u64,
     /// By how many seconds the slowest of those former clocks is behind the present one.
     pub jump_seconds: u64,
@@ -58,7 +59,7 @@ pub struct Postponed {
     pub wait_seconds: u64,
 }
 
-/// The two searches for data that has expired.
+/// The two searches that a leader runs for expired data. Each reports its own [`Postponed`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Search {
     LifecycleRules,
@@ -75,6 +76,7 @@ struct History {
     is_continued: bool,
     /// Whether the server has yet to learn which clocks its peers have seen.
     awaits_peers: bool,
+    /// When `ClockHistory::tick` last advanced the running time.
     last_tick: Option<Time>,
     /// The clocks, ordered by their offsets.
     clocks: Vec<SeenClock>,
@@ -82,13 +84,14 @@ struct History {
     covered: Index,
     /// The number of clocks that this process has added.
     revision: u64,
-    /// What each [`Search`] has last postponed.
+    /// The latest result of each [`Search`], indexed by `search as usize`.
     postponed: [Postponed; 2],
 }
 
 /// A clock whose date is the running time plus an offset. Times are in seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct SeenClock {
+    /// The date minus the running time. After a merge, the lowest offset of the merged clocks.
     offset: i64,
     /// The highest offset among the clocks that were merged into this one.
     highest_offset: i64,
@@ -105,7 +108,8 @@ impl ClockHistory {
     pub fn decode(text: &str) -> Option<Self> {
         let (body, hash) = text.trim_end().rsplit_once('\n')?;
         let mut lines = body.lines();
-        if hash != blake3::hash(body.as_bytes()).to_hex().as_str() || lines.next()? != FORMAT {
+        let is_intact = hash == blake3::hash(body.as_bytes()).to_hex().as_str();
+        if !is_intact || lines.next()? != FORMAT {
             return None;
         }
 
@@ -138,14 +142,16 @@ impl ClockHistory {
         lock(&self.0).revision
     }
 
-    /// Returns what this server has postponed, if it leads.
+    /// Returns the expiries that this server has postponed, summed over both searches. The count is
+    /// zero unless the server is the leader.
     pub fn postponed(&self) -> Postponed {
-        let [mut all, other] = lock(&self.0).postponed;
-        all.add(other);
-        all
+        let [mut total, abandoned_uploads] = lock(&self.0).postponed;
+        total.add(abandoned_uploads);
+        total
     }
 
-    /// Adds the clocks that a peer has seen. Its history must have been encoded a moment ago.
+    /// Adds the clocks that a peer has seen. The peer must have encoded its history a moment ago,
+    /// because the two running times are compared as if they were read at the same instant.
     pub fn adopt(&self, peer: &Self) {
         let peer = lock(&peer.0);
         let mut history = lock(&self.0);
@@ -173,17 +179,18 @@ impl ClockHistory {
         }
     }
 
-    /// Says whether the server must learn its peers' clocks before it expires anything.
+    /// Sets whether the server must learn its peers' clocks before it expires anything.
     pub fn set_awaits_peers(&self, awaits_peers: bool) {
         lock(&self.0).awaits_peers = awaits_peers;
     }
 
-    /// Returns what was [set](Self::set_awaits_peers) last.
+    /// Returns whether the server must still learn its peers' clocks before it expires anything.
     pub fn awaits_peers(&self) -> bool {
         lock(&self.0).awaits_peers
     }
 
-    /// Counts the running time. Must be called far more often than every [`LONGEST_TICK`].
+    /// Advances the running time by the time since the previous call. The interval between calls
+    /// must be far shorter than [`LONGEST_TICK`], because time beyond that limit is not counted.
     pub(crate) fn tick(&self, now: Time) {
         let mut history = lock(&self.0);
         if let Some(last) = history.last_tick.replace(now) {
@@ -203,15 +210,15 @@ impl ClockHistory {
     pub(crate) fn observe_logged(&self, date: Timestamp) {
         let mut history = lock(&self.0);
         let started = history.started;
-        let is_first = !history.is_continued;
+        let is_new_history = !history.is_continued;
         let clock = history.observe(started, date);
-        if is_first {
+        if is_new_history {
             // The log is older than any clock that this new history has seen.
             clock.rank = -1;
         }
     }
 
-    /// Returns the last entry whose clock the history knows.
+    /// Returns the log index up to which the history includes the clocks behind all timestamps.
     pub(crate) fn covered(&self) -> Index {
         lock(&self.0).covered
     }
@@ -220,8 +227,9 @@ impl ClockHistory {
         lock(&self.0).covered = index;
     }
 
-    /// Checks a lifetime that has ended by the `present` clock against the former clocks. Returns
-    /// the reason to wait, if there is one.
+    /// Checks whether to postpone the expiry of one item, whose `lifetime` has ended by the
+    /// `present` date. Returns how long to wait, or `None` if the former clocks agree that the item
+    /// has expired.
     pub(crate) fn postpones(
         &self,
         lifetime: &Range<Timestamp>,
@@ -233,39 +241,46 @@ impl ClockHistory {
         let end = lifetime.end.seconds();
         let length = end - start;
 
-        // The oldest of the recent clocks always counts, because a client may have supplied the
-        // start date. Any other clock counts only if it could have produced that date. So a host
-        // that boots in 1970 delays only the files from 1970.
+        // A clock is *recent* if it was seen within the last `length` seconds of running time.
+        // A recent clock is relevant only if it could have produced the start date, so a host that
+        // boots in 1970 delays only the files from 1970. The oldest recent clock is always
+        // relevant, because the start date may have come from a client and not from any of these
+        // clocks.
         let recent = history.clocks.iter().filter(|clock| now - clock.last_seen <= length);
-        let oldest = recent.clone().map(|clock| clock.rank).min()?;
-        let counting = recent
-            .filter(|clock| clock.rank == oldest || start <= now + clock.highest_offset + DAY);
+        let oldest_rank = recent.clone().map(|clock| clock.rank).min()?;
+        let relevant_clocks = recent
+            .filter(|clock| clock.rank == oldest_rank || start <= now + clock.highest_offset + DAY);
 
         // Wait for each of these clocks until it reaches the end of the lifetime, or is no longer
         // recent.
-        let mut reason = None;
-        for clock in counting {
+        let mut postponed = None;
+        for clock in relevant_clocks {
             let date = now + clock.offset - TOLERANCE;
             if date < end {
-                let wait = (end - date).min(clock.last_seen + length + 1 - now);
-                let reason = reason.get_or_insert(Postponed { count: 1, ..Postponed::default() });
-                reason.add(Postponed {
+                let until_expired = end - date;
+                let until_not_recent = clock.last_seen + length + 1 - now;
+                let wait = until_expired.min(until_not_recent);
+
+                // The item counts once, however many clocks postpone it.
+                let total = postponed.get_or_insert(Postponed { count: 1, ..Postponed::default() });
+                total.add(Postponed {
                     count: 0,
                     jump_seconds: present.seconds().abs_diff(date),
                     wait_seconds: wait.unsigned_abs(),
                 });
             }
         }
-        reason
+        postponed
     }
 
-    /// Publishes the result of a search.
+    /// Records which expiries the latest run of `search` has postponed.
     pub(crate) fn set_postponed(&self, search: Search, postponed: Postponed) {
         lock(&self.0).postponed[search as usize] = postponed;
     }
 }
 
 impl Postponed {
+    /// Adds up the counts, and keeps the larger jump and the longer wait.
     pub(crate) fn add(&mut self, other: Self) {
         self.count += other.count;
         self.jump_seconds = self.jump_seconds.max(other.jump_seconds);
@@ -279,7 +294,8 @@ impl History {
         self.running.as_secs().cast_signed()
     }
 
-    /// Records a reading, and returns its clock.
+    /// Records that the date was `date` at the running time `running`. Returns the clock that
+    /// explains this reading, which is added if no known clock does.
     fn observe(&mut self, running: i64, date: Timestamp) -> &mut SeenClock {
         let offset = date.seconds() - running;
         let place = self.clocks.partition_point(|clock| clock.offset < offset - TOLERANCE);
@@ -308,6 +324,7 @@ impl History {
         }
     }
 
+    /// Inserts a new clock in the order of the offsets, and returns it.
     fn insert(&mut self, clock: SeenClock) -> &mut SeenClock {
         if self.clocks.len() >= MAX_CLOCKS {
             self.merge_closest();

@@ -13,29 +13,40 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 
 use super::panic::catch_panics;
 
-/// Whether this thread has an actor system.
+/// Returns whether this thread has an actor system.
 pub(crate) fn has_actor_system() -> bool {
     Arbiter::try_current().is_some_and(|arbiter| arbiter.alive())
 }
 
-/// Whether this thread's tokio clock differs from the system's monotonic clock, as it does in
-/// virtual time.
+/// Returns whether this thread's tokio clock differs from the system's monotonic clock, as it does
+/// in virtual time.
 #[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "it is only compared")]
 pub(crate) fn has_own_clock() -> bool {
+    // If tokio uses the system's clock, its reading lies between the two others.
     let before = std::time::Instant::now();
-    let now = tokio::time::Instant::now().into_std();
-    !(before..=std::time::Instant::now()).contains(&now)
+    let tokio_now = tokio::time::Instant::now().into_std();
+    let after = std::time::Instant::now();
+    !(before..=after).contains(&tokio_now)
 }
 
-/// Whether the caller is being run by a tokio runtime. A runtime handle alone does not prove that:
-/// a `spawn_blocking` thread also has one, and yet may start a runtime.
+/// Returns whether the caller is being run by a tokio runtime. A runtime handle alone does not
+/// prove that: a `spawn_blocking` thread also has one, and yet may start a runtime.
 pub fn is_in_runtime() -> bool {
     Handle::try_current().is_ok_and(|runtime| {
-        // A task normally has a budget. To detect a task that has opted out of its budget, try
-        // `block_on`, which panics inside a runtime. Skip that attempt during a panic (in a guard's
-        // `drop`), because the panic hook cannot be set then.
-        let try_block_on = || try_quietly(|| runtime.block_on(async {}));
-        has_budget() || thread::panicking() || try_block_on().is_none()
+        // Tokio normally gives each task a cooperative scheduling budget.
+        if has_budget() {
+            return true;
+        }
+
+        // The test below needs a panic hook, which cannot be set during a panic (for example in a
+        // guard's `drop`). Assume a runtime in that case.
+        if thread::panicking() {
+            return true;
+        }
+
+        // A task can opt out of its budget. To detect such a task, try `block_on`, which panics
+        // inside a runtime.
+        try_quietly(|| runtime.block_on(async {})).is_none()
     })
 }
 
@@ -58,10 +69,12 @@ pub(crate) fn try_quietly<T>(attempt: impl FnOnce() -> T) -> Option<T> {
     result
 }
 
-/// Whether the caller has a cooperative scheduling budget, as does every future that tokio polls.
+/// Returns whether the caller has a cooperative scheduling budget, as does every future that tokio
+/// polls.
 ///
 /// Tokio has no direct query for this. But a budget has at most `u8::MAX` units, so this function
-/// tries to use them all up, and then gives them back.
+/// tries to use them all up, and then gives them back. If the units never run out, there is no
+/// budget.
 fn has_budget() -> bool {
     let mut context = Context::from_waker(Waker::noop());
     let mut borrowed = Vec::new();

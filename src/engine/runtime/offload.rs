@@ -1,5 +1,8 @@
 //! Hashes a large body on other threads, so that the thread that receives it stays free for small
 //! requests.
+//!
+//! The body arrives in *pieces* of any size. They are collected into *batches*, and each large
+//! batch is hashed by one *job* on another thread.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -17,7 +20,8 @@ type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// A batch is full when it has this many bytes, or this many pieces.
 const BATCH_BYTES: usize = 256 << 10;
 const BATCH_PIECES: usize = 256;
-/// A batch of at most this size is hashed in place, which costs less than waking a thread.
+/// A batch of at most this size is hashed on the calling thread, which costs less than waking
+/// another thread.
 const INLINE_BYTES: usize = 64 << 10;
 
 /// A hasher of type `H` that is fed in batches. It holds at most two batches: one is hashed on
@@ -25,9 +29,11 @@ const INLINE_BYTES: usize = 64 << 10;
 pub struct OffloadedHasher<H> {
     /// `None` while a job on another thread owns the hasher.
     hasher: Option<H>,
+    /// Feeds bytes to the hasher.
     update: fn(&mut H, &[u8]),
-    /// Without this, all batches are hashed in place.
+    /// Runs jobs on other threads. If `None`, all batches are hashed on the calling thread.
     threads: Option<RunBlocking>,
+    /// The pieces that have not been passed to the hasher yet.
     batch: Vec<Bytes>,
     batch_bytes: usize,
     /// The running job, which gives the hasher back when it completes.
@@ -35,12 +41,13 @@ pub struct OffloadedHasher<H> {
 }
 
 impl<H: Send + 'static> OffloadedHasher<H> {
-    /// Wraps a hasher, to which `update` adds bytes.
+    /// Wraps a hasher. `update` feeds bytes to it, and `threads` runs jobs on other threads.
+    /// Without `threads`, all hashing happens on the calling thread.
     pub fn new(hasher: H, update: fn(&mut H, &[u8]), threads: Option<RunBlocking>) -> Self {
         Self { hasher: Some(hasher), update, threads, batch: Vec::new(), batch_bytes: 0, job: None }
     }
 
-    /// Returns the hasher, unless a job has it.
+    /// Returns the hasher, or `None` while a job on another thread is using it.
     pub fn idle(&mut self) -> Option<&mut H> {
         self.hasher.as_mut()
     }
@@ -78,7 +85,7 @@ impl<H: Send + 'static> OffloadedHasher<H> {
         let update = self.update;
         let is_large = mem::take(&mut self.batch_bytes) > INLINE_BYTES;
         let hasher = self.hasher.take();
-        let hash = move || {
+        let hash_batch = move || {
             let mut hasher = hasher?;
             for piece in &batch {
                 update(&mut hasher, piece);
@@ -89,15 +96,17 @@ impl<H: Send + 'static> OffloadedHasher<H> {
         let threads = match &self.threads {
             Some(threads) if is_large => threads,
             _ => {
-                self.hasher = hash();
+                self.hasher = hash_batch();
                 return Ok(());
             }
         };
-        let (done, result) = oneshot::channel();
-        let job = threads(Box::new(move || drop(done.send(hash()))));
+
+        // Hash the batch on another thread, which sends the hasher back when it is done.
+        let (hasher_sender, hasher_receiver) = oneshot::channel();
+        let job = threads(Box::new(move || drop(hasher_sender.send(hash_batch()))));
         self.job = Some(Box::pin(async {
             job.await;
-            result.await.ok()?
+            hasher_receiver.await.ok()?
         }));
         // The job starts only when it is first polled, so poll it once without waiting.
         poll_fn(|context| Poll::Ready(self.poll_job(context).is_ready())).await;

@@ -11,7 +11,9 @@ use std::sync::Once;
 use jangada_invariants::internal::panic_message;
 
 thread_local! {
+    /// The message of the last panic on this thread.
     static LAST: RefCell<String> = const { RefCell::new(String::new()) };
+    /// Set while this thread is inside `catch_panics`.
     static CATCHER: RefCell<Option<Catcher>> = const { RefCell::new(None) };
 }
 
@@ -26,7 +28,9 @@ pub struct Panic {
 
 /// The state of the innermost [`catch_panics`] call on a thread.
 struct Catcher {
+    /// Whether to suppress the printing of panics.
     is_quiet: bool,
+    /// The first panic during the call.
     first: Option<Panic>,
 }
 
@@ -35,21 +39,21 @@ struct Catcher {
 pub(crate) fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let previous = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             LAST.set(panic_message(info.payload()).unwrap_or_default().to_owned());
-            let panic = || Panic {
+            let describe_panic = || Panic {
                 location: info.location().map(ToString::to_string).unwrap_or_default(),
                 message: last_panic_message(),
             };
             let is_quiet = CATCHER.with_borrow_mut(|catcher| {
                 let Some(Catcher { is_quiet, first }) = catcher else { return false };
-                first.get_or_insert_with(panic);
+                first.get_or_insert_with(describe_panic);
                 // A panic that ends the process is always printed.
                 *is_quiet && cfg!(panic = "unwind")
             });
             if !is_quiet {
-                previous(info);
+                previous_hook(info);
             }
         }));
     });
@@ -60,9 +64,13 @@ pub(crate) fn install_panic_hook() {
 /// not printed.
 pub fn catch_panics<T>(is_quiet: bool, run: impl FnOnce() -> T) -> (Option<T>, Option<Panic>) {
     install_panic_hook();
-    let outer = CATCHER.replace(Some(Catcher { is_quiet, first: None }));
-    let done = panic::catch_unwind(AssertUnwindSafe(run)).ok();
-    (done, CATCHER.replace(outer).and_then(|catcher| catcher.first))
+
+    // Calls can be nested, so save the catcher of the enclosing call and put it back afterwards.
+    let outer_catcher = CATCHER.replace(Some(Catcher { is_quiet, first: None }));
+    let result = panic::catch_unwind(AssertUnwindSafe(run)).ok();
+    let own_catcher = CATCHER.replace(outer_catcher);
+
+    (result, own_catcher.and_then(|catcher| catcher.first))
 }
 
 /// Returns the message of a panic that was caught.

@@ -14,16 +14,16 @@ pub(crate) enum RngStream {
     Disk(ServerId),
 }
 
-/// Returns the random numbers of one seed for one purpose.
+/// Returns the random number generator for one stream of the run with this seed.
 pub(crate) fn seeded_rng(seed: u64, stream: &RngStream) -> ChaCha8Rng {
     // The high bits distinguish the purposes, and the low bits the instances.
-    let number = match stream {
+    let stream_id = match stream {
         RngStream::Network => 1 << 62,
         RngStream::Client(number) => 1 << 63 | number,
         RngStream::Disk(id) => 1 << 61 | id.0,
         RngStream::Server { id, incarnation } => id.0 << 32 | incarnation & 0xffff_ffff,
     };
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    rng.set_stream(number);
+    rng.set_stream(stream_id);
     rng
 }

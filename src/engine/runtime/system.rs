@@ -30,15 +30,20 @@ pub fn run<T>(kind: ClockKind, main: impl Future<Output = T>) -> io::Result<T> {
     Ok(output.expect("invariant: the future has completed"))
 }
 
+/// Implements `run` for a boxed future, so that this code is compiled once and not for each type of
+/// future.
 fn run_erased(kind: ClockKind, main: Main<'_>) -> io::Result<()> {
     if kind == ClockKind::Virtual {
         return VirtualTime::start().map(|time| time.block_on(main));
     }
+
     check_outside_runtime()?;
     let runtime = Arc::new(tokio::runtime::Builder::new_current_thread().enable_all().build()?);
     let system = actix_rt::System::with_tokio_rt(|| Arc::clone(&runtime));
+    // The run starts with none of the deliberate bugs of `jangada-museum` switched on.
     block_on_with_bug(&system, &Cell::new(None), main);
     drop(system);
+
     // Dropping the runtime would wait for pending DNS lookups, which take half a minute if no name
     // server answers.
     if let Some(runtime) = Arc::into_inner(runtime) {
@@ -47,11 +52,12 @@ fn run_erased(kind: ClockKind, main: Main<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether tasks that are not `Send` can be spawned here. The only test is to try, which panics
-/// internally on failure, so call this only where the answer is expected to be yes.
+/// Returns whether tasks that are not `Send` can be spawned here. The only way to find out is to
+/// spawn one, and to catch tokio's panic if that fails. So call this only where the answer is
+/// expected to be yes.
 pub fn has_local_set() -> bool {
-    // Do not try in virtual time: even an empty task could reorder the others, and so change the
-    // trace.
+    // Virtual time always runs in an actor system, so spawn no test task there. Even an empty task
+    // could reorder the other tasks, and so change the trace of the run.
     VirtualTime::is_driven() || try_quietly(|| actix_rt::spawn(async {})).is_some()
 }
 

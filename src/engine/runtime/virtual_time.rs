@@ -1,6 +1,7 @@
-//! In virtual time, the clock of an actor system jumps from timer to timer, and only while its
-//! owner drives it. So a run can be stopped at any moment, looked at, and continued without being
-//! changed.
+//! Runs an actor system in virtual time, where the clock jumps from one timer to the next.
+//!
+//! The clock advances only while a thread *drives* the system, by calling `VirtualTime::block_on`.
+//! So a run can be stopped at any moment, inspected, and continued, without changing its outcome.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -19,7 +20,7 @@ use crate::runtime::current_thread::check_outside_runtime;
 /// An actor system whose virtual time passes only inside [`block_on`](Self::block_on), and stands
 /// still between two calls. Dividing a run into several calls does not change it: tokio polls the
 /// future of `block_on` before the tasks that are ready, so the tasks run in the same order whether
-/// it stops there or not.
+/// or not `block_on` returns in between.
 pub struct VirtualTime {
     system: SystemRunner,
     idle: Arc<Mutex<IdleState>>,
@@ -28,23 +29,32 @@ pub struct VirtualTime {
     bug: Cell<Option<Bug>>,
 }
 
-/// A future whose type is hidden. tokio's scheduler is compiled anew for each type of future that it
-/// blocks on, and the program and its tests have hundreds of them.
+/// The main future of a run, with its type erased to reduce the amount of compiled code. tokio's
+/// scheduler is compiled anew for each type of future that it blocks on, and the program and its
+/// tests have hundreds of such types.
 pub(super) type Main<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// Hides the type of a future. It writes its result to `output` instead of returning it.
+/// Erases the type of a future. The returned future writes the result of `main` to `output`.
 pub(super) fn erase<'a, T>(
     main: impl Future<Output = T> + 'a,
     output: &'a mut Option<T>,
 ) -> Main<'a> {
-    // Without this box, the block below would have room for two copies of a large future.
+    // Box `main` first, because it may be large. The async block below would otherwise reserve
+    // space for it twice: as a captured variable, and as the future that is being awaited.
     let main = Box::pin(main);
     Box::pin(async { *output = Some(main.await) })
 }
 
-/// Runs `main` with the deliberate bug in `kept` switched on. Afterwards, `kept` holds whichever
-/// bug the run left on, and the thread's previous bug is restored.
-pub(super) fn block_on_with_bug(system: &SystemRunner, kept: &Cell<Option<Bug>>, main: Main<'_>) {
+/// Runs `main` with `run_bug` switched on, which is one of the deliberate bugs of `jangada-museum`.
+///
+/// The active bug is a setting of the thread, so this function swaps it with `run_bug` for the
+/// duration of the call. Afterwards, `run_bug` holds whichever bug the run left switched on, and
+/// the thread has its previous bug again.
+pub(super) fn block_on_with_bug(
+    system: &SystemRunner,
+    run_bug: &Cell<Option<Bug>>,
+    main: Main<'_>,
+) {
     /// Swaps the bugs back when it is dropped, even after a panic.
     struct SwapBack<'a>(&'a Cell<Option<Bug>>);
 
@@ -54,8 +64,8 @@ pub(super) fn block_on_with_bug(system: &SystemRunner, kept: &Cell<Option<Bug>>,
         }
     }
 
-    kept.set(replace_bug_of_run(kept.get()));
-    let _swap_back = SwapBack(kept);
+    run_bug.set(replace_bug_of_run(run_bug.get()));
+    let _swap_back = SwapBack(run_bug);
     system.block_on(main);
 }
 
@@ -65,11 +75,11 @@ struct IdleState {
     /// The task that is waiting.
     waiting: Option<Waker>,
     /// How many times the runtime has become idle while a task was waiting.
-    reached: u64,
+    idle_count: u64,
 }
 
 thread_local! {
-    /// The state of the system that this thread drives, if it drives one in virtual time.
+    /// The idle state of the system whose `VirtualTime::block_on` this thread is currently inside.
     static DRIVEN: RefCell<Option<Arc<Mutex<IdleState>>>> = const { RefCell::new(None) };
 }
 
@@ -93,15 +103,17 @@ impl VirtualTime {
     pub fn start() -> io::Result<Self> {
         check_outside_runtime()?;
         let idle = Arc::<Mutex<IdleState>>::default();
-        let hook = idle.clone();
+        let idle_for_hook = idle.clone();
         let runtime = with_paused_clock()?
-            // Without I/O: nothing comes from outside, and polling for it would take system calls.
+            // Enable timers but not I/O. A run gets no outside input, and polling for I/O would
+            // cost system calls.
             .enable_time()
-            // Called when no task is ready. If this wakes one, time does not advance.
+            // Tokio calls this hook when no task is ready. If the hook wakes a task, that task runs
+            // before the clock advances.
             .on_thread_park(move || {
-                let idle = &mut *lock(&hook);
+                let idle = &mut *lock(&idle_for_hook);
                 if let Some(waker) = idle.waiting.take() {
-                    idle.reached += 1;
+                    idle.idle_count += 1;
                     waker.wake();
                 }
             })
@@ -118,32 +130,34 @@ impl VirtualTime {
         output.expect("invariant: the future has completed")
     }
 
-    /// Whether this thread is inside [`block_on`](Self::block_on).
+    /// Returns whether this thread is inside [`block_on`](Self::block_on).
     pub(crate) fn is_driven() -> bool {
         DRIVEN.with_borrow(Option::is_some)
     }
 
-    /// Waits until nothing is left to do at the current time. Looking at the actors then, with
-    /// messages that change nothing, does not affect the rest of the run. Only one task can wait at
-    /// a time: a second one replaces the first.
+    /// Waits until no task has anything left to do at the current virtual time. At that point, the
+    /// caller can inspect the actors with read-only messages without affecting the rest of the run.
+    ///
+    /// Only one task can wait at a time: a second waiter replaces the first.
     pub async fn until_idle(&self) {
-        Self::idle(&self.idle).await;
+        Self::wait_for_idle(&self.idle).await;
     }
 
     /// Waits as [`until_idle`](Self::until_idle) does, for the system in which it is called. In
     /// real time it returns at once.
     pub async fn settle() {
         if let Some(idle) = DRIVEN.with_borrow(Clone::clone) {
-            Self::idle(&idle).await;
+            Self::wait_for_idle(&idle).await;
         }
     }
 
-    async fn idle(state: &Mutex<IdleState>) {
-        let mut awaited = None;
+    /// Waits until the runtime next becomes idle, counting from the first poll of this future.
+    async fn wait_for_idle(state: &Mutex<IdleState>) {
+        let mut target_count = None;
         poll_fn(|cx| {
             let idle = &mut *lock(state);
-            let awaited = *awaited.get_or_insert(idle.reached + 1);
-            if idle.reached >= awaited {
+            let target = *target_count.get_or_insert(idle.idle_count + 1);
+            if idle.idle_count >= target {
                 return Poll::Ready(());
             }
             idle.waiting = Some(cx.waker().clone());

@@ -71,20 +71,23 @@ impl<T> Receiver<T> {
         self.value.borrow()
     }
 
-    /// Waits for a value that this receiver has not seen. Fails if the channel is closed before.
+    /// Waits for a value that this receiver has not seen. Fails if the channel closes first.
     pub async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
-            let change = self.changes.notified();
-            if !matches!(self.value.has_changed(), Ok(false)) {
+            // Register for a notification before the check, so that no change is missed.
+            let notified = self.changes.notified();
+            let must_wait = matches!(self.value.has_changed(), Ok(false));
+            if !must_wait {
+                // The value has changed or the channel is closed, so this returns without waiting.
                 return self.value.changed().await;
             }
-            change.await;
+            notified.await;
         }
     }
 
-    /// Waits until the value meets a condition. Fails if the channel is closed before.
-    pub async fn wait_for(&mut self, holds: impl Fn(&T) -> bool) -> Result<(), RecvError> {
-        while !holds(&self.value.borrow_and_update()) {
+    /// Waits until the value meets a condition. Fails if the channel closes first.
+    pub async fn wait_for(&mut self, condition: impl Fn(&T) -> bool) -> Result<(), RecvError> {
+        while !condition(&self.value.borrow_and_update()) {
             self.changed().await?;
         }
         Ok(())

@@ -1,6 +1,11 @@
 //! A [`Sandbox`] is a whole cluster on one thread, with a simulated network and simulated disks.
 //! Through it, tests, scenarios and the prompt give orders to the supervisor, create clients, and
 //! look at the servers.
+//!
+//! - An *intervention* is an order that is possible only because all servers run in one process,
+//!   such as one that acts on the messages in flight.
+//! - A *student server* runs a third-party Raft implementation in place of jangada's own.
+//! - The *monitor* checks every step of every server against the invariants of Raft.
 
 mod options;
 mod wait;
@@ -51,6 +56,7 @@ pub struct Sandbox {
     disks: DiskKind,
     /// After how many entries servers take a snapshot, and how many entries stay in their logs.
     snapshots: (u64, u64),
+    /// Whether servers are notified when another server ends.
     announces_exits: bool,
     /// State shared with the supervisor, such as the servers' clocks and the interventions in
     /// force.
@@ -79,6 +85,7 @@ impl Sandbox {
             options.disks = DiskKind::Memory;
         }
 
+        // Set up the recording of events.
         let clock = Clock::start();
         let servers = (1..=options.servers).map(ServerId);
         // Panics are reported even without a monitor, and only the hook knows their messages.
@@ -86,10 +93,12 @@ impl Sandbox {
         let monitor = options.monitor.then(|| Monitor::new(servers.clone()));
         let trace = options.trace.take();
         let recorder = Recorder::new(clock, options.record_commands, trace, monitor);
+
         let seed = options.seed;
         let disks = options.disks;
         let snapshots = (options.snapshots.entries, options.raft.limits.kept_entries);
 
+        // Create the simulated network.
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new(servers, clock, rng, recorder.clone());
         network.set_announces_exits(options.announces_exits);
@@ -99,13 +108,12 @@ impl Sandbox {
 
         // Creating the supervisor starts the servers.
         let SandboxOptions { raft, snapshots: policy, machine, announces_exits, .. } = options;
-        let options =
+        let server_options =
             ServerOptions { seed, raft, disks, snapshots: policy, machine, seam: choose_seam };
-        let supervisor = Supervisor::new(options, clock, network.clone(), recorder.clone());
+        let supervisor = Supervisor::new(server_options, clock, network.clone(), recorder.clone());
         let staging = supervisor.staging();
         let supervisor = supervisor.start();
 
-        let clients = Cell::new(0);
         Ok(Self {
             supervisor,
             network,
@@ -116,7 +124,7 @@ impl Sandbox {
             snapshots,
             announces_exits,
             staging,
-            clients,
+            clients: Cell::new(0),
         })
     }
 
@@ -129,9 +137,11 @@ impl Sandbox {
         self.carry_out(order).await.map(drop)
     }
 
-    /// Limits what each link from one side to the other carries, as the order `rate` does; `None`
-    /// or zero ends the limit, and so does [`Order::Heal`]. A message waits behind those before it,
-    /// except that snapshots have a connection of their own, which shares the rate.
+    /// Limits the bandwidth of each link from a server in `from` to a server in `to`, as the order
+    /// `rate` does. `None` or zero removes the limit, and so does [`Order::Heal`].
+    ///
+    /// On a limited link, each message queues behind the earlier messages. Snapshots have a
+    /// separate connection with its own queue, but share the link's bandwidth.
     ///
     /// # Errors
     /// If a server does not exist, or if the leader is selected and there is none.
@@ -193,6 +203,7 @@ impl Sandbox {
         StateMachineClient::new(self.requester())
     }
 
+    /// Creates the part of a new client that sends requests, with its own random numbers.
     fn requester(&self) -> Requester {
         let number = self.clients.get();
         self.clients.set(number + 1);
@@ -285,22 +296,27 @@ pub impl Sandbox {
         self.supervisor.send(Intervene(order)).await.unwrap_or(Err(OrderError::Ended))
     }
 
-    /// Sends a new command to the leader of student servers, and retries it until it is done.
+    /// Checks that a cluster of student servers makes progress. Sends a new command to the leader,
+    /// and retries until the command is complete on all running servers.
     ///
     /// # Errors
     /// If the command is not done after `within`. The text says what is still missing.
     async fn await_student_progress(&self, within: Duration) -> Result<(), String> {
         const RETRY_INTERVAL: Duration = Duration::from_millis(150);
+
+        // Give the command a number that no earlier command had.
         self.staging.borrow_mut().requests += 1;
         let number = self.staging.borrow().requests;
+
         let deadline = self.clock.now() + within;
         loop {
-            let done = self.supervisor.send(Probe(number)).await.map_err(|it| it.to_string())?;
-            let left = deadline.since(self.clock.now());
-            if done.is_ok() || left.is_zero() {
-                return done;
+            // A probe checks whether the command is complete, and sends it to the leader if not.
+            let outcome = self.supervisor.send(Probe(number)).await.map_err(|it| it.to_string())?;
+            let time_left = deadline.since(self.clock.now());
+            if outcome.is_ok() || time_left.is_zero() {
+                return outcome;
             }
-            self.clock.sleep(RETRY_INTERVAL.min(left)).await;
+            self.clock.sleep(RETRY_INTERVAL.min(time_left)).await;
         }
     }
 
@@ -323,6 +339,7 @@ pub impl Sandbox {
     /// Queries a server's state machine directly, bypassing Raft and the network. Returns its last
     /// applied index and its response, or `None` if the server is down.
     async fn peek(&self, server: ServerId, query: Bytes) -> Option<(Index, Bytes)> {
+        // `own` returns `None` for a student server, which has no state machine actor.
         self.network.running(server)?.own()?.machine.send(Peek(query)).await.ok()
     }
 
@@ -332,7 +349,8 @@ pub impl Sandbox {
         Box::new(move || supervisor.upgrade().is_none())
     }
 
-    /// Whether the sandbox was started with the option `announces_exits`.
+    /// Returns whether servers are notified when another server ends, as the option
+    /// `announces_exits` has set.
     fn announces_exits(&self) -> bool {
         self.announces_exits
     }

@@ -11,13 +11,13 @@ use crate::server::SnapshotPolicy;
 
 /// What a [`Sandbox`](super::Sandbox) is started with.
 pub struct SandboxOptions {
-    /// How many servers, numbered from 1: at most 64.
+    /// The number of servers, at most 64. Their IDs start at 1.
     pub servers: u64,
     /// The seed of all random numbers.
     pub seed: u64,
     /// The options of the servers' Raft cores.
     pub raft: jangada_raft::Options,
-    /// The kind of disks that they have.
+    /// The kind of disks that the servers have.
     pub disks: DiskKind,
     /// When servers take snapshots by themselves.
     pub snapshots: SnapshotPolicy,

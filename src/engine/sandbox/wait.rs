@@ -38,12 +38,12 @@ impl Sandbox {
         self.poll(timeout, agreement).await
     }
 
-    /// Calls `look` every millisecond until it returns something, or the timeout expires.
-    async fn poll<T>(&self, timeout: Duration, look: impl AsyncFn() -> Option<T>) -> Option<T> {
+    /// Calls `check` every millisecond until it returns `Some`, or the timeout expires.
+    async fn poll<T>(&self, timeout: Duration, check: impl AsyncFn() -> Option<T>) -> Option<T> {
         let waiting = async {
             loop {
-                if let Some(seen) = look().await {
-                    return seen;
+                if let Some(value) = check().await {
+                    return value;
                 }
                 self.clock.sleep(Duration::from_millis(1)).await;
             }

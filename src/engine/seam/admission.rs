@@ -1,5 +1,8 @@
 //! [`Admission`] is the set of hooks that the `Server` calls before commands enter its log. Through
 //! them, a state machine such as the file store can delay commands, or add a timestamp to them.
+//!
+//! A *call* is a client's request together with its reply channel. The server takes calls from its
+//! queue in *batches*, and proposes the commands of one batch together.
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use crate::messages::call::Call;
 use crate::messages::links::Links;
 use crate::runtime::clock::Timestamp;
 
-/// Makes those decisions for a server that depend on the meaning of a command. By default, every
+/// Makes a server's decisions that depend on what a command means. By default, every
 /// command is proposed at once and unchanged.
 pub(crate) trait Admission {
     /// Inspects the calls that the server is about to handle. The hook may hold some calls back,
@@ -31,19 +34,22 @@ pub(crate) trait Admission {
         false
     }
 
-    /// Turns a command of the current batch into what is proposed. `date` reads the server's clock.
+    /// Returns the form in which a command of the current batch enters the log, for example with a
+    /// timestamp added. `date` reads the server's wall clock.
     fn rewrite(&self, command: Bytes, _date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         command
     }
 
-    /// Whether the servers must exchange their wall-clock times, in order to agree on a date.
+    /// Returns whether the servers must exchange their wall-clock times, in order to agree on a
+    /// date.
     fn needs_dates(&self) -> bool {
         false
     }
 
-    /// Returns when a command that [frees space](crate::StateMachine::makes_room) may use the
-    /// second half of the reserve. The *reserve* is disk space that is set aside so that deletions
-    /// still work when the disk is full.
+    /// Returns the condition under which a command that
+    /// [frees space](crate::StateMachine::makes_room) is still accepted once half of the reserve is
+    /// used up. The *reserve* is disk space that is set aside so that deletions still work when the
+    /// disk is full.
     fn reserve_claim(&self, _command: &Bytes) -> ReserveClaim {
         ReserveClaim::Always
     }
@@ -55,16 +61,19 @@ pub(crate) trait Admission {
     }
 }
 
-/// When a command may use the second half of a full disk's reserve, which is kept for deletions.
+/// The condition under which a command is accepted once a full disk has used up half of its
+/// reserve. The second half is kept for commands that really delete something.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReserveClaim {
+    /// The command is always accepted.
     Always,
+    /// The command is refused. A lock renewal is an example, because it frees nothing.
     Never,
     /// Only if [`Upkeep::would_remove`](super::Upkeep::would_remove) says that the command frees
     /// something.
     IfItRemoves,
     /// The command opens a session, which a client needs in order to delete. Sessions get a small
-    /// share.
+    /// share of the reserve.
     Session,
     /// The command only checks that the cluster accepts writes. Such probes get a small share, too.
     Probe,

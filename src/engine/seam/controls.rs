@@ -13,33 +13,40 @@ use crate::runtime::clock::Timestamp;
 /// Prepares the commands of a state machine, and tells the server how to schedule its work. No
 /// method blocks.
 pub trait MachineControls: Send + Sync {
-    /// Turns a client's command into what a leader proposes. `date` reads the leader's clock.
+    /// Returns the form in which a client's command enters the log. `date` reads the leader's wall
+    /// clock.
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes;
 
     /// Returns a command that a leader is to propose at a certain time, if there is one.
     fn alarm(&self) -> Option<(Timestamp, Bytes)>;
 
-    /// Whether the machine has deliberately paused applying entries, for example to encode a
-    /// snapshot.
+    /// Returns whether the machine has deliberately paused applying entries, for example to encode
+    /// a snapshot.
     fn is_pausing(&self) -> bool;
 
-    /// Whether a query is long-running, and so should run on its own thread.
+    /// Returns whether a query is long-running, and so should run on its own thread.
     fn is_long(&self, query: &[u8]) -> bool;
 }
 
 /// Keeps a server from serving until the state of its machine is known to be right. No method
 /// blocks.
 ///
-/// While the gate is closed, the server votes and replicates. But it takes no command, answers no
-/// query, takes no snapshot, and has no part in the comparison of states. Once open, it stays open.
+/// The program that contains the machine may have changed since the last start, so replaying the
+/// log could produce a different state than clients have seen. The gate stays closed until the
+/// state is verified.
+///
+/// While the gate is closed, the server votes and replicates. But it accepts no command, answers no
+/// query, takes no snapshot, and does not take part in the servers' comparison of state hashes.
+/// Once the gate is open, it stays open.
 pub trait Gate: Send + Sync {
-    /// Whether the server may serve.
+    /// Returns whether the server may serve clients.
     fn is_open(&self) -> bool;
 
     /// Returns why the gate is closed, as a message for an operator.
     fn reason(&self) -> String;
 
-    /// Returns why the server should get no traffic although the gate is open, if there is a reason.
+    /// Returns why the server should get no traffic although the gate is open, if there is a
+    /// reason.
     fn warning(&self) -> Option<String>;
 
     /// Returns why the machine's last snapshot has failed, if it has. The server keeps serving.
@@ -49,18 +56,23 @@ pub trait Gate: Send + Sync {
     /// as no command may be applied, no snapshot is restored either.
     fn applies_up_to(&self) -> Index;
 
-    /// Whether stale reads are answered although the gate is closed.
+    /// Returns whether stale reads are answered although the gate is closed.
     fn admits_stale_reads(&self) -> bool;
 
-    /// While the gate is closed, answers a query that is not meant for the state machine itself.
+    /// While the gate is closed, answers a query that is meant for the gate, such as a peer's
+    /// request for a report on this server's state. Returns `None` for any other query, or if there
+    /// is no answer yet.
     fn answer(&self, query: &Bytes) -> Option<Bytes>;
 
-    /// Whether this leader's state is authoritative: if the server's state differs from it, the
-    /// server is wrong, whatever state the majority has. This is called while the gate is open.
+    /// Returns whether the state of `leader` is authoritative. If it is, and this server's state
+    /// differs from it, this server counts as wrong even if the majority agrees with it. That is
+    /// the case during a rolling upgrade, when the leader may still run the previous program. This
+    /// is called while the gate is open.
     fn yields_to(&self, leader: ServerId) -> bool;
 
-    /// Returns the last entry whose response may be sent. This is also called while the gate is
-    /// open.
+    /// Returns the last entry whose response may be sent. While the servers run different programs,
+    /// a response is held back until a majority has confirmed that it computed the same state. This
+    /// is also called while the gate is open.
     fn confirmed(&self) -> Index;
 
     /// While the gate is closed, receives the hash of another server's state after the entry at

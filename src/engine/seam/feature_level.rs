@@ -3,6 +3,10 @@
 //! The feature level says which commands every server of the cluster understands. Only an operator
 //! may raise it, and a real server records that on its disk first. The servers of a sandbox record
 //! nothing, and use the level of their state.
+//!
+//! So there are two levels: the *recorded* level on the server's disk, and the *applied* level in
+//! the replicated state, which a command in the log raises. This module keeps the applied level
+//! from exceeding the recorded level.
 
 use std::cell::{Cell, OnceCell};
 use std::sync::LazyLock;
@@ -24,7 +28,7 @@ pub(crate) struct KnownLevel {
 crate::impl_debug!(KnownLevel);
 
 impl KnownLevel {
-    /// From now on, uses the level that `recorded` returns.
+    /// Sets the function that reads the recorded level from the disk. May be called only once.
     pub(crate) fn follow(&self, recorded: Box<dyn Fn() -> FeatureLevel>) {
         assert!(self.recorded.set(recorded).is_ok(), "invariant: a server has one disk");
     }
@@ -35,18 +39,24 @@ impl KnownLevel {
 
     /// Returns the level that all servers understand, as far as this one knows.
     pub(crate) fn get(&self) -> FeatureLevel {
-        self.recorded.get().map_or(self.applied.get(), |recorded| recorded())
+        match self.recorded.get() {
+            Some(read_recorded) => read_recorded(),
+            None => self.applied.get(),
+        }
     }
 
     /// Rewrites a client's command to fit the recorded level.
     ///
-    /// A command that would raise the level any higher raises it only to the recorded level. A
-    /// command that opens a session also raises the state to the recorded level. That way, a new
-    /// cluster reaches its level before the first command that needs it, without an extra entry
-    /// that would shift the indexes of all others.
+    /// - A command that would raise the level above the recorded level is changed to raise it only
+    ///   to the recorded level.
+    /// - A command that opens a session is changed to also raise the state to the recorded level.
+    ///   That way, a new cluster reaches its level before the first command that needs it. A
+    ///   separate entry for this purpose would shift the indexes of all later entries.
     pub(crate) fn impose_on(&self, command: Bytes) -> Bytes {
         static OPEN_SESSION: LazyLock<Bytes> = LazyLock::new(open_session);
-        let Some(level) = self.recorded.get().map(|recorded| recorded()) else { return command };
+        let Some(read_recorded) = self.recorded.get() else { return command };
+        let level = read_recorded();
+
         if self.is_exceeded_by(&command) {
             // The response tells the client that the level has not changed.
             raise_level(level)
@@ -57,11 +67,11 @@ impl KnownLevel {
         }
     }
 
-    /// Whether a command would raise the level beyond the recorded one, that is, without an
+    /// Returns whether a command would raise the level beyond the recorded one, that is, without an
     /// operator's consent. Such a command is in the log only if a leader of an older release
     /// accepted it from a client, and it has no effect on servers of that release.
     pub(crate) fn is_exceeded_by(&self, command: &Bytes) -> bool {
-        let Some(recorded) = self.recorded.get() else { return false };
-        raised_level(command).is_some_and(|level| level > recorded())
+        let Some(read_recorded) = self.recorded.get() else { return false };
+        raised_level(command).is_some_and(|level| level > read_recorded())
     }
 }

@@ -53,9 +53,9 @@ use super::disk::MachineOpener;
 /// # }
 /// ```
 ///
-/// `examples/own_machine.rs` has one with snapshots, which applies a command once however often it
-/// is proposed. Recognising duplicates is up to the state machine; the file store does it with
-/// sessions.
+/// `examples/own_machine.rs` has a state machine that takes snapshots, and that applies a command
+/// once however often it is proposed. Recognising duplicates is up to the state machine; the file
+/// store does it with sessions.
 ///
 /// **It shares a thread with its server.** Commands are applied for up to 20 ms at a time, during
 /// which no heartbeat is sent, so a command should take microseconds, and so should a query. As
@@ -73,8 +73,9 @@ use super::disk::MachineOpener;
 /// cluster of processes, only a [`state_hash`](Self::state_hash) reveals it.
 pub trait StateMachine: 'static {
     /// Returns the machine's [name](jangada_raft::MachineName), which is used to refuse the data
-    /// directories, servers and clients of other machines. A machine without a name is kept apart
-    /// from the file store and from named machines, but not from other unnamed ones.
+    /// directories, servers and clients of other machines. A machine without a name refuses those
+    /// of the file store and of named machines, but cannot be told apart from other unnamed
+    /// machines.
     fn name(&self) -> Option<&str> {
         None
     }
@@ -84,9 +85,11 @@ pub trait StateMachine: 'static {
     /// that the outcome is unknown.
     fn apply(&mut self, index: Index, command: &Bytes) -> Bytes;
 
-    /// Does part of the work that would make the next command, at `index`, slow to apply, and
-    /// returns whether there is more. It is called repeatedly, with time for other work in between.
-    /// A call may take a few milliseconds, and must have no visible effect.
+    /// Prepares for the next command, at `index`, so that applying it will be fast. Each call does
+    /// one slice of the slow work in advance, and returns whether more work remains.
+    ///
+    /// The server calls this repeatedly, and does other work in between. A call may take a few
+    /// milliseconds, and must have no visible effect.
     fn prepare(&mut self, _index: Index, _command: &Bytes) -> bool {
         false
     }
@@ -106,7 +109,8 @@ pub trait StateMachine: 'static {
     fn digest(&self) -> [u8; 32];
 
     /// Returns the session and the serial number of the request that the last `apply` carried out;
-    /// `None` if it answered from the session table, refused, or has no sessions.
+    /// `None` if that request was a duplicate and was answered from the session table, if it was
+    /// refused, or if the machine has no sessions.
     fn last_executed(&self) -> Option<(u64, u64)> {
         None
     }
@@ -129,7 +133,7 @@ pub trait StateMachine: 'static {
         format!("a command of {} B", command.len())
     }
 
-    /// Whether an answer of [`apply`](Self::apply) is a refusal. This is shown to people.
+    /// Returns whether an answer of [`apply`](Self::apply) is a refusal. This is shown to people.
     fn is_refusal(&self, _answer: &Bytes) -> bool {
         false
     }
@@ -163,16 +167,19 @@ pub trait StateMachine: 'static {
         self.snapshot()
     }
 
-    /// Frees part of a state that has been replaced, and returns whether there is more.
+    /// Frees part of this machine's memory after a restored machine has replaced it. Returns
+    /// whether more remains to be freed.
     #[doc(hidden)]
     fn dismantle(&mut self) -> bool {
         false
     }
 
-    /// Does part of the work that follows when a snapshot is durable, such as dropping from memory
-    /// what can be read from its chunks, and returns whether there is more. It is called
-    /// repeatedly, as [`prepare`](Self::prepare) is, and completed before the next snapshot is
-    /// taken.
+    /// Does one slice of the cleanup after a snapshot has become durable, and returns whether more
+    /// work remains. For example, the machine can drop data from memory that it can now read from
+    /// the snapshot's chunks.
+    ///
+    /// The server calls this repeatedly, like [`prepare`](Self::prepare), and finishes the cleanup
+    /// before it takes the next snapshot.
     fn release(&mut self) -> bool {
         false
     }
@@ -185,9 +192,9 @@ pub trait StateMachine: 'static {
     /// Sets the reader for the chunks of durable snapshots: the latest one that was taken or
     /// restored, and the one before it.
     ///
-    /// This is called only once, so a state machine that this one [restores](Self::restore) must
-    /// inherit the reader. If a chunk cannot be read, this state machine is discarded, and another
-    /// one is restored once the server has the chunk again.
+    /// The server calls this only once, so [`restore`](Self::restore) must pass the reader on to
+    /// the new state machine. If a chunk cannot be read, the server discards this state machine,
+    /// and restores a new one when it has the chunk again.
     fn set_chunk_reader(&mut self, _chunks: Box<dyn ChunkReader>) {}
 
     /// Notifies the machine that no snapshot contains the data removed up to `index` any more. A
@@ -221,8 +228,8 @@ pub type StateMachineFactory = Rc<dyn Fn() -> Box<dyn StateMachine>>;
 /// An immutable state, as a sequence of chunks. [`Bytes`] implements this trait, for a state that
 /// is small enough to be serialized at once.
 pub trait StateSnapshot {
-    /// Does part of the work that would make the next chunk slow, and returns whether there is
-    /// more. It is called before each chunk, repeatedly, with time for other work in between.
+    /// Does one slice of the slow work for the next chunk in advance, and returns whether more work
+    /// remains. The server calls this repeatedly before each chunk, and does other work in between.
     fn prepare(&mut self) -> bool {
         false
     }
@@ -232,8 +239,9 @@ pub trait StateSnapshot {
     /// many in common: a chunk that exists already is neither stored nor sent again. A chunk that
     /// the previous snapshot contains may come without its bytes.
     ///
-    /// If the hash is wrong, no other server accepts the chunk, and no real disk returns it; if the
-    /// chunk is much larger, it fits into no message. With debug assertions, both panic.
+    /// A chunk with a wrong hash is rejected by other servers, and cannot be read back from a real
+    /// disk. A chunk that is much larger than 1 MiB does not fit into a message. With debug
+    /// assertions, either mistake causes a panic.
     fn next_chunk(&mut self) -> Option<(ChunkId, Option<Bytes>)>;
 
     /// Called when the snapshot is durable, with all chunks that were returned.
@@ -264,7 +272,7 @@ pub trait StateRestorer {
         Ok(false)
     }
 
-    /// Takes the next chunk, in order. Its bytes have this hash.
+    /// Adds the next chunk of the snapshot. `id` is the hash of the bytes in `chunk`.
     ///
     /// # Errors
     /// If it cannot be the next chunk, with the reason.

@@ -1,4 +1,4 @@
-//! The seam is the interface between the three actors and a state machine. A state machine
+//! The *seam* is the interface between the engine's actors and a state machine. A state machine
 //! implements [`StateMachine`], or the traits of `disk/` if it may block.
 //!
 //! To Raft, commands are opaque bytes. The file store needs more of its server: a leader must put
@@ -8,7 +8,7 @@
 //! | trait | called by | decides |
 //! |---|---|---|
 //! | [`Admission`] | the `Server` | what enters the log, when, and in which form |
-//! | [`Upkeep`] | the `StateMachineActor` | what follows from applied entries as time passes |
+//! | [`Upkeep`] | the `StateMachineActor` | which background work is due, such as expiring locks |
 //!
 //! A sandbox or a replica passes the implementations in, so the actors do not depend on `files/`.
 
@@ -36,12 +36,16 @@ pub(crate) struct Seam {
     pub(crate) admission: Box<dyn Admission>,
     /// `None` for a machine that needs no upkeep, so that applying an entry costs it no call.
     pub(crate) upkeep: Option<Box<dyn Upkeep>>,
+    /// Detects entries that were written for a different state machine.
     pub(crate) is_foreign: IsForeign,
 }
 
-/// Chooses the seam for the empty machine with which a server starts.
+/// A function that builds the right hooks for a starting server, given its empty state machine.
 pub(crate) type ChooseSeam = fn(&dyn StateMachine, &Owner, &SharedStatus, &Recorder) -> Seam;
 
-/// Returns whether appending the entries after the given index would show that the log belongs to a
-/// state machine other than the named one. Only the commands of the file store can be recognised.
+/// A function that detects entries of a different state machine. It takes the name of this server's
+/// machine, the storage with the log, and new entries along with the index that they follow.
+///
+/// It returns `true` if the log, with those entries appended, would belong to a machine other than
+/// the named one. It can only tell whether or not commands are those of the file store.
 pub(crate) type IsForeign = fn(MachineName, &dyn Storage, (Index, &Entries)) -> bool;

@@ -23,6 +23,7 @@ pub(crate) struct Owner {
     pub(crate) applied: Recipient<Applied>,
     pub(crate) snapshots: Recipient<SnapshotReply>,
     pub(crate) end: Recipient<End>,
+    /// The server's queue of client requests.
     pub(crate) calls: Arc<CallQueue>,
     /// The true time of the run, real or virtual.
     pub(crate) clock: Clock,
@@ -38,6 +39,7 @@ impl Owner {
 
     /// Asks the server to propose a command, and discards the response.
     pub(crate) fn propose(&self, command: Bytes) {
+        // Keep only the sending half of the channel, because nobody waits for the response.
         let reply = oneshot::channel().0.into();
         self.calls.push([Call { request: Request::Write(command), reply }]);
     }

@@ -28,14 +28,17 @@ pub(crate) struct SharedStatus(Rc<StatusCells>);
 #[derive(Debug, Default)]
 struct StatusCells {
     ended: Cell<bool>,
+    /// Whether the server has ended because its state differs from that of a majority.
     diverged: Cell<bool>,
     paused: Cell<bool>,
+    /// Whether an order keeps the election timer from firing.
     timer_held: Cell<bool>,
     role: Cell<Option<(RoleKind, Term)>>,
     applied: Cell<Index>,
     states: RefCell<StateHashes>,
     removals: Cell<Removals>,
     feature_level: KnownLevel,
+    /// The wall-clock time according to a majority of the voters. Only a leader sets this.
     agreed_date: Cell<Option<AgreedDate>>,
     clock_history: OnceCell<ClockHistory>,
     /// The last entry of the log with which the server started; `None` once that entry is applied.
@@ -44,8 +47,8 @@ struct StatusCells {
     expiring: RefCell<(Term, BTreeSet<String>)>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
-    /// `Some` if the state machine pauses for each snapshot. The value says whether snapshots may
-    /// become rarer as the state grows.
+    /// `Some` if the state machine pauses for each snapshot, so that the servers should stagger
+    /// their snapshots. The value says whether snapshots may also become rarer as the state grows.
     snapshots_may_wait: Cell<Option<bool>>,
     /// Summaries of the states at which the last two snapshots began, oldest first.
     snapshot_summaries: Cell<[Option<StateSummary>; 2]>,
@@ -53,8 +56,9 @@ struct StatusCells {
 
 /// Tracks deleted data, so that the server knows when a snapshot would free disk space.
 ///
-/// Deleted bytes add up until there are enough to be worth reclaiming. The last applied entry is
-/// then recorded as a *removal*.
+/// Deleted bytes add up until there are enough to be worth reclaiming. The index of the last
+/// applied entry is then recorded as a *removal*, and the count starts again at zero. A snapshot
+/// that covers that index no longer contains the deleted data.
 #[derive(Clone, Copy, Debug, Default)]
 struct Removals {
     /// The size of the state at the last update.
@@ -78,9 +82,9 @@ struct StateHashes {
     hashes: VecDeque<u64>,
 }
 
-/// How many hashes a server keeps. A hash is one heartbeat old when it is compared, and settling a
-/// mismatch by majority takes two more round trips. A busy cluster applies thousands of entries in
-/// that time.
+/// How many state hashes a server keeps. Servers compare these hashes to detect diverging states. A
+/// hash is one heartbeat old when it is compared, and finding the majority's hash after a mismatch
+/// takes two more round trips. A busy cluster applies thousands of entries in that time.
 const MAX_STATE_HASHES: usize = 1 << 16;
 /// How many hashes a server sends to the leader after a mismatch.
 const MAX_SENT_HASHES: usize = MAX_STATE_HASHES / 8;
@@ -89,7 +93,7 @@ const MAX_SENT_HASHES: usize = MAX_STATE_HASHES / 8;
 pub(crate) const MIN_REMOVED_BYTES: u64 = 16 << 20;
 
 impl SharedStatus {
-    /// Whether the server has ended, and must not do anything any more.
+    /// Returns whether the server has ended, and must not do anything any more.
     pub(crate) fn has_ended(&self) -> bool {
         self.0.ended.get()
     }
@@ -99,7 +103,7 @@ impl SharedStatus {
         self.0.ended.set(true);
     }
 
-    /// Whether the server has ended because its state differs from that of a majority.
+    /// Returns whether the server has ended because its state differs from that of a majority.
     pub(crate) fn has_diverged(&self) -> bool {
         self.0.diverged.get()
     }
@@ -108,7 +112,7 @@ impl SharedStatus {
         self.0.diverged.set(true);
     }
 
-    /// Where the state machine keeps its state, if it keeps it on disk.
+    /// Returns where the state machine keeps its state, if it keeps it on disk.
     pub(crate) fn machine_home(&self) -> Option<&MachineHome> {
         self.0.machine_home.get()
     }
@@ -119,25 +123,26 @@ impl SharedStatus {
     }
 
     /// Returns the state machine's gate, if it has one that is still closed. A closed gate keeps
-    /// the server from serving.
+    /// the server from serving clients until its state is verified.
     #[inline]
     pub(crate) fn closed_gate(&self) -> Option<&dyn Gate> {
         self.0.gate.get().map(|gate| &**gate).filter(|gate| !gate.is_open())
     }
 
-    /// Whether the server has a gate, open or closed. Only a node has one: a server that is
-    /// embedded in a user's program, which may change between starts.
+    /// Returns whether the server has a gate, open or closed. Only a server that is embedded in a
+    /// user's program (a node) has a gate, because that program may change between starts.
     pub(crate) fn has_gate(&self) -> bool {
         self.0.gate.get().is_some()
     }
 
-    /// Whether this leader's state is authoritative: if this server's state differs from it, this
-    /// server is wrong, whatever state the others have.
+    /// Returns whether the state of `leader` is authoritative. If it is, and this server's state
+    /// differs from it, this server counts as wrong even if the other servers agree with it.
     pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
         self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
     }
 
-    /// The last entry whose reply may be sent.
+    /// Returns the last entry whose reply may be sent. A gate holds later replies back during a
+    /// rolling upgrade; without a gate there is no limit.
     pub(crate) fn confirmed(&self) -> Index {
         self.0.gate.get().map_or(Index(u64::MAX), |gate| gate.confirmed())
     }
@@ -146,6 +151,8 @@ impl SharedStatus {
         self.0.gate.get_or_init(|| gate);
     }
 
+    /// Returns `Some` if the state machine pauses for each snapshot. The value says whether
+    /// snapshots may become rarer as the state grows.
     pub(crate) fn snapshots_may_wait(&self) -> Option<bool> {
         self.0.snapshots_may_wait.get()
     }
@@ -188,23 +195,28 @@ impl SharedStatus {
         self.0.unapplied_start.set(last);
     }
 
-    /// Whether the data that a change writes may be subject to lifecycle rules. `concerns` tests
-    /// whether the change affects any of the given buckets.
-    pub(crate) fn may_expire(&self, concerns: impl Fn(&BTreeSet<String>) -> bool) -> bool {
+    /// Returns whether a lifecycle rule may expire the data that a command writes. `affects_any` is
+    /// given the buckets that have rules, and returns whether the command affects any of them.
+    pub(crate) fn may_expire(&self, affects_any: impl Fn(&BTreeSet<String>) -> bool) -> bool {
         let (applied_term, buckets) = &*self.0.expiring.borrow();
-        // A new leader may not have applied all rules yet, so it must assume that one applies.
+        // Until a new leader has applied an entry of its own term, its log may hold rules that are
+        // not in `buckets` yet. It must then assume that a rule applies.
         let may_miss_rules = self.role().is_none_or(|(_, term)| term != *applied_term);
-        may_miss_rules || concerns(buckets)
+        may_miss_rules || affects_any(buckets)
     }
 
+    /// Records which buckets have lifecycle rules, as of an applied entry of this `term`.
     pub(crate) fn set_expiring(&self, term: Term, buckets: BTreeSet<String>) {
         self.0.expiring.replace((term, buckets));
     }
 
+    /// Records the summary of the state at which a snapshot begins, for the archive. Only the last
+    /// two summaries are kept.
     pub(crate) fn note_snapshot_of(&self, state: Option<StateSummary>) {
         self.0.snapshot_summaries.update(|[_, last]| [last, state]);
     }
 
+    /// Returns the summary of the snapshot that ends at `index`, if it is still kept.
     pub(crate) fn summary_of_snapshot(&self, index: Index) -> Option<StateSummary> {
         self.0.snapshot_summaries.get().into_iter().flatten().find(|it| it.index == index)
     }
@@ -217,7 +229,7 @@ impl SharedStatus {
         self.0.paused.set(paused);
     }
 
-    /// Whether the server has an election timer, and an order keeps it from running out.
+    /// Returns whether an order keeps the election timer from firing. A leader has no such timer.
     pub(crate) fn is_timer_held(&self) -> bool {
         self.0.timer_held.get() && !matches!(self.role(), Some((RoleKind::Leader, _)))
     }
@@ -249,19 +261,22 @@ impl SharedStatus {
     /// was overwritten.
     pub(crate) fn record_state_size(&self, bytes: u64, freed: Option<u64>) {
         let mut removals = self.0.removals.get();
-        let counted = freed.map_or(0, |freed| freed.wrapping_sub(removals.freed));
-        let shrunk = removals.state_bytes.saturating_sub(bytes);
-        removals.bytes = removals.bytes.saturating_add(counted.max(shrunk));
+
+        // Measure the bytes deleted since the last call in both ways, and use the larger result.
+        let newly_freed = freed.map_or(0, |freed| freed.wrapping_sub(removals.freed));
+        let shrunk_by = removals.state_bytes.saturating_sub(bytes);
+        removals.bytes = removals.bytes.saturating_add(newly_freed.max(shrunk_by));
+
         removals.state_bytes = bytes;
         removals.freed = freed.unwrap_or(0);
         self.0.removals.set(removals);
         self.conclude_removal(MIN_REMOVED_BYTES);
     }
 
-    /// Records the last applied entry as a [removal](Self::last_removal), if at least this many
-    /// bytes were deleted since the previous removal.
-    pub(crate) fn conclude_removal(&self, bytes: u64) {
-        if self.0.removals.get().bytes >= bytes {
+    /// Records the last applied entry as a [removal](Self::last_removal), if at least `min_bytes`
+    /// were deleted since the previous removal.
+    pub(crate) fn conclude_removal(&self, min_bytes: u64) {
+        if self.0.removals.get().bytes >= min_bytes {
             self.record_removal(self.applied());
         }
     }
@@ -295,6 +310,7 @@ impl SharedStatus {
     pub(crate) fn record_state_hash(&self, index: Index, hash: u64) {
         let StateHashes { last, hashes } = &mut *self.0.states.borrow_mut();
         if index != last.next() {
+            // The hashes must belong to consecutive entries, so start over after a gap.
             hashes.clear();
         } else if hashes.len() == MAX_STATE_HASHES {
             hashes.pop_front();
@@ -303,7 +319,7 @@ impl SharedStatus {
         *last = index;
     }
 
-    /// Returns the hash of the state after that entry, if it is still kept.
+    /// Returns the hash of the state after the entry at `index`, if it is still kept.
     pub(crate) fn state_hash_at(&self, index: Index) -> Option<u64> {
         let StateHashes { last, hashes } = &*self.0.states.borrow();
         let entries_back = last.0.checked_sub(index.0)? as usize;
@@ -311,7 +327,7 @@ impl SharedStatus {
         hashes.get(position).copied()
     }
 
-    /// Returns the latest hash, and its entry.
+    /// Returns the latest entry that has a state hash, and that hash.
     pub(crate) fn latest_state_hash(&self) -> Option<(Index, u64)> {
         let states = self.0.states.borrow();
         states.hashes.back().map(|hash| (states.last, *hash))
@@ -320,10 +336,13 @@ impl SharedStatus {
     /// Returns the hashes of up to [`MAX_SENT_HASHES`] entries that end at `index`, along with the
     /// index of the first.
     pub(crate) fn state_hashes_up_to(&self, index: Index) -> (Index, Arc<[u64]>) {
-        let entries = (0..=index.0).rev().take(MAX_SENT_HASHES);
-        let mut hashes: Vec<_> = entries.map_while(|at| self.state_hash_at(Index(at))).collect();
+        // Walk backwards from `index` until a hash is missing.
+        let indexes = (0..=index.0).rev().take(MAX_SENT_HASHES);
+        let mut hashes: Vec<_> = indexes.map_while(|at| self.state_hash_at(Index(at))).collect();
         hashes.reverse();
-        (Index(index.0 + 1 - hashes.len() as u64), hashes.into())
+
+        let first = Index(index.0 + 1 - hashes.len() as u64);
+        (first, hashes.into())
     }
 }
 

@@ -36,8 +36,11 @@ pub(crate) trait Upkeep {
     /// Returns a summary of the state for the archive.
     fn summary(&self, machine: &dyn StateMachine) -> Option<StateSummary>;
 
-    /// Either holds a query in order to answer it later and returns `None`, or returns the query's
-    /// reply channel, to which the caller then sends `answer`.
+    /// Decides whether a query gets `answer` now, or is held and answered later. For example, the
+    /// query of a client that is waiting for a lock is held.
+    ///
+    /// Returns `None` if the query is held. Otherwise returns the query's reply channel, to which
+    /// the caller then sends `answer`.
     fn hold_query(
         &mut self,
         machine: &dyn StateMachine,
@@ -49,7 +52,7 @@ pub(crate) trait Upkeep {
     /// latest time at which it must be called again.
     fn run_due(&mut self, machine: &dyn StateMachine) -> Option<Time>;
 
-    /// Whether a command would remove anything from the state as it is now.
+    /// Returns whether a command would remove anything from the state as it is now.
     fn would_remove(&self, machine: &dyn StateMachine, command: &Bytes) -> bool;
 
     /// Tells the machine to continue without a lost chunk. Only a machine that has an `Upkeep` can

@@ -22,6 +22,7 @@ pub(super) struct AdminCalls {
 }
 
 impl AdminCalls {
+    /// Responds to the request that the Raft node is processing, if there is one.
     pub(super) fn answer(&mut self, result: Result<(), OrderError>) {
         if let Some(reply) = self.current.take() {
             // The operator may have given up waiting.
@@ -29,9 +30,11 @@ impl AdminCalls {
         }
     }
 
+    /// Handles the Raft node's refusal to transfer leadership.
     pub(super) fn refuse_handover(&mut self, refusal: HandoverRefusal) {
         self.answer(Err(OrderError::Handover(refusal)));
-        // The leadership transfer that is already in progress may still succeed.
+        // Step-down requests stop waiting too, unless the reason for the refusal is that another
+        // transfer is in progress. That transfer may still succeed.
         if !matches!(refusal, HandoverRefusal::UnderWay(_)) {
             self.finish_step_down();
         }
@@ -69,7 +72,8 @@ impl Handler<AdminCall> for Server {
                 self.step(Input::HandOver { to: None }, InputData::Nothing, ctx);
             }
         }
-        // The step above has already sent the response.
+        // The Raft node accepts or refuses a request within the step, so `current` is no longer
+        // needed.
         self.admin_calls.current = None;
     }
 }

@@ -1,7 +1,12 @@
-//! Hands committed entries to the state machine: `lastApplied` follows `commitIndex` (section 5.3).
+//! Hands committed entries to the state machine: `lastApplied` follows `commitIndex` (section 5.3
+//! of the Raft paper).
 //!
 //! Waking an actor dominates the cost of a write. So the state machine responds to clients
 //! directly, and a follower batches committed entries if it expects more soon.
+//!
+//! `self.applying` is the last entry that was sent to the state machine, and
+//! `self.shared.applied()` is the last entry that it has applied. The *window* limits the entries
+//! between the two.
 
 use actix::prelude::{Context, Handler};
 use jangada_museum::Bug;
@@ -17,16 +22,19 @@ use crate::messages::{Applied, Apply};
 const APPLY_BYTES: u64 = 1 << 20;
 /// The maximum number of entries that the state machine has received but not yet applied.
 const APPLY_WINDOW: u64 = 1 << 14;
-/// The same limit in bytes. Entries may have to be read from disk, which delays heartbeats.
+/// The maximum size of those entries, in bytes. It is small because the entries may have to be read
+/// from disk, which delays heartbeats.
 const APPLY_WINDOW_BYTES: u64 = 4 << 20;
-/// If more committed bytes than this wait for the state machine, they are read from disk again.
+/// If more committed bytes than this wait for the state machine, they are evicted from memory, and
+/// read from disk again when their turn comes.
 const CACHED_BACKLOG_BYTES: u64 = 32 << 20;
 /// A batch with fewer committed entries than this may be deferred until more are committed.
 const MIN_APPLY_BATCH: u64 = 16;
 
 impl Server {
-    /// Whether applying can be deferred to form a larger batch. It can if no client is waiting, the
-    /// batch is small, and the log has more entries that the leader is expected to commit.
+    /// Returns whether applying can be deferred to form a larger batch. It can if no client is
+    /// waiting, the batch is small, and the log has more entries that the leader is expected to
+    /// commit.
     pub(super) fn may_defer_apply(&self, commit_index: Index) -> bool {
         self.pending.is_empty()
             && self.awaited_index <= self.applying
@@ -34,7 +42,7 @@ impl Server {
             && commit_index < self.node.last_log().index
     }
 
-    /// The payload bytes that were handed to the state machine and are not applied yet.
+    /// Returns the payload bytes that were handed to the state machine and are not applied yet.
     fn unapplied_bytes(&self) -> u64 {
         self.node.bytes_between(self.shared.applied(), self.applying)
     }
@@ -44,7 +52,8 @@ impl Server {
     /// triggers the next batch.
     pub(super) fn apply_committed(&mut self) {
         if self.is_state_stopped() {
-            // Once the state is restored, the entries are read from the disk again.
+            // The state machine is waiting for a lost chunk to be repaired, and takes no entries.
+            // Evict them from memory; they are read from disk once the state is restored.
             return self.storage.evict_entries(self.node.commit_index());
         }
 
@@ -56,8 +65,8 @@ impl Server {
         }
         let window_end = Index(self.shared.applied().0 + APPLY_WINDOW);
         let end = commit_index.min(window_end);
-        let mut unapplied = self.unapplied_bytes();
-        while self.applying < end && unapplied < APPLY_WINDOW_BYTES {
+        let mut unapplied_bytes = self.unapplied_bytes();
+        while self.applying < end && unapplied_bytes < APPLY_WINDOW_BYTES {
             // If all entries fit in one batch, the storage need not add up their sizes.
             let fits_one_batch = self.node.bytes_between(self.applying, end) < APPLY_BYTES;
             let max_bytes = if fits_one_batch { u64::MAX } else { APPLY_BYTES };
@@ -74,15 +83,18 @@ impl Server {
             if is_on(Bug::SkipsAtThePageBorder) && self.applying < end {
                 self.applying = self.applying.next();
             }
-            let awaited = self.pending.partition_point(|(index, _)| *index <= self.applying);
-            let replies = self.pending.drain(..awaited).collect();
+            let reply_count = self.pending.partition_point(|(index, _)| *index <= self.applying);
+            let replies = self.pending.drain(..reply_count).collect();
 
-            unapplied = self.unapplied_bytes();
-            let report = self.applying == window_end || unapplied >= APPLY_WINDOW_BYTES;
+            // If this batch fills the window, ask the state machine to report back with `Applied`.
+            unapplied_bytes = self.unapplied_bytes();
+            let is_window_full =
+                self.applying == window_end || unapplied_bytes >= APPLY_WINDOW_BYTES;
             self.recorder.report_committed(first, &entries);
-            self.machine.do_send(Apply { first, entries, replies, report });
+            self.machine.do_send(Apply { first, entries, replies, report: is_window_full });
+
             let limit = APPLY_WINDOW_BYTES as usize + MAX_COMMAND;
-            self.report_usage("unapplied bytes", unapplied as usize, limit);
+            self.report_usage("unapplied bytes", unapplied_bytes as usize, limit);
         }
 
         // Let the storage evict the entries that were sent. A large backlog is evicted too, and

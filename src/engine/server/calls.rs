@@ -1,5 +1,6 @@
-//! Handles client calls. The server proposes writes to the Raft node, and asks the node to confirm
-//! that reads are up to date. The state machine actor sends the responses to both.
+//! Handles *calls*: the requests of clients, each with its reply channel. The server proposes
+//! writes to the Raft node, and asks the node to confirm that reads are up to date. The state
+//! machine actor sends the responses to both.
 //!
 //! The server takes up to thousands of calls from its queue at once, and combines them into one
 //! proposal, one disk write, and one message to each follower.
@@ -16,7 +17,8 @@ use crate::messages::call::{Call, Reply, answer};
 use crate::messages::{CallsQueued, Query};
 use crate::observe::record::RecorderExt;
 
-/// The maximum number of calls taken in one turn, so that Raft messages are not delayed.
+/// The maximum number of calls that the server takes from its queue at once, so that Raft messages
+/// are not delayed.
 const MAX_CALLS_PER_TURN: usize = 4096;
 /// The maximum number of writes waiting to be committed or applied. Further writes are refused.
 const MAX_PENDING: usize = 1 << 17;
@@ -27,7 +29,8 @@ pub(super) const MAX_COMMAND: usize = 4 << 20;
 /// can grow because the followers can form a majority without the leader's disk.
 const MAX_UNSYNCED: u64 = 64 << 20;
 
-/// Commands that are proposed together, at most [`MAX_CALLS_PER_TURN`].
+/// Commands that are proposed together, at most [`MAX_CALLS_PER_TURN`]. The three vectors are
+/// parallel: each has one element per command.
 #[derive(Default)]
 pub(super) struct Proposals {
     commands: Vec<Bytes>,
@@ -49,29 +52,33 @@ impl Server {
     /// the node confirms them together.
     fn take_calls(&mut self, ctx: &mut Context<Self>) {
         let mut calls = std::mem::take(&mut self.scratch.calls);
-        if self.call_queue.take(MAX_CALLS_PER_TURN, &mut calls) {
-            // More calls are queued. Send the reminder from a separate task: if the actor notified
-            // itself, it would handle the message before other tasks could run.
+        let has_more_calls = self.call_queue.take(MAX_CALLS_PER_TURN, &mut calls);
+        if has_more_calls {
+            // Schedule the next batch from a separate task. If the actor notified itself, it would
+            // handle the message before other tasks could run.
             let server = ctx.address();
             actix_rt::spawn(async move { server.do_send(CallsQueued) });
         }
 
-        // The admission policy may hold calls back. Writes that were confirmed to remove data go
-        // first.
+        // The admission hooks of the state machine may hold some calls back for a later batch.
         if let Some(delay) = self.admission.begin_batch(&mut calls, &self.node, &*self.network) {
             ctx.notify_later(CallsQueued, delay);
         }
-        let removals = self.disk_space.prepend_removals(&mut calls);
+
+        // On a full disk, a write may have to wait until the state machine confirms that it removes
+        // data (see below). Such confirmed writes go to the front of the batch.
+        let confirmed_removals = self.disk_space.prepend_removals(&mut calls);
 
         let mut proposals = std::mem::take(&mut self.scratch.proposals);
         let Proposals { commands, sizes, replies } = &mut proposals;
 
         let load = self.write_load();
-        let mut date = None;
-        let nameless = self.network.nameless_peers();
+        let mut batch_date = None;
+        // The peers that are too old to report which state machine they run.
+        let nameless_peers = self.network.nameless_peers();
 
         // Start each read, and either refuse each write or add it to the proposal.
-        for (place, Call { request, reply }) in calls.drain(..).enumerate() {
+        for (position, Call { request, reply }) in calls.drain(..).enumerate() {
             let command = match request {
                 Request::Write(command) => command,
                 Request::Read(query, consistency) => {
@@ -80,7 +87,7 @@ impl Server {
                 }
             };
 
-            let is_confirmed_removal = place < removals;
+            let is_confirmed_removal = position < confirmed_removals;
             if let Some(refusal) = self.refusal_of(&command, sizes, load) {
                 self.refuse(reply, refusal);
             } else if load.accepts_only_cleanup
@@ -90,13 +97,16 @@ impl Server {
                 // The disks are full, so first ask the state machine whether the write frees
                 // anything.
                 self.propose_if_it_removes(command, reply, ctx);
-            } else if nameless.as_ref().is_some_and(|it| self.is_foreign_command(&command, it)) {
+            } else if let Some(peers) = &nameless_peers
+                && self.is_foreign_command(&command, peers)
+            {
                 // The command is for another state machine (see `nameless_peers.rs`).
                 answer(reply, Err(CallError::Unreachable));
             } else {
                 // The clock is read at most once per batch, and only if a command needs the date.
-                let mut now = || *date.get_or_insert_with(|| self.local.date(self.clock.now()));
-                let command = self.admission.rewrite(command, &mut now);
+                let mut read_date =
+                    || *batch_date.get_or_insert_with(|| self.local.date(self.clock.now()));
+                let command = self.admission.rewrite(command, &mut read_date);
                 sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
                 commands.push(command);
                 replies.push(reply);
@@ -104,9 +114,12 @@ impl Server {
         }
         self.scratch.calls = calls;
 
+        // Propose all accepted writes in one step of the Raft node.
         if !commands.is_empty() {
             if load.accepts_only_cleanup {
-                // The leader may have appended an entry of its own while the reads were handled.
+                // Let these commands use the disk space that is reserved for deletions. Read the
+                // end of the log only now, because the leader may have appended an entry of its own
+                // while the reads were handled.
                 let last = self.node.last_log().index;
                 self.disk_space.allow_reserve_until(Index(last.0 + commands.len() as u64));
             }
@@ -118,17 +131,20 @@ impl Server {
         self.scratch.proposals = proposals;
     }
 
+    /// Evaluates the reasons for refusing writes that apply to a whole batch.
     fn write_load(&self) -> WriteLoad {
         let accepts_only_cleanup = self.accepts_only_cleanup();
         let last = self.node.last_log().index;
-        let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
+        let is_disk_lagging = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
         // A closed gate (the state is not verified yet) refuses writes only on the leader. Other
         // servers redirect the client.
-        let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
-        WriteLoad { is_busy: lags || is_closed, accepts_only_cleanup }
+        let is_gate_closed =
+            self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
+        WriteLoad { is_busy: is_disk_lagging || is_gate_closed, accepts_only_cleanup }
     }
 
-    /// Returns why a write cannot join a proposal whose commands have these `sizes`, if it cannot.
+    /// Returns the reason to refuse a write, or `None` if it may join the current proposal. `sizes`
+    /// holds the sizes of the commands that are already in that proposal.
     fn refusal_of(&self, command: &Bytes, sizes: &[u32], load: WriteLoad) -> Option<Refusal> {
         if command.len() > MAX_COMMAND {
             return Some(Refusal::TooLarge);
@@ -157,6 +173,8 @@ impl Server {
         reply: Reply,
         ctx: &mut Context<Self>,
     ) {
+        // A closed gate means that the state is not verified yet. The gate answers the queries that
+        // are meant for it, and may let stale reads through. All other reads are refused.
         if let Some(gate) = self.shared.closed_gate() {
             if let Some(output) = gate.answer(&query) {
                 return answer(reply, Ok(Response { index: Index(0), answer: output }));
@@ -165,9 +183,14 @@ impl Server {
                 return self.refuse(reply, Refusal::Busy);
             }
         }
+
+        // A stale read need not wait for any entry.
         if consistency == Consistency::Stale {
             return self.machine.do_send(Query { query, index: Index(0), reply });
         }
+
+        // Store the read under a new ticket. The node names that ticket when it confirms or refuses
+        // the read.
         let lease = consistency == Consistency::Lease;
         let ticket = self.next_ticket;
         self.next_ticket = Ticket(ticket.0 + 1);
@@ -179,6 +202,7 @@ impl Server {
         self.report_usage("reads", self.reads.len(), self.node.limits().pending_reads);
     }
 
+    /// Wraps commands in log entries of the current term.
     pub(super) fn entries_of(&self, commands: impl Iterator<Item = Bytes>) -> Entries {
         let term = self.node.term();
         let entry = |command| Entry { term, payload: Payload::Command(command) };
@@ -189,16 +213,19 @@ impl Server {
     pub(super) fn await_commit(&mut self, first: Index, replies: impl Iterator<Item = Reply>) {
         self.pending.extend((first.0..).map(Index).zip(replies));
         self.report_usage("unanswered writes", self.unanswered_writes(), MAX_PENDING);
-        let tail = self.node.last_log().index - self.node.commit_index();
+
+        let uncommitted = self.node.last_log().index - self.node.commit_index();
         let limit = self.node.limits().uncommitted_entries as usize;
-        self.report_usage("uncommitted entries", tail as usize, limit);
+        self.report_usage("uncommitted entries", uncommitted as usize, limit);
     }
 
     /// Returns the number of writes whose clients are still waiting for a response.
     fn unanswered_writes(&self) -> usize {
-        let restoring = self.snapshots.is_restoring();
-        let applying = if restoring { 0 } else { self.applying - self.shared.applied() };
-        self.pending.len() + applying as usize
+        // During a restore, `self.applying` is the end of the snapshot, and its distance from the
+        // applied index does not stand for any writes.
+        let is_restoring = self.snapshots.is_restoring();
+        let being_applied = if is_restoring { 0 } else { self.applying - self.shared.applied() };
+        self.pending.len() + being_applied as usize
     }
 
     /// Passes a read to the state machine, which responds once it has applied `index`.

@@ -3,7 +3,9 @@
 //!
 //! A clock that is ahead would expire files early. So would one that is behind, by making new files
 //! look old. Therefore the servers exchange their wall-clock times (*dates*), and the leader
-//! derives an [`AgreedDate`] that no minority of wrong clocks can move in the dangerous direction.
+//! derives an [`AgreedDate`]: a lower bound for deciding expiry, which a minority of wrong clocks
+//! cannot raise, and an upper bound for dating new files, which such a minority cannot lower.
+//!
 //! If a single server forms the majority, the [history of clocks](crate::runtime::clock_history)
 //! protects the data instead.
 
@@ -21,19 +23,20 @@ use crate::runtime::clock::{AgreedDate, Timestamp};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Server {
-    /// Broadcasts this server's date when due, and adds the cluster's date to the history of clocks.
-    /// On the leader, also updates the agreed date.
+    /// Broadcasts this server's date when due, and adds the cluster's date to the history of
+    /// clocks. On the leader, also updates the agreed date.
     pub(super) fn poll_dates(&mut self, now: Time) {
-        let leads = self.node.role() == RoleKind::Leader;
+        let is_leader = self.node.role() == RoleKind::Leader;
         let is_due = now >= self.next_date;
         // Between broadcasts, act only if the role has changed: a leader needs an agreed date, and
         // no other server may keep one.
-        if !is_due && leads == self.shared.agreed_date().is_some() {
+        if !is_due && is_leader == self.shared.agreed_date().is_some() {
             return;
         }
 
-        // Servers at earlier feature levels may not report their dates. The broadcast stays due, so
-        // that it happens as soon as the level is raised.
+        // At an early feature level, peers might not report their dates, so use only this server's
+        // clock. `next_date` is left unchanged, so that the first broadcast happens as soon as the
+        // level is raised.
         if !self.admission.needs_dates() {
             if self.shared.clock_history().is_some() {
                 self.record_date(now, Some(self.local.date(now)));
@@ -41,16 +44,21 @@ impl Server {
             return;
         }
 
-        let own = Duration::from_secs(self.local.date(now).seconds().try_into().unwrap_or(0));
+        let own_date = Duration::from_secs(self.local.date(now).seconds().try_into().unwrap_or(0));
         if is_due {
             self.next_date = now + INTERVAL;
-            self.network.tell_date(self.id, own);
+            self.network.tell_date(self.id, own_date);
         }
 
-        // A custom transport might not carry dates. Use this server's date in that case.
+        // `date_of` returns a server's last reported date, and the age of that report. A custom
+        // transport might not carry dates; this server's date then stands in for every server.
         let carries_dates = self.network.date_of(self.id).is_some();
         let date_of = |server| {
-            if carries_dates { self.network.date_of(server) } else { Some((own, Duration::ZERO)) }
+            if carries_dates {
+                self.network.date_of(server)
+            } else {
+                Some((own_date, Duration::ZERO))
+            }
         };
         let agreed = agree(self.node.configuration(), date_of);
         if is_due {
@@ -58,7 +66,7 @@ impl Server {
         }
 
         // Only a leader publishes the agreed date.
-        let agreed = if leads { agreed } else { None };
+        let agreed = if is_leader { agreed } else { None };
         self.shared.set_agreed_date(agreed);
         if is_on(Bug::ExpiresByOwnClock) {
             let by_own = |agreed| AgreedDate { reached: self.local.date(now), ..agreed };
@@ -73,6 +81,8 @@ impl Server {
         history.tick(now);
         if let Some(date) = date {
             history.observe(date);
+            // Once the log with which the server started is applied, the history knows the clocks
+            // behind the timestamps of all applied entries.
             if self.shared.unapplied_start().is_none() {
                 history.set_covered(self.shared.applied());
             }
@@ -86,11 +96,14 @@ fn agree(
     members: &Configuration,
     date_of: impl Fn(ServerId) -> Option<(Duration, Duration)>,
 ) -> Option<AgreedDate> {
-    // The lower bound decides expiry, so it ignores the age of each report. Only this server's
-    // clock measures that age, and it must not make files expire sooner.
+    // The lower bound is the latest date that a majority has reached. It decides expiry, so it
+    // ignores the age of each report: only this server's clock measures that age, and that clock
+    // alone must not make files expire sooner.
     let reached = members.reached_by_quorum(|server| date_of(server).map(|(date, _)| date))?;
 
-    // The upper bound includes the age. `Reverse` turns "reached" into "not passed".
+    // The upper bound is the earliest date that a majority has not passed, and it includes the age
+    // of each report. `reached_by_quorum` finds the highest value that a majority has reached, so
+    // reversing the order makes it find this bound.
     let date_now = |server| date_of(server).map(|(date, age)| Reverse(date + age));
     let Reverse(not_passed) = members.reached_by_quorum(date_now)?;
 

@@ -1,17 +1,22 @@
 //! Keeps a cluster able to delete data when its disks are full.
 //!
-//! A deletion is a log entry and needs disk space itself, so each disk keeps a *reserve*. A server
-//! with no other free space reports that to the leader periodically. If no majority has free space,
-//! the leader accepts only commands that [free space](crate::StateMachine::makes_room), and tells
-//! the servers up to which entry they may use their reserves. Once that entry is applied, each
-//! server takes two snapshots, so that no retained snapshot contains the deleted data. These
-//! snapshots also reclaim large deletions that were made earlier, or while a majority had space.
-//! When the reserves are refilled, the leader accepts all commands again.
+//! A deletion is a log entry and needs disk space itself, so each disk keeps a *reserve*. A cluster
+//! recovers from full disks in these phases:
 //!
-//! Some commands must keep working even though they free nothing, and a deletion may find nothing
-//! to delete. To keep those from exhausting the reserve, a command needs a [`ReserveClaim`] to use
-//! its second half. The leader may first ask its state machine whether the command would remove
-//! anything.
+//! 1. A server with no free space outside its reserve reports that to the leader periodically.
+//! 2. If no majority has free space, the leader accepts only commands that
+//!    [free space](crate::StateMachine::makes_room), and tells the servers up to which entry they
+//!    may use their reserves.
+//! 3. Once that entry is applied, each server takes two snapshots. A server retains its last two
+//!    snapshots, so only then is the deleted data gone from its disk. These snapshots also reclaim
+//!    large deletions that were made earlier, or while a majority had space.
+//! 4. When the reserves are refilled, the leader accepts all commands again.
+//!
+//! Not every command that is accepted in phase 2 frees space. A deletion may find nothing to
+//! delete. And clients must still be able to open sessions, to send *probes* that test whether the
+//! cluster accepts writes, and to write *routine* entries such as lock renewals. To keep these from
+//! exhausting the reserve, a command's [`ReserveClaim`] decides whether it may use the second half.
+//! The leader may first ask its state machine whether the command would remove anything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,15 +35,16 @@ use crate::seam::ReserveClaim;
 
 /// How often a server reports a full disk.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a report is valid.
+/// How long the leader considers a peer's disk full after the peer's last report.
 const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 /// How long deletions keep triggering snapshots after a full disk has free space again. The user
 /// has usually not finished deleting at that point.
 const CLEARING_TIME: Duration = Duration::from_secs(60);
 /// The maximum space that a routine entry, a probe or the opening of a session takes on a disk.
 const SMALL_ENTRY_BYTES: u64 = 128;
-/// Once half of the reserve is used, new sessions and probes may each take `1 / LATE_PART` of it.
-const LATE_PART: u64 = 32;
+/// Once half of the reserve is used, new sessions may take the whole reserve's size divided by this
+/// number, and so may probes.
+const LATE_SHARE_DIVISOR: u64 = 32;
 
 /// What a server knows about full disks.
 pub(super) struct DiskSpace {
@@ -53,9 +59,11 @@ pub(super) struct DiskSpace {
     /// The first entry that was allowed to use the reserve, since the last time that all disks had
     /// space.
     reserve_from: Option<Index>,
-    /// The entries after this one are all [routine](crate::seam::Admission::routine_tail).
+    /// If the log ends with [routine](crate::seam::Admission::routine_tail) entries, which delete
+    /// nothing, this is the index of the entry before them.
     routine_after: Option<Index>,
-    /// Retained snapshots must not contain data that was deleted up to this entry.
+    /// The entry that all retained snapshots must cover, so that they contain no data that was
+    /// deleted up to it. The server takes snapshots until they do.
     cleared: Index,
     /// When the disk was last full, or its reserve partly used.
     full_at: Option<Time>,
@@ -108,7 +116,7 @@ impl DiskSpace {
         self.full_peers.retain(|_, reported_at| now.since(*reported_at) <= REPORT_LIFETIME);
     }
 
-    /// Whether this peer has reported a full disk lately.
+    /// Returns whether this peer has reported a full disk lately.
     pub(super) fn is_full(&self, peer: ServerId) -> bool {
         self.full_peers.contains_key(&peer)
     }
@@ -126,46 +134,52 @@ impl DiskSpace {
 }
 
 impl Server {
-    /// Whether this server is the leader and accepts only commands that free space. If only its own
-    /// disk is full, the leader hands over once its writes have waited too long
+    /// Returns whether this server is the leader and accepts only commands that free space. If only
+    /// its own disk is full, the leader transfers leadership once its writes have waited too long
     /// (`raft/node/handover.rs`).
     pub(super) fn accepts_only_cleanup(&self) -> bool {
         self.node.role() == RoleKind::Leader && (self.storage.is_full() || !self.quorum_has_space())
     }
 
-    /// Whether a quorum of the voters is available and has free disk space.
+    /// Returns whether a quorum of the voters is available and has free disk space.
     fn quorum_has_space(&self) -> bool {
-        let has_reserve_left = self.storage.reserve() != Reserve::Spent;
-        if has_reserve_left && self.disk_space.full_peers.is_empty() {
+        let is_reserve_unspent = self.storage.reserve() != Reserve::Spent;
+        if is_reserve_unspent && self.disk_space.full_peers.is_empty() {
             return true;
         }
+
         let now = self.clock.now();
         self.node.configuration().reached_by_quorum(|server| {
             if server == self.id {
-                has_reserve_left && !self.storage.is_full()
+                is_reserve_unspent && !self.storage.is_full()
             } else {
-                // A server that is down stores nothing, whatever its free space. A recovering server
-                // does not count until a majority of the others has stored an entry.
+                // `counts_on` excludes the peers whose free space cannot help to commit an entry. A
+                // peer that is down stores nothing, and a recovering peer does not count until a
+                // majority of the others has stored an entry.
                 self.node.counts_on(server, self.local.at(now)) && !self.disk_space.is_full(server)
             }
         })
     }
 
-    /// Whether this server's disk has no free space outside its reserve.
+    /// Returns whether this server's disk has no free space outside its reserve.
     pub(super) fn is_out_of_space(&self) -> bool {
         self.storage.is_full() || self.storage.reserve() == Reserve::Spent
     }
 
-    /// Whether this command is accepted even when the disk is full.
+    /// Returns whether this command may use the reserve, and so is accepted even on a full disk.
     pub(super) fn makes_room(&self, command: &Bytes) -> bool {
-        self.storage.reserve() != Reserve::None
-            && (self.disk_space.makes_room)(command)
-            && (self.has_half_of_reserve()
-                || self.admission.reserve_claim(command) != ReserveClaim::Never)
+        let has_reserve = self.storage.reserve() != Reserve::None;
+        if !has_reserve || !(self.disk_space.makes_room)(command) {
+            return false;
+        }
+        self.has_half_of_reserve() || self.admission.reserve_claim(command) != ReserveClaim::Never
     }
 
-    /// Whether this command may use the reserve only if it really removes data. New sessions and
-    /// probes are exempt until they have used up their share, towards which each call counts.
+    /// Returns whether the state machine must confirm that this command removes data before the
+    /// command may use the reserve. No confirmation is needed while half of the reserve is left.
+    ///
+    /// After that, new sessions and probes are still exempt until they have used up their share of
+    /// the reserve. Calling this function for such a command charges it to that share.
     pub(super) fn must_remove(&mut self, command: &Bytes) -> bool {
         if self.has_half_of_reserve() {
             return false;
@@ -177,8 +191,8 @@ impl Server {
             ReserveClaim::Probe => &mut self.disk_space.late.probes,
         };
         *count += 1;
-        let whole = self.storage.reserve_bytes().map_or(0, |(_, whole)| whole);
-        *count * SMALL_ENTRY_BYTES > whole / LATE_PART
+        let reserve_size = self.storage.reserve_bytes().map_or(0, |(_, size)| size);
+        *count * SMALL_ENTRY_BYTES > reserve_size / LATE_SHARE_DIVISOR
     }
 
     /// Proposes a command if it would remove something from the state, and refuses it otherwise.
@@ -188,60 +202,74 @@ impl Server {
         reply: Reply,
         ctx: &mut Context<Self>,
     ) {
-        let asked = self.machine.send(WouldRemove(command.clone())).into_actor(self);
-        ctx.spawn(asked.map(|removes, this, ctx| {
-            if !removes.unwrap_or(false) {
+        let response = self.machine.send(WouldRemove(command.clone())).into_actor(self);
+        ctx.spawn(response.map(|would_remove, this, ctx| {
+            if !would_remove.unwrap_or(false) {
                 return this.refuse(reply, Refusal::DiskFull);
             }
+            // Queue the command for the next batch of calls.
             this.disk_space.removals.push(Call { request: Request::Write(command), reply });
             ctx.notify(CallsQueued);
         }));
     }
 
-    /// Whether half of the reserve is left on this disk and on the others. For the others, this is
-    /// estimated from the number of entries.
+    /// Returns whether more than half of the reserve is left, on this disk and on the peers' disks.
+    /// For the peers, this is estimated from the number of entries that may have used the reserve.
     fn has_half_of_reserve(&self) -> bool {
         let last = self.node.last_log().index.0;
-        let entries = self.disk_space.reserve_from.map_or(0, |from| last.saturating_sub(from.0));
-        let reserve = self.storage.reserve_bytes();
-        reserve
-            .is_none_or(|(left, whole)| left > whole / 2 && entries * SMALL_ENTRY_BYTES < whole / 2)
+        let entries_in_reserve =
+            self.disk_space.reserve_from.map_or(0, |from| last.saturating_sub(from.0));
+
+        let Some((bytes_left, reserve_size)) = self.storage.reserve_bytes() else { return true };
+        let half = reserve_size / 2;
+        bytes_left > half && entries_in_reserve * SMALL_ENTRY_BYTES < half
     }
 
-    /// If the log ends with a run of routine entries, records where that run begins.
+    /// Updates `routine_after` for `entries`, which are being appended at the index `first`. If the
+    /// log then ends with a run of routine entries, this records where that run begins.
     pub(super) fn note_routine_tail(&mut self, first: Index, entries: &Entries) {
-        let after = &mut self.disk_space.routine_after;
-        let tail = self.admission.routine_tail(entries);
+        let routine_after = &mut self.disk_space.routine_after;
+        let routine_count = self.admission.routine_tail(entries);
         let count = entries.len();
-        if tail < count {
-            *after = None;
+
+        // An entry that is not routine ends the previous run.
+        if routine_count < count {
+            *routine_after = None;
         }
-        if tail > 0 {
-            let before = Index(first.previous().0 + (count - tail) as u64);
-            *after = Some(after.map_or(before, |after| after.min(before)));
+
+        // Routine entries at the end extend the previous run, or begin a new one.
+        if routine_count > 0 {
+            let before_tail = Index(first.previous().0 + (count - routine_count) as u64);
+            *routine_after =
+                Some(routine_after.map_or(before_tail, |known| known.min(before_tail)));
         }
     }
 
     /// While the disk is full or its reserve is partly used, reports that to the leader, and lets
     /// the log use the reserve as far as the leader allows.
     pub(super) fn poll_disk_space(&mut self, now: Time) {
-        let full = self.storage.is_full();
+        let is_full = self.storage.is_full();
         let reserve = self.storage.reserve();
-        let has_space = reserve == Reserve::Whole && !full;
+        let has_space = reserve == Reserve::Whole && !is_full;
+
+        // Once all disks have space, stop counting the commands that have used the reserve.
         if has_space && self.disk_space.full_peers.is_empty() {
             self.disk_space.reserve_from = None;
             self.disk_space.late = LateCommands::default();
         }
 
         let DiskSpace { reserve_until, routine_after, cleared, full_at, .. } = &mut self.disk_space;
+        // There is nothing to do for a disk that has no reserve, or that has not been full
+        // recently.
         if reserve == Reserve::None || (has_space && full_at.is_none()) {
             return;
         }
 
         // Snapshots must cover the latest deletions, so that their space is reclaimed. This
-        // continues for `CLEARING_TIME` after the disk has free space again.
-        let deleted = routine_after.map_or(*reserve_until, |after| after.min(*reserve_until));
-        *cleared = (*cleared).max(deleted).max(self.shared.last_removal());
+        // continues for `CLEARING_TIME` after the disk has free space again. Any entry that may use
+        // the reserve counts as a deletion, except for the routine entries at the end of the log.
+        let last_deletion = routine_after.map_or(*reserve_until, |after| after.min(*reserve_until));
+        *cleared = (*cleared).max(last_deletion).max(self.shared.last_removal());
         if has_space {
             if full_at.is_some_and(|full_at| now.since(full_at) >= CLEARING_TIME) {
                 *full_at = None;
@@ -252,9 +280,9 @@ impl Server {
 
         // Use the reserve for the entries that the leader has allowed. Votes may use it too:
         // without them, there would be no leader to accept deletions.
-        if full
-            && (self.durable.last < self.disk_space.reserve_until || self.vote_barrier.is_some())
-        {
+        let has_waiting_entries = self.durable.last < self.disk_space.reserve_until;
+        let has_waiting_vote = self.vote_barrier.is_some();
+        if is_full && (has_waiting_entries || has_waiting_vote) {
             self.needs_sync |= self.storage.use_reserve();
         }
 

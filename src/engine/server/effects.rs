@@ -1,5 +1,12 @@
 //! Performs the effects that the Raft node returns for an input: saving a vote, appending entries,
-//! sending a message, and so on. This is where the pure core meets the disk and the network.
+//! sending a message, and so on. The node does no I/O itself, so this is where its decisions reach
+//! the disk and the network.
+//!
+//! Most effects are also reported to up to three observers, none of which affects the server:
+//!
+//! - `recorder.report` passes a `Fact` to the invariant monitor of a sandbox;
+//! - `recorder.record` records an event that people can see;
+//! - the black box records the node's inputs and writes, so that they can be replayed.
 
 use std::sync::Arc;
 
@@ -29,14 +36,13 @@ impl Server {
         match effect {
             Effect::SaveVote { term, voted_for } => self.save_vote(term, voted_for),
             Effect::SaveRecovered => self.save_recovered(),
-            Effect::Append { first, entries } => {
+            Effect::Append { first, entries: range } => {
+                // The node never sees payloads, so it names the entries by their range in `data`.
                 let appended = match data {
-                    InputData::Message(Attachment::Entries(all)) => {
-                        all.slice(entries.start, entries.end)
+                    InputData::Message(Attachment::Entries(received)) => {
+                        received.slice(range.start, range.end)
                     }
-                    InputData::Proposals { commands, .. } => {
-                        self.entries_of(commands.drain(entries))
-                    }
+                    InputData::Proposals { commands, .. } => self.entries_of(commands.drain(range)),
                     InputData::Nothing | InputData::Message(_) => return,
                 };
                 self.append(first, appended);
@@ -104,6 +110,7 @@ impl Server {
         }
     }
 
+    /// Writes the term and the vote. The caller of `perform` requests the fsync.
     fn save_vote(&mut self, term: Term, voted_for: Option<ServerId>) {
         let vote = self.storage.save_vote(term, voted_for);
         let server = self.id;
@@ -113,6 +120,7 @@ impl Server {
         self.vote = Some(vote);
     }
 
+    /// Writes that the server has finished recovering, or has bootstrapped a new cluster.
     fn save_recovered(&mut self) {
         let write = self.storage.save_recovered();
         let server = self.id;
@@ -123,35 +131,45 @@ impl Server {
         } else {
             EventKind::Recovered { server }
         });
+
+        // Treat this write like a vote: the server sends no Raft message until it is durable.
         self.vote = Some(write);
     }
 
-    /// Appends an entry that no client has proposed.
+    /// Appends an entry that the leader has created itself: a no-op or a configuration. Such an
+    /// entry may use the reserved space of a full disk.
     fn append_own(&mut self, position: Position, payload: Payload) {
         self.disk_space.allow_reserve_until(position.index);
         self.append(position.index, vec![Entry { term: position.term, payload }].into());
     }
 
+    /// Writes `entries` to the log, starting at the index `first`.
     fn append(&mut self, first: Index, entries: Entries) {
         self.needs_sync = true;
         self.note_routine_tail(first, &entries);
-        self.free_space
-            .note_appended(self.node.bytes_between(first.previous(), self.node.last_log().index));
+        let appended_bytes = self.node.bytes_between(first.previous(), self.node.last_log().index);
+        self.free_space.note_appended(appended_bytes);
+
         if !self.recorder.has_monitor() {
             let write = self.storage.append(first, entries);
             return self.record_write(write);
         }
 
-        // A sandbox's invariant monitor must be told what was written.
+        // A sandbox's invariant monitor must learn what was written. Collect that first, because
+        // the storage takes ownership of the entries.
         let entry_digests: SmallVec<[EntryDigest; 4]> =
             entries.iter().map(EntryDigest::of).collect();
         let configurations: SmallVec<[_; 1]> = configurations(first, &entries).collect();
         let write = self.storage.append(first, entries);
         self.record_write(write);
+
         let server = self.id;
-        let write = write.0;
-        let entries = &entry_digests;
-        self.recorder.report(&Fact::WroteEntries { server, write, first, entries });
+        self.recorder.report(&Fact::WroteEntries {
+            server,
+            write: write.0,
+            first,
+            entries: &entry_digests,
+        });
         for (at, configuration) in configurations {
             let configuration = &configuration;
             self.recorder.report(&Fact::AppendedConfiguration { server, at, configuration });
@@ -168,25 +186,28 @@ impl Server {
 
     fn change_role(&mut self, role: RoleKind, term: Term) {
         self.shared.set_role(role, term);
-        // The outcome of pending writes is unknown: the next leader may or may not commit them.
-        let mut lost = self.pending.len();
+
+        // Fail the pending writes with an unknown outcome: the next leader may or may not commit
+        // them.
+        let mut failed_count = self.pending.len();
         let mut outcome = CallError::Unknown;
         if is_on(Bug::LostLeaderSaysFailed) {
             outcome = CallError::Refused(Refusal::ElectionRunning);
         }
         if is_on(Bug::AnswersForAnotherCommand) {
-            lost = 0;
+            failed_count = 0;
         }
-        for (_, reply) in self.pending.drain(..lost) {
+        for (_, reply) in self.pending.drain(..failed_count) {
             answer(reply, Err(outcome));
         }
+
         if role != RoleKind::Leader {
             self.admin_calls.finish_step_down();
         }
         self.recorder.report(&Fact::Became { server: self.id, role, term });
     }
 
-    /// Records a write of the node in the black box.
+    /// Records in the black box the ID of a disk write that the Raft node has requested.
     pub(super) fn record_write(&mut self, write: WriteId) {
         if let Some(black_box) = &mut self.black_box {
             black_box.wrote(write.0);

@@ -4,6 +4,10 @@
 //! (`disk_space.rs`). To avoid that, each server broadcasts its free space, and the leader accepts
 //! a large command only if it fits on a majority. The same reports let any server refuse an upload
 //! in advance.
+//!
+//! On a nearly full disk, this module also reclaims the space of deleted data early. It requests
+//! snapshots that no longer contain the data, and then *shrinks* the log: it replaces the whole log
+//! with a snapshot.
 
 use std::time::Duration;
 
@@ -29,7 +33,8 @@ const GAIN_DIVISOR: u64 = 16;
 const MIN_GAIN: u64 = 1 << 20;
 /// A server that has neither appended much nor deleted much for this long may shrink its log.
 const QUIET_TIME: Duration = Duration::from_secs(1);
-/// A server tries to shrink its log again after this long: a follower may have needed the log.
+/// A server tries to shrink its log again after this long. The previous attempt may have kept the
+/// log because a follower still needed it.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(10);
 /// However little free space there is, the log may grow by this much between two snapshots.
 const MIN_UNSAVED_BYTES: u64 = 1 << 20;
@@ -46,7 +51,7 @@ pub(super) struct LocalFreeSpace {
     measured: Option<u64>,
     /// Whether an append of at least `LARGE_COMMAND` bytes happened since the last check.
     has_grown: bool,
-    /// When the log may be shrunk.
+    /// The earliest time at which the log may be shrunk.
     shrink_at: Time,
     /// The total number of deleted bytes whose space has been reclaimed.
     freed: u64,
@@ -58,7 +63,7 @@ pub(super) struct LocalFreeSpace {
 struct AwaitedRemoval {
     /// The entry up to which the data was deleted.
     index: Index,
-    /// All bytes that were removed up to that entry.
+    /// The total number of bytes that were deleted from the server's start up to that entry.
     removed: u64,
     /// When the last snapshot that contained those bytes was dropped.
     covered_at: Option<Time>,
@@ -72,11 +77,12 @@ impl LocalFreeSpace {
         self.measured.map_or(u64::MAX, |free_space| free_space.max(MIN_UNSAVED_BYTES))
     }
 
-    /// Whether the disk has less than `LITTLE_SPACE` free.
+    /// Returns whether the disk has less than `LITTLE_SPACE` free.
     pub(super) fn is_little(&self) -> bool {
         self.measured.is_some_and(|free_space| free_space < LITTLE_SPACE)
     }
 
+    /// Records that the log has grown by `bytes`, which brings the next measurement closer.
     pub(super) fn note_appended(&mut self, bytes: u64) {
         self.bytes_until_due = self.bytes_until_due.saturating_sub(bytes);
         self.has_grown |= bytes >= LARGE_COMMAND as u64;
@@ -89,30 +95,37 @@ impl Server {
         if now < self.free_space.due && self.free_space.bytes_until_due > 0 {
             return;
         }
-        // Most clients read from the leader.
+
+        // Tell the storage whether newly written data is likely to be read soon. On the leader it
+        // is, because most clients read from the leader.
         self.storage.expect_reads(self.node.role() == RoleKind::Leader);
+
+        // Measure, and schedule the next measurement.
         let measured = self.storage.measure_free_space();
         self.free_space.measured = measured;
         self.free_space.due = now + INTERVAL;
         self.free_space.bytes_until_due =
             measured.map_or(u64::MAX, |bytes| MIN_GROWTH.max(bytes / GROWTH_DIVISOR));
+
         let Some(bytes) = measured else { return };
         if bytes < LITTLE_SPACE {
             self.reclaim_space(bytes, now);
         }
-        let freeing = self.freeing(now);
+        let freeing = self.bytes_being_freed(now);
         self.network.report_free_space(self.id, FreeSpace { bytes, freeing });
     }
 
     /// Reclaims deleted data on a nearly full disk: first from the snapshots, then from the log.
     fn reclaim_space(&mut self, free_space: u64, now: Time) {
-        self.shared.conclude_removal(MIN_GAIN.max(free_space / GAIN_DIVISOR));
+        // If enough data has been deleted, request the snapshots that no longer contain it.
+        let worthwhile_bytes = MIN_GAIN.max(free_space / GAIN_DIVISOR);
+        self.shared.conclude_removal(worthwhile_bytes);
         self.disk_space.clear_up_to(self.shared.last_removal());
 
         // Shrink the log only after a quiet time without large appends or pending snapshots.
-        let is_clearing = !self.snapshots.all_cover(self.disk_space.cleared());
+        let has_pending_snapshots = !self.snapshots.all_cover(self.disk_space.cleared());
         let has_grown = std::mem::take(&mut self.free_space.has_grown);
-        if has_grown || is_clearing {
+        if has_grown || has_pending_snapshots {
             self.free_space.shrink_at = now + QUIET_TIME;
         } else if now >= self.free_space.shrink_at && self.shrink_log() {
             self.free_space.shrink_at = now + SHRINK_INTERVAL;
@@ -121,16 +134,18 @@ impl Server {
 
     /// Returns how many deleted bytes may still take disk space. A deletion counts as freed
     /// `REMOVAL_TIME` after all retained snapshots cover it.
-    fn freeing(&mut self, now: Time) -> u64 {
+    fn bytes_being_freed(&mut self, now: Time) -> u64 {
         let index = self.shared.last_removal();
         let removed = self.shared.removed_bytes();
         let LocalFreeSpace { freed, awaited, .. } = &mut self.free_space;
         if removed > *freed {
-            let next = awaited.get_or_insert(AwaitedRemoval { index, removed, covered_at: None });
-            if self.snapshots.all_cover(next.index) {
-                let covered_at = *next.covered_at.get_or_insert(now);
+            // Track one deletion at a time. Later deletions are picked up once it is freed.
+            let removal =
+                awaited.get_or_insert(AwaitedRemoval { index, removed, covered_at: None });
+            if self.snapshots.all_cover(removal.index) {
+                let covered_at = *removal.covered_at.get_or_insert(now);
                 if now.since(covered_at) >= REMOVAL_TIME {
-                    *freed = next.removed;
+                    *freed = removal.removed;
                     *awaited = None;
                 }
             }
@@ -138,16 +153,18 @@ impl Server {
         removed - *freed
     }
 
-    /// Whether this server is the leader and must refuse a large command of this size. `proposed`
-    /// holds the sizes of the earlier commands in the same batch.
+    /// Returns whether this server is the leader and must refuse a large command of this size.
+    /// `proposed` holds the sizes of the earlier commands in the same batch.
     pub(super) fn lacks_space_for(&self, bytes: usize, proposed: &[u32]) -> bool {
         // The segments of a simulated disk are smaller than `LARGE_COMMAND`, so an eighth of a
-        // segment counts as large, too. The reserve has the size of one segment.
-        let segment = self.storage.reserve_bytes().map_or(u64::MAX, |(_, whole)| whole);
-        let is_large = bytes >= LARGE_COMMAND || bytes as u64 >= segment / 8;
+        // segment counts as large, too. The storage's reserve for deletions has the size of one
+        // segment, so it reveals that size.
+        let segment_size = self.storage.reserve_bytes().map_or(u64::MAX, |(_, size)| size);
+        let is_large = bytes >= LARGE_COMMAND || bytes as u64 >= segment_size / 8;
         if !is_large || self.node.role() != RoleKind::Leader {
             return false;
         }
+
         let needed = bytes as u64 + proposed.iter().copied().map(u64::from).sum::<u64>();
         let now = self.local.at(self.clock.now());
         let is_up = |server| server == self.id || self.node.counts_on(server, now);
@@ -160,9 +177,10 @@ impl Server {
     }
 }
 
-/// Returns the voters that lack free space for this many bytes, if they prevent an otherwise
-/// available majority from storing them. A server whose free space is unknown counts as having
-/// enough.
+/// Returns the voters whose lack of free space blocks a write of this many bytes.
+///
+/// The result is empty if a majority is up and has the space, and also if no majority is up at all.
+/// A server whose free space is unknown counts as having enough.
 pub(crate) fn too_full(
     members: &Configuration,
     is_up: impl Fn(ServerId) -> bool,
@@ -175,6 +193,7 @@ pub(crate) fn too_full(
     if has_space || !members.reached_by_quorum(&is_up) {
         return Vec::new();
     }
+
     let mut servers = members.members();
     servers.retain(|server| members.is_voter(*server) && is_up(*server) && is_too_full(*server));
     servers

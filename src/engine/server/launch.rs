@@ -53,10 +53,11 @@ pub(crate) struct Launch {
     pub(crate) rng: ChaCha8Rng,
     /// An empty state machine.
     pub(crate) machine: Box<dyn StateMachine>,
+    /// Builds the hooks that depend on the kind of state machine.
     pub(crate) seam: ChooseSeam,
     /// How long the state machine takes to apply a batch; `None` if it is stalled.
     pub(crate) apply_delay: Option<Duration>,
-    /// Records the inputs of the node.
+    /// Records the inputs of the Raft node.
     pub(crate) black_box: Option<BlackBox>,
 }
 
@@ -75,7 +76,8 @@ pub(crate) struct RunningServer {
 /// Starts a server. It is not attached to the network yet.
 pub(crate) fn launch(launch: Launch) -> RunningServer {
     let Launch { id, mut storage, recorder, clock, local, mut rng, mut black_box, .. } = launch;
-    // Rebuild the Raft node from the disk.
+
+    // Load the Raft state from the disk.
     let now = local.at(clock.now());
     let Recovered { mut persistent, torn } = storage.load();
     // The storage deletes only whole files, so it may still hold entries that were compacted.
@@ -85,8 +87,12 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         recorder.record(EventKind::Torn { server: id, tail });
     }
     report_started(&recorder, id, &*storage, &persistent);
+
+    // Rebuild the Raft node from that state.
     let base = persistent.base.index;
     let mut node = Node::new(id, launch.options, persistent, now, &mut || rng.next_u64());
+    // Declare that this server watches its links for traffic, so that a leader does not step down
+    // merely because replies are late on a busy link.
     node.set_links_watched();
     if let Some(black_box) = &mut black_box {
         black_box.begin(now, &node, read_in_batches(&*storage, base));
@@ -98,6 +104,8 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     let call_queue = CallQueue::new(ctx.address().recipient());
     shared.set_role(node.role(), node.term());
     shared.set_unapplied_start(Some(node.last_log()));
+
+    // The state machine starts empty, so no entry has been sent to it yet.
     let mut applying = Index(0);
     if is_on(Bug::LastAppliedSurvives) {
         applying = node.last_log().index;
@@ -123,7 +131,9 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     };
     let Seam { admission, upkeep, is_foreign } =
         (launch.seam)(&*launch.machine, &owner, &shared, &recorder);
-    let repairs = Repairs::new(upkeep.is_some());
+    // Only a state machine with an `Upkeep` can keep running after it has lost a chunk.
+    let tolerates_loss = upkeep.is_some();
+    let repairs = Repairs::new(tolerates_loss);
     let has_corruption = repairs.corruption_flag();
     let machine = StateMachineActor::new(
         launch.machine,
@@ -160,6 +170,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         awaited_index: Index(0),
         durable: Durable::default(),
         repairs,
+        // The first ticket is random, so it also serves as the scrub's random starting point.
         scrub: launch.scrub_period.map(|period| Scrub::new(period, next_ticket.0)),
         disk_space,
         free_space: LocalFreeSpace::default(),
@@ -180,12 +191,13 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     RunningServer { address, machine, call_queue, shared, has_corruption }
 }
 
-/// Returns the ticket of the first read. It is random, so that a late response to a read from
-/// before a restart does not match a new read.
+/// Returns the ticket (the ID) of the server's first read. It is random, so that a late response to
+/// a read from before a restart does not match a new read.
 fn first_ticket(rng: &mut ChaCha8Rng) -> Ticket {
     if is_on(Bug::ReusesReadTickets) {
         return Ticket(0);
     }
+    // Clear the top bit, so that counting up from here cannot overflow.
     Ticket(rng.next_u64() >> 1)
 }
 
@@ -194,17 +206,17 @@ fn report_started(
     recorder: &Recorder,
     server: ServerId,
     storage: &dyn Storage,
-    kept: &PersistentState,
+    persistent: &PersistentState,
 ) {
     if recorder.has_monitor() {
-        let PersistentState { current_term: term, voted_for, base, recovering, .. } = *kept;
+        let PersistentState { current_term: term, voted_for, base, recovering, .. } = *persistent;
         let entries = storage.read(base.index, Index(u64::MAX), u64::MAX);
         let log: Vec<_> = entries.iter().map(EntryDigest::of).collect();
         let disk = DiskState {
             term,
             voted_for,
-            snapshot: kept.snapshot.last_included.index,
-            configuration: (kept.snapshot.configured_at, &kept.snapshot.configuration),
+            snapshot: persistent.snapshot.last_included.index,
+            configuration: (persistent.snapshot.configured_at, &persistent.snapshot.configuration),
             base,
             log: &log,
             recovering,

@@ -113,6 +113,7 @@ pub struct Server {
     machine: Addr<StateMachineActor>,
     /// Makes the decisions that depend on what a command means.
     admission: Box<dyn Admission>,
+    /// Detects entries that were written for a different state machine.
     is_foreign: IsForeign,
     /// Non-blocking access to a typed state machine (one built with `jangada-machine`).
     controls: Option<Arc<dyn crate::seam::controls::MachineControls>>,
@@ -122,6 +123,7 @@ pub struct Server {
     pending: VecDeque<(Index, Reply)>,
     /// Reads that the node has not confirmed yet. Bounded by the node's limit.
     reads: BTreeMap<Ticket, (Bytes, Reply)>,
+    /// The ID for the next read.
     next_ticket: Ticket,
     /// The last entry that was handed to the state machine.
     applying: Index,
@@ -130,15 +132,21 @@ pub struct Server {
     /// The writes that have been reported to the node as durable.
     durable: Durable,
     snapshots: Snapshots,
+    /// The repairs of chunks that the disk has lost.
     repairs: Repairs,
+    /// The background check of stored chunks for corruption; `None` if it is switched off.
     scrub: Option<Scrub>,
+    /// Which disks are full, and which entries may use the space reserved for deletions.
     disk_space: DiskSpace,
+    /// Deleted data whose disk space has yet to be freed.
     reclaim: Reclaim,
+    /// The measured free space of this server's disk.
     free_space: LocalFreeSpace,
     /// When this server next broadcasts its wall-clock time.
     next_date: Time,
     /// Operator requests that are waiting for a response.
     admin_calls: AdminCalls,
+    /// The leader's running comparisons of the servers' state hashes.
     auditor: Auditor,
     /// The write of a vote for which no fsync was requested yet. Always `None` between steps.
     vote: Option<WriteId>,
@@ -172,6 +180,7 @@ impl Drop for Server {
 #[derive(Default)]
 struct Scratch {
     effects: Vec<Effect>,
+    /// The metadata of the entries in a received message, which the node gets instead of payloads.
     metas: Vec<EntryMeta>,
     calls: Vec<Call>,
     proposals: Proposals,
@@ -185,6 +194,7 @@ enum InputData<'a> {
 }
 
 impl InputData<'_> {
+    /// Returns the entries or commands, for the black box to record.
     fn payloads(&self) -> Payloads<'_> {
         match self {
             InputData::Message(Attachment::Entries(entries)) => Payloads::Entries(entries),
@@ -211,14 +221,14 @@ impl Server {
     /// Tells the node what the state machine has applied.
     fn report_applied(&mut self, applied: Index, now: Time) {
         if applied > self.node.applied() {
-            let at = self.local.at(now);
+            let local_now = self.local.at(now);
             let rng = &mut self.rng;
             let mut effects = Vec::new();
             let input = Input::Applied(applied);
-            self.node.step(at, input, &mut || rng.next_u64(), &mut effects);
+            self.node.step(local_now, input, &mut || rng.next_u64(), &mut effects);
             debug_assert!(effects.is_empty(), "invariant: nothing follows from it at once");
             if let Some(black_box) = &mut self.black_box {
-                black_box.applied(at, &self.node, |index| self.shared.state_hash_at(index));
+                black_box.applied(local_now, &self.node, |index| self.shared.state_hash_at(index));
             }
         }
     }
@@ -226,18 +236,30 @@ impl Server {
     /// Gives the node one input and performs the resulting effects, without polling the disk.
     fn step_once(&mut self, now: Time, input: Input<'_>, mut data: InputData<'_>) {
         let mut effects = std::mem::take(&mut self.scratch.effects);
-        let at = self.local.at(now);
+        let local_now = self.local.at(now);
         let rng = &mut self.rng;
-        let mut rng = || rng.next_u64();
+        let mut random = || rng.next_u64();
+
+        // If there is a black box, it steps the node, so that it can record the input.
         match &mut self.black_box {
-            None => self.node.step(at, input, &mut rng, &mut effects),
+            None => self.node.step(local_now, input, &mut random, &mut effects),
             Some(black_box) => {
                 let payloads = data.payloads();
-                black_box.step(&mut self.node, at, input, &payloads, &mut rng, &mut effects);
+                black_box.step(
+                    &mut self.node,
+                    local_now,
+                    input,
+                    &payloads,
+                    &mut random,
+                    &mut effects,
+                );
             }
         }
+
         for effect in effects.drain(..) {
-            // A server often votes as soon as it enters a term: one fsync covers both.
+            // A written vote must be fsynced before a later effect sends a message. But a server
+            // often writes a new term, changes its role, and then writes its vote in that term. So
+            // skip the fsync before those effects, and let a single fsync cover both writes.
             if !matches!(effect, Effect::SaveVote { .. } | Effect::Became { .. }) {
                 self.sync_vote(now);
             }
@@ -282,6 +304,7 @@ impl Server {
             }
             self.durable = durable;
 
+            // Run the background work, which may write to the disk too.
             self.poll_free_space(now);
             self.poll_dates(now);
             self.poll_reclaim(now);
@@ -298,7 +321,7 @@ impl Server {
         }
     }
 
-    /// Whether the disk may make progress without being given new work.
+    /// Returns whether the disk may make progress without being given new work.
     fn disk_is_busy(&self) -> bool {
         self.storage.deadline().is_some()
     }
@@ -310,6 +333,8 @@ impl Server {
         }
     }
 
+    /// Requests an fsync for the vote in `write`. Unless the fsync completes at once, sets
+    /// `vote_barrier`.
     #[cold]
     fn sync_new_vote(&mut self, write: WriteId, now: Time) {
         self.saved = true;
@@ -328,6 +353,7 @@ impl Server {
         }
     }
 
+    /// Tells the invariant monitor and the black box that all writes up to `write` are durable.
     fn report_durable(&mut self, write: WriteId, now: Time) {
         self.recorder.report(&Fact::Durable { server: self.id, write: write.0 });
         if let Some(black_box) = &mut self.black_box {
@@ -335,6 +361,7 @@ impl Server {
         }
     }
 
+    /// Reports how full a bounded queue or buffer is. `what` is its name.
     fn report_usage(&self, what: &'static str, count: usize, limit: usize) {
         self.recorder.report_usage(self.id, what, count, limit);
     }
@@ -342,11 +369,13 @@ impl Server {
     /// Ends a turn: sets the timer, or ends the server if it has failed.
     fn finish_turn(&mut self, ctx: &mut Context<Self>) {
         let Some(error) = self.failure.take() else {
-            if self.admission.end_turn(&self.node) {
+            let should_retry_held_calls = self.admission.end_turn(&self.node);
+            if should_retry_held_calls {
                 ctx.notify(CallsQueued);
             }
             return self.set_timer(ctx);
         };
+
         let server = self.id;
         self.network.fail(server, error.clone());
         self.recorder.report(&Fact::Ended { server });
@@ -354,6 +383,7 @@ impl Server {
         self.end(ctx);
     }
 
+    /// Stops the state machine actor and this actor.
     fn end(&self, ctx: &mut Context<Self>) {
         self.machine.do_send(End);
         ctx.terminate();

@@ -1,9 +1,11 @@
 //! Keeps the commands of a different state machine out of the log.
 //!
-//! Peers report the name of their state machine when they connect, except those that run release
-//! 0.1.0 (2026-12-25). While it has such peers, the server inspects the commands instead. A server
-//! that never logs a foreign command never applies one, and cannot be elected by servers that have
-//! logged one.
+//! Peers normally report the name of their state machine when they connect. A *nameless* peer runs
+//! release 0.1.0 (2026-12-25), which does not. While a server has such peers, it inspects the
+//! commands instead, to see whether they are *foreign*: meant for a different state machine.
+//!
+//! Keeping foreign commands out of the log is enough. The server then never applies one, and
+//! servers that have logged such a command cannot elect it.
 
 use bytes::Bytes;
 use jangada_net::Attachment;
@@ -14,37 +16,41 @@ use super::Server;
 use crate::messages::Rpc;
 
 impl Server {
-    /// Whether these entries belong to a different state machine, and must be dropped like a lost
-    /// message.
+    /// Returns whether these entries belong to a different state machine, and must be dropped like
+    /// a lost message.
     pub(super) fn has_foreign_entries(&self, rpc: &Rpc<AppendEntries>) -> bool {
         let Attachment::Entries(entries) = &rpc.attachment else { return false };
-        let Some((own, nameless)) = self.network.nameless_peers() else { return false };
-        let after = rpc.message.prev_log.index;
+        let Some((own_machine, nameless_peers)) = self.network.nameless_peers() else {
+            return false;
+        };
+
         // Raft rejects entries after a gap anyway, and they cannot be classified without the
         // earlier ones.
-        if entries.is_empty() || after > self.node.last_log().index || !nameless.contains(&rpc.from)
-        {
+        let prev_index = rpc.message.prev_log.index;
+        let leaves_gap = prev_index > self.node.last_log().index;
+        if entries.is_empty() || leaves_gap || !nameless_peers.contains(&rpc.from) {
             return false;
         }
-        let is_other = (self.is_foreign)(own, &*self.storage, (after, entries));
-        self.network.set_foreign(rpc.from, is_other);
-        is_other
+
+        let is_foreign = (self.is_foreign)(own_machine, &*self.storage, (prev_index, entries));
+        self.network.set_foreign(rpc.from, is_foreign);
+        is_foreign
     }
 
-    /// Whether a client's command shows that this server's nameless peers run a different state
-    /// machine. This can happen only before the log has its first command. Also records the result
-    /// for each of those peers.
+    /// Returns whether a client's command shows that this server's nameless peers run a different
+    /// state machine. This can happen only before the log has its first command. Also records the
+    /// result for each of those peers.
     pub(super) fn is_foreign_command(
         &self,
         command: &Bytes,
-        (own, nameless): &(MachineName, Vec<ServerId>),
+        (own_machine, nameless_peers): &(MachineName, Vec<ServerId>),
     ) -> bool {
         let entries = self.entries_of([command.clone()].into_iter());
-        let new = (self.node.last_log().index, &entries);
-        let is_other = (self.is_foreign)(*own, &*self.storage, new);
-        for peer in nameless {
-            self.network.set_foreign(*peer, is_other);
+        let last_index = self.node.last_log().index;
+        let is_foreign = (self.is_foreign)(*own_machine, &*self.storage, (last_index, &entries));
+        for peer in nameless_peers {
+            self.network.set_foreign(*peer, is_foreign);
         }
-        is_other
+        is_foreign
     }
 }

@@ -36,6 +36,8 @@ impl Handler<TakeSnapshot> for Server {
 
     fn handle(&mut self, _: TakeSnapshot, _: &mut Context<Self>) {
         if !self.shared.has_ended() {
+            // A server that waits for a peer's snapshot to replace a corrupted one takes no
+            // snapshots. An explicit order ends that wait, if possible.
             self.stop_waiting_for_replacement();
             self.take_snapshot_now();
         }

@@ -19,7 +19,8 @@ impl Handler<Rpc<RequestVote>> for Server {
 
     fn handle(&mut self, rpc: Rpc<RequestVote>, ctx: &mut Context<Self>) {
         let message = rpc.message.into();
-        // Ignore a candidate while data from the current leader is still arriving: it is alive.
+        // Ignore a candidate while data from the current leader is still arriving, because that
+        // data shows that the leader is alive.
         if !self.node.disturbs_busy_leader(rpc.from, &message, self.busy_links()) {
             self.receive(rpc.from, message, &rpc.attachment, ctx);
         }
@@ -72,13 +73,15 @@ impl Handler<Rpc<Message>> for Server {
             "invariant: {message} goes to a handler of its own"
         );
         match message {
-            // `notify` defers the election until the messages in the mailbox are handled.
+            // `TimeoutNow` tells this server to start an election. It may be stale, and a later
+            // message may show that, so `notify` defers it until the mailbox has been handled.
             Message::TimeoutNow(order) => ctx.notify(TakeOver { from, order }),
             message => self.receive(from, message, &attachment, ctx),
         }
     }
 }
 
+/// Handles a leader's `TimeoutNow` that this server has deferred.
 impl Handler<TakeOver> for Server {
     type Result = ();
 
@@ -126,6 +129,7 @@ impl Server {
         attachment: &Attachment,
         ctx: &mut Context<Self>,
     ) {
+        // The node gets only the metadata of the entries. Their payloads stay in `attachment`.
         let mut metas = std::mem::take(&mut self.scratch.metas);
         metas.clear();
         if let Attachment::Entries(entries) = attachment {
@@ -133,6 +137,7 @@ impl Server {
                 metas.push(entry.meta());
             }
         }
+
         let input = Input::Message { from, message, entries: &metas };
         self.step(input, InputData::Message(attachment), ctx);
         self.scratch.metas = metas;
@@ -145,7 +150,7 @@ impl Server {
         move |from, to| self.network.is_busy(from, to, within)
     }
 
-    /// Whether data is arriving from this peer, in which case a response may be in transit.
+    /// Returns whether data is arriving from this peer, in which case a response may be in transit.
     pub(super) fn is_receiving(&self, from: ServerId) -> bool {
         self.busy_links()(from, self.id)
     }
@@ -161,12 +166,16 @@ impl Server {
             return;
         }
         self.recorder.report(&Fact::Sent { server: self.id, to, message });
+
+        // The node's message only names entries or a snapshot part. Read their bytes, and attach
+        // them.
         let attachment = match &message {
             Message::AppendEntries(append) => {
                 let after = append.prev_log.index;
                 let last = append.last;
                 let entries = self.storage.read(after, last, u64::MAX);
-                if (entries.len() as u64) < last - after {
+                let expected_count = last - after;
+                if (entries.len() as u64) < expected_count {
                     // The disk read failed, and the server is about to stop.
                     return;
                 }

@@ -1,9 +1,12 @@
 //! Reclaims the disk space of deleted data, even when the cluster is idle.
 //!
-//! The disk keeps a chunk while one of the last two snapshots refers to it, or while a download or
-//! the archive reads it. Such a reader *pins* its chunks. A busy server soon takes two more
-//! snapshots anyway. On an idle server, this module triggers them shortly after a large deletion,
-//! and then not again until the next one.
+//! The disk keeps a chunk while one of the last two snapshots refers to it. So the space of deleted
+//! data is freed only after two more snapshots. A busy server soon takes those anyway. On an idle
+//! server, this module triggers them shortly after each large deletion.
+//!
+//! The disk also keeps a chunk while it is *pinned*: while a client downloads it, or while it
+//! belongs to a snapshot that is *lent* to the archiver for uploading. This module maintains those
+//! pins.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -23,14 +26,15 @@ const DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Reclaim {
     /// The time of the oldest deletion for which no snapshots have been requested yet.
     removed_since: Option<Time>,
-    /// When the state machine last reported which chunks its downloads need; `None` if they need
-    /// none.
+    /// When the state machine last reported which chunks the clients' downloads need; `None` if
+    /// they need none.
     pinned_at: Option<Time>,
     /// When the server started. Cleared once leftover chunks outside any snapshot are discarded.
     started_at: Option<Time>,
     /// The chunks that downloads need.
     in_use: BTreeSet<ChunkId>,
-    /// The snapshot that the archive reads.
+    /// The top-level chunks of the snapshot that the archiver is reading. The archiver holds the
+    /// strong reference, and drops it when it has finished.
     lent: Option<Weak<[ChunkId]>>,
 }
 
@@ -47,16 +51,19 @@ impl Reclaim {
 }
 
 impl Server {
-    /// Frees what has not been needed for a while.
+    /// Frees disk space that is no longer needed: that of deleted data, of pins that have ended,
+    /// and of chunks that were left over at startup.
     pub(super) fn poll_reclaim(&mut self, now: Time) {
         let is_due = |since: &mut Time| now.since(*since) >= DELAY;
 
         // Request the snapshots that free a large deletion, after the delay.
-        let removal = self.shared.last_removal();
-        if removal > self.disk_space.cleared() && self.snapshots.are_automatic() {
+        let last_deletion = self.shared.last_removal();
+        let is_new_deletion = last_deletion > self.disk_space.cleared();
+        if is_new_deletion && self.snapshots.are_automatic() {
             self.reclaim.removed_since.get_or_insert(now);
-            if self.reclaim.removed_since.take_if(is_due).is_some() {
-                self.disk_space.clear_up_to(removal);
+            let has_delay_passed = self.reclaim.removed_since.take_if(is_due).is_some();
+            if has_delay_passed {
+                self.disk_space.clear_up_to(last_deletion);
             }
         }
 
@@ -77,20 +84,25 @@ impl Server {
         }
 
         // Chunks without a snapshot were kept at startup, in case they belong to a snapshot that
-        // was being fetched. A leader would have offered that snapshot again by now.
-        let is_settled = self.node.leader().is_some() && !self.snapshots.is_busy();
-        if is_settled && self.reclaim.started_at.take_if(is_due).is_some() && self.stores_much() {
+        // was being fetched. Discard them once, `DELAY` after the start: a leader would have
+        // offered that snapshot again by then.
+        if self.node.leader().is_none() || self.snapshots.is_busy() {
+            return;
+        }
+        let is_cleanup_due = self.reclaim.started_at.take_if(is_due).is_some();
+        if is_cleanup_due && self.stores_much() {
             self.storage.discard_chunks(BTreeSet::new());
         }
     }
 
-    /// Keeps the chunks of removed data that is still being read, and no others.
+    /// Pins `in_use`, the chunks of deleted data that clients are still downloading. This replaces
+    /// the set from the previous call.
     pub(super) fn pin_chunks(&mut self, mut in_use: BTreeSet<ChunkId>) {
         // On a full disk, freeing space takes priority over readers of deleted data.
         if self.is_out_of_space() {
             in_use.clear();
         }
-        self.reclaim.pinned_at = (!in_use.is_empty()).then(|| self.clock.now());
+        self.reclaim.pinned_at = if in_use.is_empty() { None } else { Some(self.clock.now()) };
         self.reclaim.in_use = in_use;
         self.update_pins();
     }
@@ -115,7 +127,7 @@ impl Server {
         }
     }
 
-    /// Whether the stored chunks are large enough for reclaiming to be worthwhile.
+    /// Returns whether the stored chunks are large enough for reclaiming to be worthwhile.
     fn stores_much(&self) -> bool {
         self.storage.chunk_bytes() >= MIN_REMOVED_BYTES
     }

@@ -3,6 +3,9 @@
 //!
 //! The scrubber iterates over stored chunks, not over the snapshot's references to them, so a chunk
 //! that a thousand copies share is read once.
+//!
+//! A *pass* reads every chunk once, and is spread over the configured period. It consists of many
+//! short *steps*, each of which reads a few chunks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,37 +33,42 @@ pub(super) struct Scrub {
     cursor: u64,
     /// The distinct chunks of a recent snapshot. Used only if the storage cannot enumerate its
     /// chunks.
-    named: Vec<ChunkId>,
+    snapshot_chunks: Vec<ChunkId>,
 }
 
 impl Scrub {
-    /// `first` chooses the first chunk. It should be random, or a server that restarts often would
-    /// never read some chunks.
+    /// Creates a scrubber that starts at the position `first`. That should be random, or a server
+    /// that restarts often would never read some chunks.
     pub(super) fn new(period: Duration, first: u64) -> Self {
-        Self { period, due: Time::default(), cursor: first, named: Vec::new() }
+        Self { period, due: Time::default(), cursor: first, snapshot_chunks: Vec::new() }
     }
 
     /// Returns the next chunk or chunk list, unless it has been deleted. `snapshot` holds the chunk
     /// IDs of the latest snapshot.
     fn advance(&mut self, snapshot: &[ChunkId], storage: &dyn Storage) -> Option<ChunkId> {
+        // A storage that supports lists can enumerate its chunks itself.
         if storage.list_length().is_some() {
             return storage.next_chunk(&mut self.cursor);
         }
 
-        // At the end of a pass, start over with the chunks of the latest snapshot.
-        if self.cursor >= self.named.len() as u64 {
-            let done = self.named.len() as u64;
-            self.named = BTreeSet::from_iter(snapshot.iter().copied()).into_iter().collect();
-            self.cursor = (self.cursor - done).checked_rem(self.named.len() as u64)?;
+        // At the end of a pass, start over with the chunks of the latest snapshot. On the first
+        // call, the remainder also brings the random starting position into range.
+        let pass_length = self.snapshot_chunks.len() as u64;
+        if self.cursor >= pass_length {
+            let distinct_chunks = BTreeSet::from_iter(snapshot.iter().copied());
+            self.snapshot_chunks = distinct_chunks.into_iter().collect();
+            self.cursor =
+                (self.cursor - pass_length).checked_rem(self.snapshot_chunks.len() as u64)?;
         }
-        let id = self.named[self.cursor as usize];
+
+        let id = self.snapshot_chunks[self.cursor as usize];
         self.cursor += 1;
         storage.has_chunk(&id).then_some(id)
     }
 
     /// Returns the time per chunk: the period divided by the number of chunks.
     fn interval(&self, storage: &dyn Storage) -> Duration {
-        let count = storage.chunk_count().max(self.named.len()).max(1);
+        let count = storage.chunk_count().max(self.snapshot_chunks.len()).max(1);
         self.period / u32::try_from(count).unwrap_or(u32::MAX)
     }
 }
@@ -91,10 +99,8 @@ impl Server {
         let mut pause = Duration::ZERO;
         let mut bytes = 0;
         for _ in 0..MAX_STEP {
-            let Some((scrub, snapshot)) = self.scrub.as_mut().zip(self.snapshots.latest_chunks())
-            else {
-                return;
-            };
+            let Some(scrub) = &mut self.scrub else { return };
+            let Some(snapshot) = self.snapshots.latest_chunks() else { return };
             let next = scrub.advance(snapshot, &*self.storage);
             pause += scrub.interval(&*self.storage);
             scrub.due = now + pause.max(MIN_INTERVAL);
@@ -111,10 +117,15 @@ impl Server {
     /// the maximum chunk size if it is unreadable.
     fn scrub_chunk(&mut self, id: ChunkId, now: Time) -> usize {
         let Some(bytes) = self.storage.chunk(&id) else {
-            self.start_repair(id, false);
+            // Nothing is waiting for the chunk.
+            let needed = false;
+            self.start_repair(id, needed);
             return MAX_CHUNK_BYTES;
         };
         let size = bytes.len();
+
+        // The storage serves lists from memory, so their copy on the disk needs its own check. If
+        // that copy is corrupted, rewrite it from memory.
         if is_list(&id) && self.storage.is_list_corrupted(&id) {
             log::info!(
                 "{}: {}. Rewriting the chunk from an intact copy",

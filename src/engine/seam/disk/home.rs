@@ -24,8 +24,12 @@ use crate::runtime::panic::last_panic_message;
 /// Where a server's state machine is stored, and where its worker runs.
 #[derive(Debug)]
 pub(crate) enum MachineHome {
-    /// In this directory, with a worker thread that the spawner starts. The thread holds a clone of
-    /// the path for as long as it uses the directory, and stores its ID in the `OnceLock`.
+    /// The worker runs on its own thread. The fields are:
+    ///
+    /// - the directory. The thread holds a clone of this `Arc` for as long as it uses the
+    ///   directory;
+    /// - the cell in which the thread stores its ID;
+    /// - the function that starts the thread.
     Directory(Arc<Path>, Arc<OnceLock<ThreadId>>, Spawner),
     /// In a process without threads, where jobs run inline.
     Inline(Rc<SandboxHome>),
@@ -41,7 +45,8 @@ pub(crate) enum MachineHome {
 #[derive(Default)]
 pub(crate) struct SandboxHome {
     worker: RefCell<Option<Worker>>,
-    /// Created when a machine needs it.
+    /// The machine's directory. If there is none when the machine is opened, a temporary directory
+    /// is created.
     directory: RefCell<Option<Box<dyn AsRef<Path>>>>,
 }
 
@@ -51,19 +56,21 @@ pub(crate) enum Runner {
     /// so the channel holds at most one job, plus a [`Job::MarkDiverged`]. Dropping it makes the
     /// thread close the machine.
     Thread(mpsc::UnboundedSender<Job>),
+    /// The home of a worker whose jobs run on the actor's thread.
     Inline(Weak<SandboxHome>),
 }
 
 crate::impl_debug!(SandboxHome);
 
 impl MachineHome {
+    /// Creates a home in `directory` whose jobs run inline.
     pub(crate) fn inline(directory: &Path) -> Self {
         let directory = RefCell::new(Some(Box::new(directory.to_owned()) as _));
         Self::Inline(Rc::new(SandboxHome { worker: RefCell::default(), directory }))
     }
 
-    /// Opens the state machine, and returns the reports that are available immediately. A worker
-    /// thread sends its reports to `actor` instead.
+    /// Opens the state machine. Returns the handle for running jobs, and the reports that an inline
+    /// worker has produced while opening. A worker thread sends its reports to `actor` instead.
     pub(crate) fn open(
         &self,
         opener: Arc<dyn MachineOpener>,
@@ -71,17 +78,18 @@ impl MachineHome {
         actor: Recipient<Report>,
     ) -> Result<(Runner, Vec<Report>), String> {
         match self {
-            Self::Directory(directory, thread, spawn) => {
-                let (sender, mut jobs) = mpsc::unbounded_channel();
+            Self::Directory(directory, thread_id, spawn) => {
+                let (sender, mut receiver) = mpsc::unbounded_channel();
                 let directory = Arc::clone(directory);
-                let thread = Arc::clone(thread);
+                let thread_id = Arc::clone(thread_id);
                 let runtime = tokio::runtime::Handle::current();
                 let system = System::try_current();
 
-                let work = move || {
-                    // A state machine may spawn tasks, as it can on the thread of its server. Local
-                    // tasks run between two jobs. The jobs run outside the runtime, so that they
-                    // may block.
+                let thread_main = move || {
+                    // Enter the server's runtime and a `LocalSet`, so that the state machine can
+                    // spawn tasks here as it can on the server's thread. Local tasks run while this
+                    // thread waits for the next job. The jobs themselves run outside `block_on`, so
+                    // that they may block.
                     let _runtime = runtime.enter();
                     let local = LocalSet::new();
                     let _local = local.enter();
@@ -91,20 +99,21 @@ impl MachineHome {
 
                     // Serve jobs until the actor ends, and report an error or a panic to it.
                     let jobs =
-                        std::iter::from_fn(|| runtime.block_on(local.run_until(jobs.recv())));
-                    thread.get_or_init(|| std::thread::current().id());
-                    let work = || serve(&*opener, &directory, cluster, jobs, &actor);
-                    match catch_unwind(AssertUnwindSafe(work)) {
+                        std::iter::from_fn(|| runtime.block_on(local.run_until(receiver.recv())));
+                    thread_id.get_or_init(|| std::thread::current().id());
+                    let serve_jobs = || serve(&*opener, &directory, cluster, jobs, &actor);
+                    match catch_unwind(AssertUnwindSafe(serve_jobs)) {
                         Ok(Ok(())) => {}
                         Ok(Err(reason)) => actor.do_send(Report::Failed(reason)),
                         Err(_) => actor.do_send(Report::Panicked(last_panic_message())),
                     }
                 };
 
-                spawn("jangada-machine", Box::new(work))
+                spawn("jangada-machine", Box::new(thread_main))
                     .map_err(|error| format!("cannot start its worker thread: {error}"))?;
                 Ok((Runner::Thread(sender), Vec::new()))
             }
+            // `Inline` differs from `Sandbox` only in who owns the home.
             Self::Inline(home) => Self::Sandbox(Rc::downgrade(home)).open(opener, cluster, actor),
             Self::Sandbox(weak) => {
                 let home = weak.upgrade().ok_or("the sandbox has ended")?;
@@ -118,7 +127,8 @@ impl MachineHome {
         if let Self::Directory(.., spawn) = self { Some(*spawn) } else { None }
     }
 
-    /// Whether a thread still has the machine open.
+    /// Returns whether the worker thread still has the machine open, which is the case while the
+    /// thread holds its clone of the path.
     pub(crate) fn is_in_use(&self) -> bool {
         matches!(self, Self::Directory(directory, ..) if Arc::strong_count(directory) > 1)
     }
@@ -144,7 +154,8 @@ fn serve(
     Ok(())
 }
 
-/// Returns a function that collects reports.
+/// Returns a report callback for an inline worker. The callback appends each report to `reports`,
+/// and returns `true` to let the worker continue.
 fn collect(reports: &mut Vec<Report>) -> impl FnMut(Report) -> bool {
     |report| {
         reports.push(report);
@@ -153,6 +164,8 @@ fn collect(reports: &mut Vec<Report>) -> impl FnMut(Report) -> bool {
 }
 
 impl SandboxHome {
+    /// Opens the machine, and returns the new worker's first reports. A machine that is still open
+    /// is closed first, as in a crash.
     fn open(&self, opener: &dyn MachineOpener, cluster: Uuid) -> Result<Vec<Report>, String> {
         self.close_without_commit();
         let directory = &mut *self.directory.borrow_mut();
@@ -160,12 +173,14 @@ impl SandboxHome {
             Some(directory) => directory,
             None => directory.insert(opener.temporary_directory()?),
         };
+
         let machine = opener.open((**directory).as_ref(), cluster)?;
         let mut reports = Vec::new();
         self.worker.replace(Some(Worker::new(machine, &mut collect(&mut reports))));
         Ok(reports)
     }
 
+    /// Runs a job, and returns its reports. If the job fails, the machine stays closed.
     fn run(&self, job: Job) -> Vec<Report> {
         let mut reports = Vec::new();
         let Some(worker) = self.worker.take() else { return reports };
@@ -190,7 +205,8 @@ impl SandboxHome {
         self.close(false);
     }
 
-    /// Removes the directory.
+    /// Closes the machine without a commit, and drops its directory. Dropping a temporary directory
+    /// removes it.
     pub(crate) fn destroy(&self) {
         self.close_without_commit();
         self.directory.take();
@@ -211,9 +227,9 @@ impl Runner {
         }
     }
 
-    /// Calls `look` with the worker. Returns `None` unless the worker is open and runs inline.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&Worker) -> T) -> Option<T> {
+    /// Calls `inspect` with the worker. Returns `None` unless the worker is open and runs inline.
+    pub(crate) fn look<T>(&self, inspect: impl FnOnce(&Worker) -> T) -> Option<T> {
         let Self::Inline(home) = self else { return None };
-        home.upgrade()?.worker.borrow().as_ref().map(look)
+        home.upgrade()?.worker.borrow().as_ref().map(inspect)
     }
 }

@@ -6,6 +6,9 @@
 //! To *commit* means here to make the machine's state durable in its directory, which is unrelated
 //! to Raft's commit. The log and its snapshot still contain the whole state. The directory can
 //! therefore lag behind or be lost, and is committed only periodically.
+//!
+//! To *export* is to read the committed state as the chunks of a snapshot, and to *import* is to
+//! build a state from such chunks.
 
 mod home;
 mod resources;
@@ -27,10 +30,12 @@ pub(crate) use worker::{Job, Report, Worker};
 /// Opens a state machine on the thread that is going to use it. An error, here and in
 /// [`OpenMachine`], stops the server, and its text is given as the reason.
 pub trait MachineOpener: Send + Sync {
-    /// Opens the machine of a server of `cluster`, or creates an empty one.
+    /// Opens the machine that is stored in `directory`, or creates an empty machine there.
+    /// `cluster` identifies the server's cluster.
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String>;
 
-    /// Creates a directory for a server of a sandbox, which is removed when it is dropped.
+    /// Creates a temporary directory for a server in a sandbox. Dropping the returned value removes
+    /// the directory.
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String>;
 
     /// Returns the gate that keeps the server from serving until its state is verified, if there is
@@ -40,7 +45,8 @@ pub trait MachineOpener: Send + Sync {
     }
 }
 
-/// An open on-disk state machine. It is dropped after any error, except an error of an export.
+/// An open on-disk state machine. If a method fails, the machine is dropped. A failed export is the
+/// exception, because it leaves the state intact.
 pub trait OpenMachine {
     /// Returns the checkpoint of the last commit.
     fn checkpoint(&self) -> Checkpoint;
@@ -78,9 +84,12 @@ pub trait OpenMachine {
         Ok(())
     }
 
-    /// Continues the scan for a few milliseconds. The result is `Ok(None)` while records remain,
-    /// and then their hash. An error ends only the scan. Returns `None` if there is no scan,
-    /// because the state was replaced.
+    /// Continues the scan for a few milliseconds. Returns:
+    ///
+    /// - `Some(Ok(None))` while records remain;
+    /// - `Some(Ok(Some(hash)))` when all records are hashed;
+    /// - `Some(Err(reason))` if the scan has failed, which does not affect the machine;
+    /// - `None` if there is no scan any more, because the state was replaced.
     fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
         None
     }
@@ -89,7 +98,7 @@ pub trait OpenMachine {
     /// this state aside and rebuilds it.
     fn mark_diverged(&mut self) {}
 
-    /// Whether the applied entries may be made durable now.
+    /// Returns whether the applied entries may be made durable now.
     fn may_commit(&self) -> bool {
         true
     }
@@ -117,8 +126,9 @@ pub trait OpenMachine {
     /// Returns the chunks of the state that was just committed. Later changes do not affect them.
     fn export(&self) -> Result<ExportedChunks, String>;
 
-    /// Returns what a sandbox compares between servers. That is the export, unless the exports of
-    /// equal states may differ.
+    /// Returns the chunks that a sandbox hashes in order to compare the states of its servers. The
+    /// default is the export. A machine must override this if equal states can have different
+    /// exports.
     fn compared_export(&self) -> Result<ExportedChunks, String> {
         self.export()
     }
@@ -126,12 +136,13 @@ pub trait OpenMachine {
     /// Replaces the machine by an empty one.
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String>;
 
-    /// Adds the next chunk of an export to a machine that was empty. Until the next commit, the
-    /// machine is empty when it is opened again.
+    /// Imports the next chunk of an export. The machine must have been empty before the first
+    /// chunk. If it is reopened before the next commit, it is empty again.
     fn import(&mut self, chunk: &Bytes) -> Result<(), String>;
 }
 
-/// Returns the answer to a query, without using the machine.
+/// A function that completes a long query and returns the answer. It does not use the machine, so
+/// it can run on another thread.
 pub type DetachedQuery = Box<dyn FnOnce() -> Bytes + Send>;
 
 /// How a state that is rebuilt from the log compares with the one that it is to replace.
@@ -171,6 +182,7 @@ pub(crate) fn fingerprint(entry: &Entry) -> u64 {
     if let Payload::Command(command) = &entry.payload {
         hasher.update(command);
     }
+
     let mut hash = [0; 8];
     hasher.finalize_xof().fill(&mut hash);
     u64::from_le_bytes(hash)

@@ -8,10 +8,10 @@ use std::io::{self, Read, Seek, Write};
 /// takes memory.
 const STACK_BYTES: usize = if usize::BITS < 64 { 16 << 20 } else { 256 << 20 };
 
-/// Starts a thread with this name.
+/// A function that starts a thread, given the thread's name and the closure that it runs.
 pub type Spawner = fn(&str, Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
-/// The [`Spawner`] of the operating system.
+/// Starts a thread of the operating system. This is the [`Spawner`] of a real server.
 pub fn spawn_thread(name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
     std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(work).map(drop)
 }

@@ -43,14 +43,18 @@ pub(crate) enum Job {
     FinishImport(Index),
 }
 
-/// What a worker tells its actor. Each applied entry is reported at once. If a leader reported its
-/// progress later than its followers, it would seem slow, and hand over to one of them.
+/// A message from a worker to its actor.
+///
+/// Each applied entry is reported at once, and not at the end of the job. A leader that reported
+/// its progress later than its followers would seem slow, and would transfer leadership to one of
+/// them.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum Report {
     /// The machine is at this checkpoint, and its state has this hash.
     Opened(Checkpoint, u64),
-    /// The next entry was applied.
+    /// The next entry was applied. `request` is the session and the serial number of the client
+    /// request that it carried out, if any. `hash` is the hash of the state afterwards.
     Applied { answer: Bytes, request: Option<(u64, u64)>, hash: u64 },
     /// The answer to the next query.
     Answered(Bytes),
@@ -68,7 +72,8 @@ pub(crate) enum Report {
     Chunk(Option<(ChunkId, Bytes)>),
     /// The next chunk is not ready.
     NoChunkYet,
-    /// The machine has the state after this entry, which has this hash.
+    /// The import is complete. The fields are the last entry that the imported state includes, and
+    /// the hash of that state.
     Imported(Index, u64),
     /// The job is done.
     Idle,
@@ -80,15 +85,18 @@ pub(crate) enum Report {
 
 /// An open state machine, with its progress and any snapshot that it is exporting.
 pub(crate) struct Worker {
-    /// Declared first, because it reads from the machine and must be dropped before it.
+    /// The remaining chunks of the snapshot that is being exported. This field is declared first,
+    /// because the iterator reads from `machine` and must be dropped before it.
     export: Option<ExportedChunks>,
     machine: Box<dyn OpenMachine>,
     applied: Index,
-    /// The last applied entry; `None` if it is already committed.
+    /// The last applied entry, whose fingerprint goes into the next checkpoint; `None` if the
+    /// machine has already made that entry durable.
     uncommitted: Option<Entry>,
 }
 
 impl Worker {
+    /// Wraps a machine that was just opened, and reports its checkpoint through `report`.
     pub(super) fn new(
         machine: Box<dyn OpenMachine>,
         report: &mut dyn FnMut(Report) -> bool,
@@ -109,7 +117,8 @@ impl Worker {
         match job {
             Job::Apply(entries) => {
                 for entry in entries.iter() {
-                    if !report(self.apply(entry)?) {
+                    let is_listening = report(self.apply(entry)?);
+                    if !is_listening {
                         break;
                     }
                 }
@@ -118,7 +127,8 @@ impl Worker {
                 let began = Instant::now();
                 for query in queries {
                     let answer = self.machine.query(&query)?;
-                    if !report(Report::Answered(answer)) || began.elapsed() >= QUERY_SLICE {
+                    let is_listening = report(Report::Answered(answer));
+                    if !is_listening || began.elapsed() >= QUERY_SLICE {
                         break;
                     }
                 }
@@ -148,20 +158,7 @@ impl Worker {
                 }
             }
             Job::NextChunk => {
-                let chunk = self.export.as_mut().and_then(Iterator::next).transpose();
-                // The export ends after its last chunk, or after an error.
-                if !matches!(chunk, Ok(Some(_))) {
-                    self.export = None;
-                }
-                report(match chunk {
-                    Ok(Some(bytes)) if bytes.is_empty() => Report::NoChunkYet,
-                    Ok(Some(bytes)) => {
-                        let id = ChunkId(blake3::hash(&bytes).into());
-                        Report::Chunk(Some((id, bytes)))
-                    }
-                    Ok(None) => Report::Chunk(None),
-                    Err(reason) => Report::ExportFailed(reason),
-                });
+                report(self.export_next_chunk());
             }
             Job::Clear => {
                 self.export = None;
@@ -181,6 +178,26 @@ impl Worker {
         Ok(self)
     }
 
+    /// Reads the next chunk of the running export, and returns the report for the actor.
+    fn export_next_chunk(&mut self) -> Report {
+        let chunk = self.export.as_mut().and_then(Iterator::next).transpose();
+        // The export ends after its last chunk, or after an error.
+        if !matches!(chunk, Ok(Some(_))) {
+            self.export = None;
+        }
+
+        match chunk {
+            Ok(Some(bytes)) if bytes.is_empty() => Report::NoChunkYet,
+            Ok(Some(bytes)) => {
+                let id = ChunkId(blake3::hash(&bytes).into());
+                Report::Chunk(Some((id, bytes)))
+            }
+            Ok(None) => Report::Chunk(None),
+            Err(reason) => Report::ExportFailed(reason),
+        }
+    }
+
+    /// Applies the next entry of the log, and returns the report for the actor.
     fn apply(&mut self, entry: &Entry) -> Result<Report, String> {
         let index = self.applied.next();
         let (answer, request) = match &entry.payload {
@@ -217,8 +234,9 @@ impl Worker {
         Inspection { applied: self.applied, digest: self.machine.digest() }
     }
 
-    /// Answers a query directly, outside of any job. An error gives an empty answer, and is left
-    /// for the next job to find.
+    /// Answers a query directly, outside of any job. Returns the last applied index and the answer.
+    /// If the machine fails, the answer is empty, and reporting the failure is left to the next
+    /// job.
     pub(crate) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
         (self.applied, self.machine.query(query).unwrap_or_default())
     }

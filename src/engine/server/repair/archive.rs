@@ -1,5 +1,8 @@
 //! Searches the archive for chunks that the server's disk has lost. The archiver runs on another
 //! thread. The server sends it chunk IDs through a channel, and gets a message back for each.
+//!
+//! `self.repairs.lost` holds the chunks that the server is still searching for. A chunk counts as
+//! *corrupted* once such a search has ended without finding a copy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +31,7 @@ pub(crate) struct ArchivedChunk(pub(crate) ChunkId, pub(crate) Option<Bytes>);
 /// The searches that the archive has not finished.
 #[derive(Default)]
 pub(super) struct ArchiveSearches {
+    /// The channel to the archiver; `None` if the server has no archive.
     requests: Option<mpsc::Sender<ChunkId>>,
     /// When each search began. The capacity of the channel limits their number.
     began: BTreeMap<ChunkId, Time>,
@@ -46,27 +50,32 @@ impl Server {
             return true;
         }
 
-        let is_sent = began.len() < requests.max_capacity() && requests.try_send(chunk).is_ok();
+        if began.len() >= requests.max_capacity() {
+            return false;
+        }
+        let is_sent = requests.try_send(chunk).is_ok();
         if is_sent {
             began.insert(chunk, self.clock.now());
         }
         is_sent
     }
 
-    /// Whether the archive may send this chunk soon.
+    /// Returns whether the archive may send this chunk soon. That is not expected for a corrupted
+    /// chunk, because an earlier search for it has already failed.
     pub(super) fn is_awaiting_archive(&self, chunk: &ChunkId) -> bool {
         let began = self.repairs.archive.began.get(chunk);
         let is_recent = began.is_some_and(|began| self.clock.now().since(*began) < TIMEOUT);
         is_recent && !self.is_corrupted(chunk)
     }
 
-    /// Stops waiting for an archive that is slow or down. The exception is a chunk without which
-    /// the state cannot be restored, because the archive is then the last hope.
+    /// Ends the searches that have waited longer than `TIMEOUT` for an archive that is slow or
+    /// down. The server keeps waiting for a chunk without which the state cannot be restored,
+    /// because the archive is then the only remaining source.
     pub(super) fn poll_archive(&mut self, now: Time) {
         let is_overdue = |(chunk, began): &(&ChunkId, &Time)| {
             let is_awaited = self.repairs.lost.get(chunk).is_some_and(|lost| lost.awaits_archive);
-            let is_last_hope = self.is_corrupted(chunk) && self.needs_bytes_to_restore();
-            is_awaited && now.since(**began) >= TIMEOUT && !is_last_hope
+            let is_essential = self.is_corrupted(chunk) && self.needs_bytes_to_restore();
+            is_awaited && now.since(**began) >= TIMEOUT && !is_essential
         };
         let overdue = self.repairs.archive.began.iter().filter(is_overdue);
         for chunk in Vec::from_iter(overdue.map(|(chunk, _)| *chunk)) {
@@ -95,7 +104,8 @@ impl Handler<ArchivedChunk> for Server {
         if let Some(bytes) = bytes {
             self.store_found(bytes);
         }
-        // An upload may have repaired the chunk meanwhile.
+        // If the search is still waiting, the archive had no copy, and the search ends.
+        // `end_search` first checks whether an upload has repaired the chunk meanwhile.
         if self.repairs.lost.get(&chunk).is_some_and(|lost| lost.awaits_archive) {
             self.end_search(chunk);
         }

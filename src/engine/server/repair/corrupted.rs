@@ -7,6 +7,10 @@
 //!
 //! A chunk holds either the content of a file, or a *block* with the records of several files. A
 //! snapshot can be restored without a file's content, but not without one of its blocks.
+//!
+//! If applying an entry needs a lost chunk, the state machine is *suspended* at that entry during
+//! the search. A snapshot *replacement* is the attempt to fetch a peer's whole snapshot in place of
+//! the damaged one (`snapshots/replacement.rs`).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -21,8 +25,8 @@ use super::{LostChunk, RETRY_AFTER};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
 
-/// The maximum number of corrupted chunks, whose IDs take 4 MiB of memory. A server with more
-/// exits.
+/// The maximum number of corrupted chunks. This many IDs take 4 MiB of memory. A server that loses
+/// more chunks exits.
 const MAX_CORRUPTED: usize = 65_536;
 /// How often the server looks for corrupted chunks again, and for how many at a time.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -76,17 +80,20 @@ impl CorruptedChunks {
         }
     }
 
+    /// Marks the snapshot as outdated and updates `flag`, after `ids` has changed.
     fn note_change(&mut self) {
         self.snapshot = SnapshotState::Outdated;
         self.flag.store(!self.ids.is_empty(), Ordering::Relaxed);
     }
 
-    /// Returns the chunks to look for in the archive again, if that is due. The pauses double.
+    /// Returns the chunks to look for in the archive again, if that is due.
     fn due_for_archive(&mut self, now: Time) -> Vec<ChunkId> {
         if self.ids.is_empty() || now < self.next_archive_search {
             return Vec::new();
         }
-        self.next_archive_search = now + now.since(self.lost_at).min(MAX_ARCHIVE_PAUSE);
+        // Pause for as long as the latest chunk has been lost, which doubles the pause each time.
+        let pause = now.since(self.lost_at).min(MAX_ARCHIVE_PAUSE);
+        self.next_archive_search = now + pause;
         self.ids.iter().copied().collect()
     }
 
@@ -94,31 +101,35 @@ impl CorruptedChunks {
     fn next_to_retry(&mut self) -> Vec<ChunkId> {
         let start = self.last_retried.map_or(Bound::Unbounded, Bound::Excluded);
         let following = self.ids.range((start, Bound::Unbounded));
-        let next: Vec<_> = following.take(RETRY_COUNT).copied().collect();
-        // A batch that is not full has reached the end, so the next one starts over.
-        self.last_retried = next.get(RETRY_COUNT - 1).copied();
-        next
+        let batch: Vec<_> = following.take(RETRY_COUNT).copied().collect();
+        // A batch that is not full has reached the end of `ids`. `get` then returns `None`, so the
+        // next batch starts from the first chunk.
+        self.last_retried = batch.get(RETRY_COUNT - 1).copied();
+        batch
     }
 }
 
 impl Server {
-    /// Whether the server has found no copy of this chunk.
+    /// Returns whether the server has found no copy of this chunk.
     pub(in crate::server) fn is_corrupted(&self, chunk: &ChunkId) -> bool {
         self.repairs.corrupted.as_ref().is_some_and(|corrupted| corrupted.ids.contains(chunk))
     }
 
-    /// Whether the state machine can go on without a chunk.
+    /// Returns whether the state machine can keep running after it has lost a chunk. Only the file
+    /// store can.
     pub(in crate::server) fn tolerates_loss(&self) -> bool {
         self.repairs.corrupted.is_some()
     }
 
     /// Tries the sources that remain when no peer can help: the damaged local copy, and then the
-    /// archive. If there is neither, ends the search.
+    /// archive. If there is neither, ends the search. `needed` says whether something is waiting
+    /// for the chunk.
     pub(in crate::server) fn repair_without_peers(&mut self, chunk: ChunkId, needed: bool) {
         if let Some(bytes) = self.storage.reconstruct_chunk(&chunk) {
             return self.store_repaired(chunk, bytes, self.id);
         }
-        if self.ask_archive(chunk) {
+        let will_archive_respond = self.ask_archive(chunk);
+        if will_archive_respond {
             let lost = LostChunk::new(needed, self.clock.now());
             self.repairs.lost.insert(chunk, LostChunk { awaits_archive: true, ..lost });
         } else {
@@ -134,13 +145,16 @@ impl Server {
         }
         self.repairs.lost.remove(&chunk);
 
-        // If a snapshot replacement has already failed for this chunk, ask the peers one last time.
+        // If a snapshot replacement has already failed for this chunk, ask the peers for their
+        // snapshots one last time. They may have repaired their own copies since then.
         let is_last_round_due = self.repairs.last_round.take_if(|lost| *lost == chunk).is_some();
         if is_last_round_due && self.can_repair(&chunk) && !self.snapshots.is_being_replaced() {
             return self.begin_last_round(chunk);
         }
 
-        if !self.is_corrupted(&chunk) || !self.needs_bytes_to_restore() {
+        // Continue without the chunk, unless that has been tried and has left no usable state.
+        let is_essential = self.is_corrupted(&chunk) && self.needs_bytes_to_restore();
+        if !is_essential {
             return self.go_without(chunk);
         }
 
@@ -155,13 +169,16 @@ impl Server {
 
     /// Records that a chunk is corrupted, and resumes the work that was waiting for it.
     pub(in crate::server) fn go_without(&mut self, chunk: ChunkId) {
-        if !self.is_corrupted(&chunk) && !self.add_corrupted(chunk) {
+        let is_recorded = self.is_corrupted(&chunk) || self.add_corrupted(chunk);
+        if !is_recorded {
             self.failure = Some(self.storage.chunk_error(chunk));
             return;
         }
         self.keep_lost_chunk(chunk);
         self.machine.do_send(SnapshotRequest::GoWithout(chunk));
 
+        // Restart a stopped state machine, unless it waits for other repairs. A suspended machine
+        // resumes with the state that it has; any other is restored from the snapshot.
         let is_searching = self.repairs.lost.values().any(|lost| lost.needed);
         if !self.repairs.is_state_suspended {
             self.restore_if_repaired();
@@ -172,7 +189,8 @@ impl Server {
         }
     }
 
-    /// Adds a corrupted chunk, unless there are too many, or the storage cannot do without it.
+    /// Records a chunk as corrupted. Returns `false` if that is impossible: there are too many such
+    /// chunks, or the state machine or the storage cannot continue without a chunk.
     fn add_corrupted(&mut self, chunk: ChunkId) -> bool {
         let error = self.storage.chunk_error(chunk);
         let is_kept = self.keep_lost_chunk(chunk);
@@ -204,7 +222,8 @@ impl Server {
     /// Resends the entries that the state machine dropped while it was suspended.
     pub(in crate::server) fn on_resumed(&mut self) {
         // A restore may have begun meanwhile.
-        if !std::mem::take(&mut self.repairs.is_state_suspended) {
+        let was_suspended = std::mem::take(&mut self.repairs.is_state_suspended);
+        if !was_suspended {
             return;
         }
         self.applying = self.shared.applied();
@@ -212,17 +231,18 @@ impl Server {
         self.apply_committed();
     }
 
-    /// Whether the state machine takes no entries, because it has failed to read a chunk.
+    /// Returns whether the state machine takes no entries, because it has failed to read a chunk.
     pub(in crate::server) fn is_state_stopped(&self) -> bool {
         self.repairs.state_needs_restore || self.repairs.is_state_suspended
     }
 
-    /// Whether the latest snapshot may need a corrupted block, or lack a block that has been
-    /// repaired.
+    /// Returns whether the latest snapshot may need a corrupted block, or lack a block that has
+    /// been repaired.
     pub(in crate::server) fn is_snapshot_outdated(&self) -> bool {
         self.repairs.corrupted.as_ref().is_some_and(|it| it.snapshot != SnapshotState::Current)
     }
 
+    /// Returns whether the latest snapshot is outdated, and the server is able to take a new one.
     fn may_renew_snapshot(&self) -> bool {
         self.is_snapshot_outdated()
             && !self.is_state_stopped()
@@ -254,11 +274,12 @@ impl Server {
         let may_take_snapshot = self.may_renew_snapshot();
         let Some(corrupted) = &mut self.repairs.corrupted else { return };
 
+        // Find out which work is due.
         let for_archive = corrupted.due_for_archive(now);
-        let mut retried = Vec::new();
+        let mut to_retry = Vec::new();
         if now >= corrupted.next_retry {
             corrupted.next_retry = now + RETRY_INTERVAL;
-            retried = corrupted.next_to_retry();
+            to_retry = corrupted.next_to_retry();
         }
         if may_take_snapshot && now >= corrupted.next_snapshot {
             corrupted.next_snapshot = now + RETRY_AFTER;
@@ -268,7 +289,9 @@ impl Server {
         for chunk in for_archive {
             self.ask_archive(chunk);
         }
-        for chunk in retried {
+
+        // Read each chunk again, because a read error may have passed. Otherwise ask all peers.
+        for chunk in to_retry {
             if self.storage.chunk(&chunk).is_some() {
                 self.note_readable(chunk);
             } else if !self.snapshots.is_busy() {

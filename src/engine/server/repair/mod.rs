@@ -23,6 +23,11 @@
 //!
 //! The corrupted copy may be inside a log entry, which a restart reads. The server therefore
 //! replaces the log with a snapshot if the storage requests that.
+//!
+//! In this module, a chunk is *lost* from the moment that it cannot be read, and the attempt to
+//! find a copy is its *search*. The chunk is *needed* if something is waiting for it, such as a
+//! read, an entry or a restore. `is_corrupted` is true for a chunk whose search has failed. The
+//! second source above is called a snapshot *replacement*.
 
 pub(crate) mod archive;
 mod corrupted;
@@ -51,14 +56,15 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// wait is long because the other peers may still be starting. If something needs the chunk, the
 /// wait is only [`RETRY_AFTER`], because the server can replace its snapshot instead.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
-/// The maximum number of chunks that are being repaired, and of those that were repaired since the
-/// server started. A disk that loses more should be replaced.
+/// The maximum number of chunks that are being repaired at one time.
 const MAX_LOST_CHUNKS: usize = 64;
+/// The maximum number of chunks that are repaired while the server runs. A disk that exceeds either
+/// limit should be replaced.
 const MAX_REPAIRED_CHUNKS: usize = 1024;
 /// After this many requests to peers, a chunk is also looked for in the archive.
 const REQUESTS_BEFORE_ARCHIVE: usize = 8;
-/// After a search has failed, a peer's request starts no new one for this long. Servers that all lack
-/// a chunk would otherwise keep each other searching.
+/// After a search has failed, a peer's request starts no new one for this long. Servers that all
+/// lack a chunk would otherwise keep each other searching.
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
 /// How many times to try to discard a corrupted log. A leader keeps it while a follower needs it.
 const LOG_ATTEMPTS: u32 = 30;
@@ -95,8 +101,9 @@ struct LostChunk {
     needed: bool,
     /// When the loss was detected, or a peer last reported that it lacks the chunk too.
     since: Time,
-    /// When it was last requested, and how often.
+    /// When the chunk was last requested from a peer.
     requested_at: Time,
+    /// How many requests were sent so far. This also selects the next peer to ask.
     requests: usize,
     /// The peers that reported that they do not have the chunk.
     missing_at: BTreeSet<ServerId>,
@@ -163,7 +170,8 @@ impl Server {
         if self.snapshots.needs(&chunk, &*self.storage) {
             self.repair(chunk);
         } else {
-            self.give_up(chunk, false);
+            let needed = false;
+            self.give_up(chunk, needed);
         }
         self.restore_if_repaired();
     }
@@ -172,7 +180,8 @@ impl Server {
     /// Afterwards, the state is restored. If the repair fails, the state machine resumes with the
     /// result that it computed without the chunk.
     pub(super) fn repair_suspended_state(&mut self, chunk: ChunkId) {
-        // A restore that has begun meanwhile replaces that state.
+        // If a restore has begun meanwhile, it replaces the suspended state anyway. So only repair
+        // the chunk.
         if self.snapshots.is_restoring() {
             return self.repair(chunk);
         }
@@ -187,6 +196,7 @@ impl Server {
     /// Starts to repair a chunk if it cannot be read. `needed` says whether something is waiting
     /// for the chunk.
     pub(super) fn start_repair(&mut self, chunk: ChunkId, needed: bool) {
+        // The chunks of a snapshot that is being replaced need no repair.
         if self.snapshots.is_being_replaced() {
             return;
         }
@@ -200,9 +210,10 @@ impl Server {
             return self.note_readable(chunk);
         }
 
-        // An earlier search for this chunk has failed, and is repeated periodically, so no new
-        // search is needed. But a restore or an entry cannot wait for the next repeat: a peer may
-        // have the chunk by now, and would then compute a different result.
+        // If an earlier search for this chunk has failed, the server already retries periodically,
+        // and needs no new search. The exception is when a restore or an entry needs the chunk. A
+        // peer may have the chunk by now, and continuing without it would then give this server a
+        // different result than that peer.
         if self.is_corrupted(&chunk) && !self.repairs.state_needs_restore {
             return self.go_without(chunk);
         }
@@ -224,8 +235,8 @@ impl Server {
         self.request_chunk(chunk);
     }
 
-    /// Whether the state machine has no usable state, so that only a successful restore can restart
-    /// it.
+    /// Returns whether the state machine has no usable state, so that only a successful restore can
+    /// restart it.
     pub(super) fn needs_bytes_to_restore(&self) -> bool {
         self.repairs.state_needs_restore && !self.repairs.is_state_suspended
     }
@@ -236,23 +247,25 @@ impl Server {
         is_waiting.then(|| self.shared.applied().next())
     }
 
-    /// Whether a chunk may be repaired from a peer: the server has a peer, and its disk is not
-    /// failing repeatedly.
+    /// Returns whether a chunk may be repaired from a peer: the server has a peer, and its disk is
+    /// not failing repeatedly.
     pub(super) fn can_repair(&self, chunk: &ChunkId) -> bool {
         let Repairs { lost, repaired, corrupted, .. } = &self.repairs;
-        let has_lost_too_many = corrupted.is_none() && lost.len() == MAX_LOST_CHUNKS;
+        let tolerates_loss = corrupted.is_some();
+        let has_lost_too_many = !tolerates_loss && lost.len() == MAX_LOST_CHUNKS;
         let has_repaired_too_many = repaired.len() >= MAX_REPAIRED_CHUNKS;
         let is_lost_again = repaired.contains(chunk);
         let is_disk_failing = has_lost_too_many || has_repaired_too_many || is_lost_again;
         !is_disk_failing && self.has_peers()
     }
 
-    /// Whether the cluster has any other member.
+    /// Returns whether the cluster has any other member.
     fn has_peers(&self) -> bool {
         self.peer(0).is_some()
     }
 
-    /// Stops asking the peers for a chunk, and turns to the next source.
+    /// Stops asking the peers for a chunk, and turns to the next source. `needed` says whether
+    /// something is waiting for the chunk.
     fn give_up(&mut self, chunk: ChunkId, needed: bool) {
         let lost = self.repairs.lost.remove(&chunk);
         let tolerates_loss = self.tolerates_loss();
@@ -264,19 +277,24 @@ impl Server {
         // small files in its blocks, so for it even a chunk that nothing reads matters, once all
         // peers have said that they lack it.
         let is_denied_by_all = lost.is_some_and(|lost| self.are_all_peers(&lost.missing_at));
-        let is_wanted = is_in_snapshot && (needed || (tolerates_loss && is_denied_by_all));
+        let must_repair = is_in_snapshot && (needed || (tolerates_loss && is_denied_by_all));
+
+        // Whether the state machine is suspended at an entry that waits for the chunk.
         let is_for_entry = needed && self.suspended_entry().is_some() && !is_list(&chunk);
+        // Fetching a peer's snapshot helps only with a chunk of this server's own snapshot.
         let are_peers_useless = is_alone || (needed && !is_in_snapshot);
 
         if is_for_entry && self.can_repair(&chunk) {
-            // An entry waits for a peer that is down only if that peer may have the last copy.
+            // Wait for a peer's snapshot if all peers have responded, and so are up. If a peer is
+            // down, wait for it only if it may have the last copy of the chunk.
             let awaits_peers = is_denied_by_all || (is_in_snapshot && !self.is_corrupted(&chunk));
             self.repair_for_entry(chunk, awaits_peers);
-        } else if is_wanted && self.can_repair(&chunk) {
+        } else if must_repair && self.can_repair(&chunk) {
             self.repair_from_snapshot(chunk);
         } else if tolerates_loss && !is_list(&chunk) && are_peers_useless {
             self.repair_without_peers(chunk, needed);
-        } else if is_wanted {
+        } else if must_repair {
+            // No source is left, so the server exits.
             self.failure = Some(self.storage.chunk_error(chunk));
         } else {
             log::info!(
@@ -295,11 +313,13 @@ impl Server {
     /// Turns to the next source of a chunk that a suspended entry needs. `awaits_peers` says
     /// whether to wait for a peer's snapshot.
     ///
-    /// Before it waits, the server tries to reconstruct the chunk from its own damaged copy. While
-    /// it waits, it denies its peers a snapshot, and they would then continue without the chunk.
+    /// The server tries to reconstruct the chunk from its own damaged copy before it waits, and not
+    /// afterwards. While it waits, it refuses its peers' requests for a snapshot. Peers that have
+    /// lost the same chunk would then continue without it, although this server could recover it.
     fn repair_for_entry(&mut self, chunk: ChunkId, awaits_peers: bool) {
         if !awaits_peers {
-            self.repair_without_peers(chunk, true);
+            let needed = true;
+            self.repair_without_peers(chunk, needed);
         } else if let Some(bytes) = self.storage.reconstruct_chunk(&chunk) {
             self.store_repaired(chunk, bytes, self.id);
         } else {
@@ -329,7 +349,7 @@ impl Server {
         }
     }
 
-    /// Whether these servers include all other members.
+    /// Returns whether these servers include all other members.
     pub(super) fn are_all_peers(&self, servers: &BTreeSet<ServerId>) -> bool {
         let members = self.node.configuration().members();
         members.iter().all(|member| *member == self.id || servers.contains(member))
@@ -344,7 +364,7 @@ impl Server {
         }
     }
 
-    /// Returns a peer, chosen round-robin by `turn`.
+    /// Returns the peer at position `turn`, wrapping around; `None` if the server has no peers.
     pub(super) fn peer(&self, turn: usize) -> Option<ServerId> {
         let mut others = self.node.configuration().members();
         others.retain(|peer| *peer != self.id);
@@ -352,6 +372,7 @@ impl Server {
         Some(others[place])
     }
 
+    /// Requests a lost chunk from the next peer in turn.
     fn request_chunk(&mut self, chunk: ChunkId) {
         let now = self.clock.now();
         let Some(lost) = self.repairs.lost.get_mut(&chunk) else { return };
@@ -367,10 +388,11 @@ impl Server {
         }
     }
 
-    /// Requests chunks again that have not arrived, and gives up after a while.
+    /// Advances all repairs: starts those that the storage asks for, repeats overdue requests, and
+    /// gives up on the peers after a timeout.
     pub(super) fn poll_repairs(&mut self, now: Time) {
-        // Pick up a loss that the storage has detected, except during a snapshot replacement, which
-        // would make the server ignore it.
+        // Start to repair a chunk that the storage has found to be lost. During a snapshot
+        // replacement, leave that report in the storage, because `start_repair` would ignore it.
         if !self.snapshots.is_being_replaced()
             && let Some(chunk) = self.storage.take_lost_chunk()
         {
@@ -386,17 +408,17 @@ impl Server {
             if lost.awaits_archive {
                 return false;
             }
-            let asked = self.peer(lost.requests.saturating_sub(1));
-            let is_on_its_way = asked.is_some_and(|peer| self.is_receiving(peer));
+            let last_asked_peer = self.peer(lost.requests.saturating_sub(1));
+            let is_on_its_way = last_asked_peer.is_some_and(|peer| self.is_receiving(peer));
             let timeout = if is_on_its_way { BUSY_TIMEOUT } else { RETRY_AFTER };
             now.since(lost.requested_at) >= timeout
         };
-        let due: Vec<_> =
+        let overdue_chunks: Vec<_> =
             self.repairs.lost.iter().filter(|(_, lost)| is_due(lost)).map(|(id, _)| *id).collect();
 
         // Ask the next peer for each overdue chunk. Give up only if some peer has reported that it
         // lacks the chunk.
-        for chunk in due {
+        for chunk in overdue_chunks {
             // An earlier iteration may have started a snapshot replacement, which clears `lost`.
             let Some(lost) = self.repairs.lost.get(&chunk) else { break };
             let timeout = if lost.needed { RETRY_AFTER } else { GIVE_UP_AFTER };
@@ -405,6 +427,8 @@ impl Server {
                 self.give_up(chunk, needed);
                 continue;
             }
+
+            // Log the loss only once, when the first request has gone unanswered.
             if lost.requests == 1 {
                 let error = self.storage.chunk_error(chunk);
                 log::info!("{}: {error}. It asks the other servers for it", self.id);
@@ -425,8 +449,11 @@ impl Server {
             && !self.snapshots.is_busy()
             && !self.repairs.state_needs_restore
         {
-            let tries_again = attempts_left > 0 && self.shrink_log();
-            self.repairs.log_cleanup = tries_again.then(|| (now + RETRY_AFTER, attempts_left - 1));
+            // `shrink_log` returns whether it has started a snapshot. If so, check again later,
+            // because a leader keeps its log while a follower needs it.
+            let has_started = attempts_left > 0 && self.shrink_log();
+            self.repairs.log_cleanup =
+                if has_started { Some((now + RETRY_AFTER, attempts_left - 1)) } else { None };
         }
     }
 
@@ -458,6 +485,7 @@ impl Server {
     /// Handles the response of a server that does not have a chunk: asks the next one, if any.
     pub(super) fn on_missing_chunk(&mut self, from: ServerId, chunk: ChunkId) {
         let Some(lost) = self.repairs.lost.get_mut(&chunk) else {
+            // No search is running for the chunk, so the response may concern a snapshot download.
             return self.on_missing_snapshot_part(from, chunk);
         };
         if lost.awaits_archive {
@@ -466,6 +494,7 @@ impl Server {
         if lost.missing_at.insert(from) {
             lost.since = self.clock.now();
         }
+
         let needed = lost.needed;
         if self.are_all_peers(&self.repairs.lost[&chunk].missing_at) {
             self.give_up(chunk, needed);
@@ -474,8 +503,8 @@ impl Server {
         }
     }
 
-    /// Writes a chunk that another server has sent: one that the disk has lost, or one of the
-    /// snapshot that is to replace the latest one.
+    /// Writes a chunk that a peer has sent. It is either a chunk that the disk has lost, or part of
+    /// the peer's snapshot that this server is fetching as a replacement.
     pub(super) fn receive_lost_chunk(&mut self, from: ServerId, bytes: &Bytes) {
         // The message does not say whether the bytes are a data chunk or a list of 32-byte IDs.
         // First check whether they are a list that the replacement has requested.
@@ -488,8 +517,8 @@ impl Server {
 
         let chunk = ChunkId(blake3::hash(bytes).into());
         let part = SnapshotPart::Chunk(chunk);
-        // A peer that has recovered the chunk by itself sends it unasked, even during a
-        // replacement, which is then no longer needed.
+        // A peer that has recovered a chunk by itself sends it without being asked. If the loss of
+        // that chunk caused the running replacement, the replacement is no longer needed.
         let ends_replacement = self.tolerates_loss()
             && self.snapshots.lost_chunk() == Some(chunk)
             && !self.snapshots.has_requested(&part);
@@ -498,6 +527,7 @@ impl Server {
             return self.receive_replacement_part(part, bytes);
         }
 
+        // Store the lost chunk. A running replacement may have requested the same chunk.
         self.repairs.repaired.insert(chunk);
         self.cancel_replacement_for(chunk);
         self.store_repaired(chunk, bytes.clone(), from);
@@ -518,7 +548,8 @@ impl Server {
         }
     }
 
-    /// Writes a chunk to a new location, and continues whatever has waited for it.
+    /// Writes a chunk to a new location, and continues whatever has waited for it. `from` is the
+    /// server that supplied the bytes, which may be this server.
     fn store_repaired(&mut self, chunk: ChunkId, bytes: Bytes, from: ServerId) {
         let now = self.clock.now();
         let size = bytes.len();
@@ -527,6 +558,7 @@ impl Server {
         if from == self.id {
             self.broadcast_audit(&Audit::Chunk(bytes.clone()));
         }
+
         let write = self.storage.replace_chunk(chunk, bytes);
         self.snapshots.add_unsynced(write, size, now);
         self.needs_sync = true;
@@ -554,6 +586,7 @@ impl Server {
         self.restore_if_repaired();
     }
 
+    /// Schedules `drop_corrupted_log`, because the log may still contain a corrupted copy.
     fn schedule_log_cleanup(&mut self, now: Time) {
         self.repairs.log_cleanup = Some((now + RETRY_AFTER, LOG_ATTEMPTS));
     }

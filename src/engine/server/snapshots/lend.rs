@@ -16,8 +16,8 @@ use crate::server::{InputData, Server};
 
 /// For how long the server reads chunks before other work gets its turn.
 const READ_SLICE: Duration = Duration::from_millis(2);
-/// The minimum age before the archive may replace a snapshot that a peer is fetching. Each new
-/// snapshot makes that peer discard the data in transit.
+/// While a peer is fetching the latest snapshot, the archiver can trigger a new one only after the
+/// latest has reached this age. Each new snapshot makes that peer discard the data in transit.
 const MIN_OFFER_TIME: Duration = Duration::from_secs(10);
 
 /// The error if a chunk can neither be read nor repaired in time.
@@ -45,7 +45,7 @@ pub(crate) struct ReadChunks(pub(crate) Vec<ChunkId>);
 
 /// The response to [`ReadChunks`].
 pub(crate) enum ChunksRead {
-    /// The first chunks that were requested, and at least one.
+    /// The bytes of the first requested chunks, in order. There is at least one.
     Intact(Vec<Bytes>),
     /// The first chunk cannot be read, and the server is looking for a copy.
     Repairing,
@@ -69,8 +69,9 @@ impl Handler<BorrowSnapshot> for Server {
             return Ok(None);
         }
 
-        // Lend the latest snapshot if it is recent enough. One that does not reflect the known
-        // corruption is lent only if there is no space for a new one.
+        // Lend the latest snapshot if it is recent enough. The snapshot is *outdated* if chunks
+        // have been lost or repaired since it was taken. An outdated snapshot is lent only if there
+        // is no space for a new one.
         if let Some(Snapshot { meta, chunks }) = &self.snapshots.latest
             && meta.last_included.index >= index
             && (!self.is_snapshot_outdated() || self.is_out_of_space())
@@ -87,8 +88,8 @@ impl Handler<BorrowSnapshot> for Server {
             return Err("the leader's disk is too full for a snapshot");
         }
         let now = self.clock.now();
-        let is_in_use = self.node.sends_snapshot_to(|_| true, self.local.at(now));
-        if !is_in_use || now.since(self.snapshots.saved_at) >= MIN_OFFER_TIME {
+        let is_being_fetched = self.node.sends_snapshot_to(|_| true, self.local.at(now));
+        if !is_being_fetched || now.since(self.snapshots.saved_at) >= MIN_OFFER_TIME {
             self.take_snapshot_now();
         }
         Ok(None)
@@ -102,11 +103,14 @@ impl Handler<ReadChunks> for Server {
         if self.shared.has_ended() {
             return Err("the server has stopped");
         }
+
         let began = self.clock.now();
         let mut chunks = Vec::new();
         let mut bytes = 0;
         for id in ids {
             let Some(chunk) = self.storage.chunk(&id) else {
+                // The chunk is unreadable. Return the intact chunks before it, if there are any.
+                // The loss is handled when this chunk is the first of a request.
                 if !chunks.is_empty() {
                     break;
                 }
@@ -126,10 +130,12 @@ impl Handler<ReadChunks> for Server {
 }
 
 impl Server {
-    /// Starts to repair a chunk that the archive needs, and says what the archive is to do.
+    /// Handles a chunk that the archiver has requested and the disk cannot read. Starts a repair if
+    /// that can help, and returns the response for the archiver.
     fn on_unreadable_lent_chunk(&mut self, id: ChunkId) -> Result<ChunksRead, &'static str> {
-        // Until the snapshot has been renewed, it is unknown whether a corrupted chunk is a file's
-        // content or a block of file records.
+        // A chunk is *corrupted* if the server has found no copy of it. Until the server has taken
+        // a new snapshot, it is unknown whether such a chunk is a file's content or a block of file
+        // records, so the archiver must wait.
         if self.is_corrupted(&id) && self.is_snapshot_outdated() {
             return Ok(ChunksRead::Repairing);
         }
@@ -140,8 +146,9 @@ impl Server {
             return Ok(ChunksRead::Corrupted);
         }
 
-        // Mark the chunk as needed only if it is repairable, so that archiving never stops the
-        // server.
+        // The second argument of `start_repair` marks the chunk as needed. A server can exit if it
+        // cannot repair a needed chunk, and archiving must never cause that. So mark the chunk only
+        // if it is repairable.
         let can_repair = self.can_repair(&id);
         self.start_repair(id, can_repair);
         let is_alone = self.peer(0).is_none();

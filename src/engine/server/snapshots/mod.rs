@@ -46,22 +46,25 @@ const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(30);
 const MAX_UNSYNCED: usize = 4 << 20;
 /// If a chunk is not durable after this long, the disk is assumed to be full.
 const DISK_FULL_AFTER: Duration = Duration::from_secs(1);
-/// A snapshot is worthwhile when the log has grown by this many times the snapshot's size.
+/// A snapshot of a small state is worthwhile when the log has grown by this many times the
+/// snapshot's size, even if the policy's threshold is higher.
 const MIN_LOG_GROWTH_FACTOR: u64 = 16;
 /// For small snapshots, the policy's threshold is scaled down in steps of `1 / POLICY_STEPS`.
 const POLICY_STEPS: u64 = 4;
-/// The least growth after which a snapshot is due, unless the policy allows less.
+/// The lower limit for a threshold that is scaled down. A policy that is lower still takes
+/// precedence.
 const MIN_GROWTH: SnapshotPolicy = SnapshotPolicy { entries: 1 << 15, bytes: 4 << 20 };
 /// A server that has applied nothing for this long is idle, and takes the next snapshot sooner.
 /// Otherwise, if nobody wrote for days, the latest entries would stay in memory and be applied
 /// again at each start.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
-/// How often a leader takes a snapshot for a server whose full disk has no space for the latest
-/// one. A new snapshot may be smaller if data was deleted.
+/// If the leader's latest snapshot does not fit on a peer's full disk, the leader takes a new
+/// snapshot this often. The new snapshot may be smaller if data was deleted.
 const FULL_PEER_INTERVAL: Duration = Duration::from_secs(10);
 /// An idle server takes a snapshot after `1 / IDLE_POLICY_STEPS` of the policy's threshold.
 const IDLE_POLICY_STEPS: u64 = 32;
-/// The least growth after which an idle server takes a snapshot, unless the policy allows less.
+/// The lower limit for the threshold of an idle server. A policy that is lower still takes
+/// precedence.
 const MIN_IDLE_GROWTH: SnapshotPolicy = SnapshotPolicy { entries: 1 << 12, bytes: 1 << 20 };
 
 /// A server's snapshots, and the snapshot operations in progress.
@@ -75,8 +78,11 @@ pub(super) struct Snapshots {
     previous_retired: bool,
     /// Whether the next snapshot must replace the whole log, even if no new entry was applied.
     replaces_log: bool,
+    /// The snapshot whose chunks the state machine is producing.
     taking: Option<BuildState>,
+    /// The complete snapshot whose final write is not durable yet.
     saving: Option<SaveState>,
+    /// The snapshot that is being downloaded from another server.
     fetching: Option<FetchState>,
     /// Set while the latest snapshot is being replaced, because the disk has lost part of it.
     replacement: Option<Replacement>,
@@ -119,8 +125,8 @@ struct SaveState {
 }
 
 /// Chunks that were written and are not durable yet, with their sizes and the times of writing.
-/// They are not tracked per snapshot: a new one may use chunks that were written for an aborted
-/// one.
+/// They are not tracked per snapshot, because a new snapshot may use chunks that were written for
+/// an aborted snapshot.
 #[derive(Default)]
 struct Unsynced {
     chunks: VecDeque<(ChunkWrite, usize, Time)>,
@@ -133,21 +139,25 @@ impl Unsynced {
         self.bytes += bytes;
     }
 
-    /// Returns the bytes that are not durable yet, given that all chunks up to `durable` are.
+    /// Forgets the chunks whose writes, up to `durable`, have become durable. Returns the total
+    /// size of the remaining chunks.
     fn pending_bytes(&mut self, durable: ChunkWrite) -> usize {
         let synced = self.chunks.partition_point(|(write, ..)| *write <= durable);
         self.bytes -= self.chunks.drain(..synced).map(|(_, bytes, _)| bytes).sum::<usize>();
         self.bytes
     }
 
-    /// Whether every chunk is durable, given that all up to `durable` are.
+    /// Returns whether every chunk is durable. `durable` is the last durable write.
     fn is_durable(&self, durable: ChunkWrite) -> bool {
         self.chunks.back().is_none_or(|(write, ..)| *write <= durable)
     }
 
-    /// Whether the oldest chunk has waited longer than it would for a disk with free space.
+    /// Returns whether the oldest chunk has waited so long for its fsync that the disk is assumed
+    /// to be full.
     fn is_stalled(&self, now: Time) -> bool {
-        self.chunks.front().is_some_and(|(.., put)| now.since(*put) >= DISK_FULL_AFTER)
+        self.chunks
+            .front()
+            .is_some_and(|(.., written_at)| now.since(*written_at) >= DISK_FULL_AFTER)
     }
 }
 
@@ -178,12 +188,13 @@ impl Snapshots {
         self.saving.as_ref().map(|saving| &saving.snapshot).or(self.latest.as_ref())
     }
 
-    /// Whether restoring the state needs this chunk. Also true if no restore is possible anyway.
+    /// Returns whether restoring the state may need this chunk. Also returns `true` if there is no
+    /// snapshot, because the state then cannot be restored at all.
     pub(super) fn needs(&self, chunk: &ChunkId, storage: &dyn Storage) -> bool {
         self.newest().is_none_or(|snapshot| may_contain(snapshot, chunk, storage))
     }
 
-    /// Whether this part of another server's snapshot is awaited.
+    /// Returns whether the running download has requested this part, and is waiting for it.
     pub(super) fn has_requested(&self, part: &SnapshotPart) -> bool {
         self.fetching.as_ref().is_some_and(|it| it.fetch.has_requested(part))
     }
@@ -200,7 +211,8 @@ impl Snapshots {
         self.restoring = None;
     }
 
-    /// Whether the policy lets the server take snapshots by itself at all.
+    /// Returns whether the policy lets the server take snapshots by itself. Setting both thresholds
+    /// to `u64::MAX` switches that off.
     pub(super) fn are_automatic(&self) -> bool {
         self.policy.entries.min(self.policy.bytes) < u64::MAX
     }
@@ -209,7 +221,7 @@ impl Snapshots {
         self.restoring.is_some()
     }
 
-    /// Whether a snapshot is being fetched or restored that is newer than the state.
+    /// Returns whether a snapshot that is newer than the state is being fetched or restored.
     pub(super) fn is_catching_up(&self) -> bool {
         self.is_fetching_from_leader() || self.restoring.is_some()
     }
@@ -217,8 +229,10 @@ impl Snapshots {
     /// Handles the leader's offer of a snapshot. A repeated offer continues the running download.
     pub(super) fn offered(&mut self, last_included: Position) {
         match &mut self.fetching {
-            Some(it) if it.source.is_none() && it.fetch.last_included() == last_included => {
-                it.offered = true;
+            Some(fetching)
+                if fetching.source.is_none() && fetching.fetch.last_included() == last_included =>
+            {
+                fetching.offered = true;
             }
             _ => {
                 self.taking = None;
@@ -228,64 +242,88 @@ impl Snapshots {
         }
     }
 
-    /// Whether all retained snapshots cover this entry.
+    /// Returns whether both retained snapshots (the latest and the previous) cover this entry.
     pub(super) fn all_cover(&self, index: Index) -> bool {
-        let covers = |it: &Snapshot| it.meta.last_included.index >= index;
+        let covers = |snapshot: &Snapshot| snapshot.meta.last_included.index >= index;
         if index == Index(0) {
             return true;
         }
         self.latest.as_ref().is_some_and(covers) && self.previous.as_ref().is_none_or(covers)
     }
 
-    /// Whether to abort the snapshot that is being taken, because it does not fit on the disk and a
-    /// new one would be smaller. A new one is smaller if this one still contains data that was
-    /// deleted up to `cleared`.
+    /// Returns whether to abort the snapshot that is being taken, because it does not fit on the
+    /// disk and a new snapshot would be smaller. That is the case if the snapshot began before the
+    /// entry at `deletion`, and so still contains the deleted data.
     ///
-    /// If that deletion is not `applied` yet, the snapshot is aborted only if `log_waits` for
-    /// space, which the snapshot may be occupying.
-    fn is_too_large(&self, cleared: Index, applied: Index, log_waits: bool, now: Time) -> bool {
-        let has_deleted_data = |it: &BuildState| it.index.is_some_and(|index| index < cleared);
-        let is_deletion_applied = cleared <= applied;
-        (is_deletion_applied || log_waits)
+    /// If the deletion is not applied yet, a new snapshot would be no smaller. The snapshot is then
+    /// aborted only if `is_log_blocked`: the log is waiting for disk space, which the snapshot may
+    /// be occupying.
+    fn is_too_large(
+        &self,
+        deletion: Index,
+        applied: Index,
+        is_log_blocked: bool,
+        now: Time,
+    ) -> bool {
+        let has_deleted_data =
+            |taking: &BuildState| taking.index.is_some_and(|index| index < deletion);
+        let is_deletion_applied = deletion <= applied;
+        (is_deletion_applied || is_log_blocked)
             && self.taking.as_ref().is_some_and(has_deleted_data)
             && self.unsynced.is_stalled(now)
     }
 
-    /// Returns the snapshot that waits for a chunk. A chunk that was requested for an aborted
-    /// snapshot may come while the next one is being taken, and must not become part of it.
+    /// Returns the snapshot that is being taken, but only if it has requested chunks. A chunk that
+    /// was requested for an aborted snapshot may arrive while the next snapshot is being taken, and
+    /// must not become part of it.
     fn awaiting(&mut self) -> Option<&mut BuildState> {
         self.taking.as_mut().filter(|it| it.awaits_chunk)
     }
 
-    /// Whether a snapshot is being taken, saved, fetched, restored or replaced. No other one is
-    /// taken then.
+    /// Returns whether a snapshot is being taken, saved, fetched, restored or replaced. No new
+    /// snapshot is begun during that time.
     pub(super) fn is_busy(&self) -> bool {
         let Self { taking, saving, fetching, restoring, .. } = self;
-        let is_moving = taking.is_some() || saving.is_some() || fetching.is_some();
-        is_moving || restoring.is_some() || self.is_being_replaced()
+        let is_being_written = taking.is_some() || saving.is_some() || fetching.is_some();
+        is_being_written || restoring.is_some() || self.is_being_replaced()
     }
 
-    /// Returns the growth of the log after which the next snapshot is due: what the policy allows,
-    /// or less while snapshots are small, because then the log takes most of the memory.
+    /// Returns the growth of the log after which the next snapshot is due. This is the policy's
+    /// threshold, scaled down for a small state, whose log would otherwise take most of the memory.
     fn due(&self) -> SnapshotPolicy {
-        let parts = self.state_bytes.saturating_mul(MIN_LOG_GROWTH_FACTOR * POLICY_STEPS)
+        // Aim for a log of `MIN_LOG_GROWTH_FACTOR` times the state's size, rounded down to whole
+        // steps of the policy. For example, with a policy of 64 MiB, a state of 2 MiB gives 32 MiB,
+        // which is two of the four steps.
+        let steps = self.state_bytes.saturating_mul(MIN_LOG_GROWTH_FACTOR * POLICY_STEPS)
             / self.policy.bytes.max(1);
-        self.share(parts.clamp(1, POLICY_STEPS), POLICY_STEPS, MIN_GROWTH)
+        self.scaled_policy(steps.clamp(1, POLICY_STEPS), POLICY_STEPS, MIN_GROWTH)
     }
 
     /// Returns the growth of the log after which an idle server takes a snapshot.
     fn due_when_idle(&self) -> SnapshotPolicy {
-        self.share(1, IDLE_POLICY_STEPS, MIN_IDLE_GROWTH)
+        self.scaled_policy(1, IDLE_POLICY_STEPS, MIN_IDLE_GROWTH)
     }
 
-    /// Returns the fraction `parts / of` of the policy's thresholds. Each result is raised to at
-    /// least `least`, but never exceeds the policy's own threshold.
-    fn share(&self, parts: u64, of: u64, least: SnapshotPolicy) -> SnapshotPolicy {
-        let share = |threshold: u64, least: u64| threshold.min(least.max(threshold / of * parts));
+    /// Returns the policy's thresholds, multiplied by `numerator / denominator`. Each result is
+    /// raised to its value in `minimum`, but never exceeds the policy's own threshold.
+    fn scaled_policy(
+        &self,
+        numerator: u64,
+        denominator: u64,
+        minimum: SnapshotPolicy,
+    ) -> SnapshotPolicy {
+        let scale = |threshold: u64, floor: u64| {
+            let scaled = threshold / denominator * numerator;
+            threshold.min(floor.max(scaled))
+        };
         let SnapshotPolicy { entries, bytes } = self.policy;
-        SnapshotPolicy { entries: share(entries, least.entries), bytes: share(bytes, least.bytes) }
+        SnapshotPolicy {
+            entries: scale(entries, minimum.entries),
+            bytes: scale(bytes, minimum.bytes),
+        }
     }
 
+    /// Makes `snapshot` the latest snapshot, and keeps the former latest as the previous snapshot.
     fn saved(&mut self, snapshot: Snapshot) {
         self.previous = self.latest.replace(snapshot);
     }
@@ -303,8 +341,9 @@ impl Snapshots {
     }
 }
 
-/// Whether a snapshot has this chunk, or might have it in an unreadable list. This visits all its
-/// lists, each once, and is only called for a chunk that the disk has lost.
+/// Returns whether a snapshot contains this chunk, or might contain it in an unreadable list. This
+/// is slow, because it visits each of the snapshot's lists once. It is only called for a chunk that
+/// the disk has lost.
 fn may_contain(snapshot: &Snapshot, chunk: &ChunkId, storage: &dyn Storage) -> bool {
     let mut walk = ChunkWalk::new(Arc::clone(&snapshot.chunks));
     let mut entered = BTreeSet::new();
@@ -322,9 +361,8 @@ fn may_contain(snapshot: &Snapshot, chunk: &ChunkId, storage: &dyn Storage) -> b
 impl Server {
     /// Advances the snapshot operations in progress, after the disk may have completed writes.
     pub(super) fn poll_snapshots(&mut self, now: Time) {
-        if std::mem::take(&mut self.snapshots.previous_retired)
-            && let Some(latest) = &self.snapshots.latest
-        {
+        let was_previous_retired = std::mem::take(&mut self.snapshots.previous_retired);
+        if was_previous_retired && let Some(latest) = &self.snapshots.latest {
             // Reporting the same snapshot again tells the node that it is the only one left.
             let meta = latest.meta.clone();
             self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
@@ -337,43 +375,53 @@ impl Server {
         self.maybe_take_snapshot(now);
     }
 
-    /// Aborts the snapshot that is being taken or fetched, and drops its chunks: the log has caught
-    /// up with the leader's snapshot, or there is no space for this server's own snapshot.
+    /// Aborts the snapshot that is being taken or fetched, and drops its chunks. This happens, for
+    /// example, when the log has caught up with the leader's snapshot, or when there is no space
+    /// for this server's own snapshot.
     fn abort(&mut self) {
         self.snapshots.taking = None;
         self.snapshots.fetching = None;
         self.storage.discard_chunks(BTreeSet::new());
     }
 
+    /// Handles the state machine's report that it has begun a snapshot that ends at `index`. Drops
+    /// the snapshot if it would be of no use.
+    fn on_snapshot_began(&mut self, index: Index) {
+        let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
+        let has_new_entries = index > latest.unwrap_or_default();
+
+        // A snapshot at the same index as the latest is useful only in special cases, such as when
+        // the previous snapshot still contains deleted data.
+        let frees_space = !self.snapshots.all_cover(self.disk_space.cleared());
+        let is_useful_repeat = latest == Some(index)
+            && (frees_space || self.snapshots.replaces_log || self.is_snapshot_outdated());
+
+        if !has_new_entries && !is_useful_repeat {
+            self.snapshots.taking = None;
+        } else if let Some(taking) = &mut self.snapshots.taking {
+            taking.index = Some(index);
+        }
+    }
+
+    /// Dispatches a message from the state machine about a snapshot, a restore or a lost chunk.
     fn on_snapshot_reply(&mut self, message: SnapshotReply) {
         match message {
             SnapshotReply::Began { index: None, .. } => {
                 self.snapshots.taking = None;
                 self.snapshots.unsupported = true;
             }
-            SnapshotReply::Began { index, in_use } => {
+            SnapshotReply::Began { index: Some(index), in_use } => {
                 self.pin_chunks(in_use);
-
-                let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
-                // A snapshot at the same index as the latest is useful only in special cases, such
-                // as when the previous snapshot still contains deleted data.
-                let frees_space = !self.snapshots.all_cover(self.disk_space.cleared());
-                let is_useful_repeat = index == latest
-                    && (frees_space || self.snapshots.replaces_log || self.is_snapshot_outdated());
-                // Otherwise, drop the snapshot if nothing was applied since the latest one.
-                if index.unwrap_or_default() <= latest.unwrap_or_default() && !is_useful_repeat {
-                    self.snapshots.taking = None;
-                } else if let Some(taking) = &mut self.snapshots.taking {
-                    taking.index = index;
-                }
+                self.on_snapshot_began(index);
             }
             SnapshotReply::ChunksInUse(in_use) => self.pin_chunks(in_use),
             SnapshotReply::Chunks { chunks, is_complete } => self.add_chunks(chunks, is_complete),
             SnapshotReply::WantsChunk(index, id) => self.feed_chunk(index, id),
             SnapshotReply::Restored(index) => {
                 // The restore of a different snapshot may have started in the meantime.
-                let done = |it: &mut Snapshot| it.meta.last_included.index == index;
-                if self.snapshots.restoring.take_if(done).is_some() {
+                let is_same = |snapshot: &mut Snapshot| snapshot.meta.last_included.index == index;
+                let is_restore_complete = self.snapshots.restoring.take_if(is_same).is_some();
+                if is_restore_complete {
                     self.apply_committed();
                 }
             }

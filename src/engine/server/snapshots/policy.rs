@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use jangada_raft::ServerId;
 
-/// With `may_wait`, the policy's threshold is multiplied by the state's size divided by
-/// `STATE_BYTES_PER_FACTOR`, up to `MAX_FACTOR`. Snapshots then cause about as much I/O as the log.
+/// If `SnapshotPace::may_wait` is set, snapshots become rarer as the state grows, so that they
+/// cause about as much I/O as the log. The policy's threshold is multiplied by a factor, which is
+/// the state's size divided by `STATE_BYTES_PER_FACTOR`, and at most `MAX_FACTOR`. For example, a
+/// state of 48 MiB doubles the threshold.
 const STATE_BYTES_PER_FACTOR: u64 = 24 << 20;
 const MAX_FACTOR: u64 = 32;
 
@@ -28,7 +30,8 @@ impl Default for SnapshotPolicy {
 }
 
 /// Staggers snapshots across servers, for a state machine that pauses during a snapshot, as an
-/// in-memory one does. The default has no effect.
+/// in-memory one does. Each server has a *slot* that shifts its threshold, so that the servers do
+/// not all pause at the same entry. The default value has no effect.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SnapshotPace {
     /// This server's slot, from 0 to 4. Slots are distinct in a cluster of up to five servers.

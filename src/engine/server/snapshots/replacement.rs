@@ -26,6 +26,10 @@
 //! to its remaining sources: its damaged local copy, and the archive. If those fail, it asks for
 //! the peers' snapshots once more, in a *last round*. That may succeed because the first round made
 //! the peers repair their own blocks (chunks of file records), possibly from the archive.
+//!
+//! A replacement uses the same download state, `Snapshots::fetching`, as a follower that fetches
+//! its leader's snapshot. The field `source` tells them apart: it names the sending peer for a
+//! replacement, and is `None` for the leader's snapshot.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -75,7 +79,7 @@ impl Replacement {
 }
 
 impl Snapshots {
-    /// Whether the latest snapshot is being replaced, so that its chunks need no repair.
+    /// Returns whether the latest snapshot is being replaced, so that its chunks need no repair.
     pub(in super::super) fn is_being_replaced(&self) -> bool {
         self.replacement.is_some()
     }
@@ -87,8 +91,9 @@ impl Snapshots {
 
     /// Stops fetching the snapshot of a server whose own disk has lost part of it.
     fn abandon_source(&mut self, server: ServerId) {
-        let abandoned =
-            self.fetching.take_if(|it| it.source == Some(server) && !it.fetch.is_complete());
+        let abandoned = self
+            .fetching
+            .take_if(|fetching| fetching.source == Some(server) && !fetching.fetch.is_complete());
         if abandoned.is_some()
             && let Some(replacement) = &mut self.replacement
         {
@@ -101,13 +106,20 @@ impl Snapshots {
         self.newest().map_or(Index(0), |newest| newest.meta.last_included.index)
     }
 
+    /// Returns whether the snapshot that ends at `last_included` is being fetched from `source`, as
+    /// a replacement.
     fn is_fetching(&self, source: ServerId, last_included: Position) -> bool {
-        let fetching = self.fetching.as_ref();
-        fetching.is_some_and(|it| {
-            it.source == Some(source) && it.fetch.last_included() == last_included
-        })
+        let Some(fetching) = &self.fetching else { return false };
+        fetching.source == Some(source) && fetching.fetch.last_included() == last_included
     }
 
+    /// Drops the running download if it is for a replacement. A download of the leader's snapshot
+    /// continues.
+    fn drop_replacement_download(&mut self) {
+        self.fetching.take_if(|fetching| fetching.source.is_some());
+    }
+
+    /// Returns whether a snapshot that the leader has offered is being fetched.
     pub(super) fn is_fetching_from_leader(&self) -> bool {
         self.fetching.as_ref().is_some_and(|it| it.source.is_none())
     }
@@ -120,11 +132,14 @@ impl Server {
         // A snapshot of the current state would contain the chunk, too.
         self.snapshots.taking = None;
         self.snapshots.replacement = Some(replacement);
-        // A peer that has no suitable snapshot takes one.
+
+        // Ask all peers for the first page of their snapshots. A peer that has no suitable snapshot
+        // takes one.
         self.broadcast_audit(&Audit::SnapshotWanted { covers: self.wanted_end(), page: 0 });
     }
 
-    /// Begins the last round of a replacement. Its first request follows after a pause.
+    /// Begins the last round: a second attempt at a replacement, after all other sources have
+    /// failed. This sends no request; `poll_replacement` does that after a pause.
     pub(in super::super) fn begin_last_round(&mut self, chunk: ChunkId) {
         let mut replacement = Replacement::new(chunk, self.clock.now());
         replacement.is_last_round = true;
@@ -135,7 +150,7 @@ impl Server {
     /// Asks all peers again, because the replacement now has to cover a suspended entry.
     pub(in super::super) fn restart_replacement(&mut self) {
         if let Some(chunk) = self.snapshots.lost_chunk() {
-            self.snapshots.fetching.take_if(|it| it.source.is_some());
+            self.snapshots.drop_replacement_download();
             self.replace_snapshot(chunk);
         }
     }
@@ -149,16 +164,21 @@ impl Server {
     /// snapshot is being saved, or if one is being fetched from a different server.
     fn fetch_replacement(&mut self, source: ServerId, last_included: Position) {
         let snapshots = &self.snapshots;
-        let is_free = snapshots.saving.is_none()
+        let can_start_download = snapshots.saving.is_none()
             && snapshots.fetching.as_ref().is_none_or(|it| it.source == Some(source));
-        if !snapshots.is_being_replaced() || !is_free || last_included.index < self.wanted_end() {
+        if !snapshots.is_being_replaced()
+            || !can_start_download
+            || last_included.index < self.wanted_end()
+        {
             return;
         }
 
-        // A snapshot that includes the result of the suspended entry is useful even without the
-        // lost chunk.
-        let required = if self.suspended_entry().is_some() { None } else { snapshots.lost_chunk() };
-        let fetch = SnapshotDownload::new(last_included, required);
+        // If the peer's snapshot contains the lost chunk, the download must normally fetch it. But
+        // a snapshot that includes the result of the suspended entry is useful even without the
+        // chunk.
+        let required_chunk =
+            if self.suspended_entry().is_some() { None } else { snapshots.lost_chunk() };
+        let fetch = SnapshotDownload::new(last_included, required_chunk);
         self.snapshots.taking = None;
         self.snapshots.fetching = Some(FetchState { fetch, source: Some(source), offered: false });
     }
@@ -182,7 +202,7 @@ impl Server {
     /// Ends a replacement without a new snapshot. The queries that have waited for it try again.
     fn end_replacement(&mut self) {
         let Some(replacement) = self.snapshots.replacement.take() else { return };
-        self.snapshots.fetching.take_if(|it| it.source.is_some());
+        self.snapshots.drop_replacement_download();
         if !self.is_corrupted(&replacement.lost) {
             self.machine.do_send(SnapshotRequest::Retry(replacement.lost));
         }
@@ -191,16 +211,21 @@ impl Server {
     /// Handles a peer's report that it cannot send a chunk of its snapshot.
     pub(in super::super) fn on_missing_snapshot_part(&mut self, from: ServerId, chunk: ChunkId) {
         let now = self.clock.now();
+
+        // A download of the leader's snapshot continues without the chunk.
         if self.node.leader() == Some(from) && self.snapshots.is_fetching_from_leader() {
             return self.fetch_without(chunk, now);
         }
-        // The peer's response to a routine search for a corrupted chunk says nothing new.
-        if self.is_corrupted(&chunk) && self.snapshots.lost_chunk() != Some(chunk) {
-            let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
-            if !is_requested {
-                return;
-            }
+
+        // The server periodically asks its peers for the chunks of which it has found no copy. The
+        // response to such a retry says nothing about the replacement.
+        let is_periodic_retry = self.is_corrupted(&chunk)
+            && self.snapshots.lost_chunk() != Some(chunk)
+            && !self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
+        if is_periodic_retry {
+            return;
         }
+
         if self.takes_incomplete_snapshot(from, chunk) {
             return self.fetch_without(chunk, now);
         }
@@ -208,12 +233,14 @@ impl Server {
         self.give_up_replacement(now);
     }
 
-    /// Whether to accept a peer's snapshot without a chunk that the peer has lost, too. If that
-    /// chunk is a block, the restore will fail, and the server then fetches the peer's next
+    /// Returns whether to accept a peer's snapshot without a chunk that the peer has lost, too. If
+    /// that chunk is a block, the restore will fail, and the server then fetches the peer's next
     /// snapshot, which no longer needs the block.
     fn takes_incomplete_snapshot(&self, from: ServerId, chunk: ChunkId) -> bool {
         let is_source = self.snapshots.fetching.as_ref().is_some_and(|it| it.source == Some(from));
         let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
+        // If this server's own snapshot cannot be restored, a snapshot that lacks some other chunk
+        // is no worse.
         let has_nothing_to_lose =
             self.is_snapshot_unusable() && self.snapshots.lost_chunk() != Some(chunk);
         is_source
@@ -222,7 +249,8 @@ impl Server {
             && (self.suspended_entry().is_some() || has_nothing_to_lose)
     }
 
-    /// Whether the server has no state, and all sources have failed for a block of its snapshot.
+    /// Returns whether the server has no usable state, and all sources have failed for a block of
+    /// its snapshot.
     fn is_snapshot_unusable(&self) -> bool {
         let is_beyond_repair = self.snapshots.lost_chunk().is_some_and(|it| self.is_corrupted(&it));
         is_beyond_repair && self.needs_bytes_to_restore()
@@ -238,48 +266,55 @@ impl Server {
             return;
         }
 
-        // A follower that is waiting for this server's snapshot has none to offer. A follower of
+        // Collect the peers that cannot send a snapshot. Besides those that have reported it, these
+        // are the followers that are themselves waiting for this server's snapshot. A follower of
         // release 0.1.2 or earlier does not report that, so it is inferred here.
-        let mut without_copy = replacement.failed_at.clone();
-        let local = self.local.at(now);
-        let is_waiting = |peer: &ServerId| self.node.sends_snapshot_to(|to| to == *peer, local);
-        without_copy.extend(self.node.configuration().members().into_iter().filter(is_waiting));
-
-        if !self.are_all_peers(&without_copy) {
+        let mut unable_peers = replacement.failed_at.clone();
+        let local_now = self.local.at(now);
+        let is_waiting = |peer: &ServerId| self.node.sends_snapshot_to(|to| to == *peer, local_now);
+        unable_peers.extend(self.node.configuration().members().into_iter().filter(is_waiting));
+        if !self.are_all_peers(&unable_peers) {
             return;
         }
 
+        // After the first round, try the damaged local copy and the archive. After the last round,
+        // no source is left.
         let is_last_round = replacement.is_last_round;
         self.snapshots.replacement = None;
         if is_last_round {
             self.end_search(chunk);
         } else {
             self.repairs.last_round = Some(chunk);
-            self.repair_without_peers(chunk, true);
+            let needed = true;
+            self.repair_without_peers(chunk, needed);
         }
     }
 
-    /// Asks the next peer for its snapshot, if no peer has responded or the sending peer has gone
-    /// silent.
+    /// Asks the next peer for its snapshot, if no peer has responded or the sending peer has
+    /// stopped sending.
     pub(in super::super) fn poll_replacement(&mut self, now: Time) {
         self.give_up_replacement(now);
+
+        // Choose the timeout. It is much longer while data from the sending peer is arriving.
         let source = self.snapshots.fetching.as_ref().and_then(|fetching| fetching.source);
-        let is_busy = source.is_some_and(|source| self.is_receiving(source));
+        let is_data_arriving = source.is_some_and(|source| self.is_receiving(source));
         let Some(replacement) = &mut self.snapshots.replacement else { return };
         let timeout = match &self.snapshots.fetching {
             None => RETRY_AFTER,
             // The download is complete, and waits for the log to catch up.
             Some(fetching) if fetching.fetch.is_complete() => return,
-            Some(_) if is_busy => BUSY_TIMEOUT,
+            Some(_) if is_data_arriving => BUSY_TIMEOUT,
             Some(_) => PART_TIMEOUT,
         };
         if now.since(replacement.active_at) < timeout {
             return;
         }
+
+        // The timeout has expired. Start over with the first page of the next peer's snapshot.
         let turn = replacement.requests;
         replacement.requests = turn + 1;
         replacement.active_at = now;
-        self.snapshots.fetching.take_if(|it| it.source.is_some());
+        self.snapshots.drop_replacement_download();
         if let Some(peer) = self.peer(turn) {
             self.request_parts(peer, self.wanted_end(), &[SnapshotPart::List(0)]);
         }
@@ -297,9 +332,12 @@ impl Server {
         }
     }
 
-    /// Responds to a peer that is replacing its snapshot. If this server's latest snapshot is too
-    /// old, the server takes a new one, and the peer asks again. A server that is waiting for the
-    /// leader's snapshot, or for a replacement at a suspended entry, cannot do that, and says so.
+    /// Sends a page of the latest snapshot's chunk IDs to a peer that is replacing its own
+    /// snapshot.
+    ///
+    /// If the latest snapshot does not cover the entry at `covers`, the server takes a new
+    /// snapshot, and the peer asks again later. A server cannot take one while it waits for the
+    /// leader's snapshot, or for a replacement at a suspended entry, so it then denies the request.
     pub(in super::super) fn send_snapshot_list(&mut self, to: ServerId, covers: Index, page: u32) {
         if self.is_snapshot_unusable() {
             return self.deny_snapshot(to, Position::default());
@@ -328,9 +366,12 @@ impl Server {
 
     /// Handles a peer's report that it does not have the requested snapshot.
     fn on_snapshot_denied(&mut self, from: ServerId, last_included: Position) {
-        let is_leaders =
-            |it: &mut FetchState| it.source.is_none() && it.fetch.last_included() == last_included;
-        if self.snapshots.fetching.take_if(is_leaders).is_some() {
+        let is_leaders_snapshot = |fetching: &mut FetchState| {
+            fetching.source.is_none() && fetching.fetch.last_included() == last_included
+        };
+        let was_fetching_from_leader =
+            self.snapshots.fetching.take_if(is_leaders_snapshot).is_some();
+        if was_fetching_from_leader {
             // The leader has another snapshot of the same entries, so the download starts over.
             self.snapshots.offered(last_included);
             self.poll_storage(self.clock.now());
@@ -339,8 +380,9 @@ impl Server {
         }
     }
 
-    /// Handles a page of a peer's chunk list. A page of a snapshot that is not being fetched yet
-    /// only identifies that snapshot, and starts the download.
+    /// Handles a page of the chunk IDs of a peer's snapshot. An empty page means that the peer has
+    /// no such snapshot. If the snapshot is not being fetched yet, the page only serves to identify
+    /// it, and starts the download.
     pub(in super::super) fn receive_snapshot_list(
         &mut self,
         from: ServerId,
@@ -375,13 +417,17 @@ impl Server {
         if index > self.node.commit_index() || !fetching.fetch.is_complete() {
             return;
         }
+
+        // The state machine must stop first. A later call continues from here once it has.
         if !self.repairs.state_needs_restore {
             return self.discard_state();
         }
+
         let Some(snapshot) = fetching.fetch.complete() else { return };
         self.snapshots.fetching = None;
         self.save_snapshot(index, snapshot.chunks, Some(source));
-        // From now on, its chunks are kept as those of any saved snapshot.
+        // The saved snapshot refers to the downloaded chunks, so the storage no longer has to keep
+        // any chunks for the download.
         self.storage.discard_chunks(BTreeSet::new());
         self.restore_latest();
     }

@@ -35,6 +35,9 @@ impl Server {
         // A snapshot that this server was taking or saving is obsolete now.
         self.snapshots.taking = None;
         self.snapshots.saving = None;
+
+        // The former snapshot may contain data that the cluster has since deleted. Record that, so
+        // that its disk space is reclaimed.
         if self.snapshots.latest.is_some() {
             self.note_foreign_snapshot(last_included.index);
         }
@@ -61,13 +64,14 @@ impl Server {
             self.recorder.report(&Fact::Reset { server: self.id, index });
         }
 
+        // Cancel the snapshot operations and repairs that concern the old state.
         self.snapshots.taking = None;
         self.snapshots.replacement = None;
         self.repairs.start_over();
 
         // The pending writes that the snapshot covers will not be applied on this server. Dropping
         // their reply channels tells the clients that the outcome is unknown.
-        let covered = self.pending.partition_point(|(written, _)| *written <= index);
+        let covered = self.pending.partition_point(|(entry_index, _)| *entry_index <= index);
         self.pending.drain(..covered);
 
         self.applying = index;
@@ -80,9 +84,11 @@ impl Server {
     /// restoring that snapshot. An `id` of `None` marks the end of the snapshot. If the chunk is
     /// unreadable, a repair starts instead.
     pub(super) fn feed_chunk(&mut self, index: Index, id: Option<ChunkId>) {
-        if self.snapshots.restoring.as_ref().is_none_or(|it| it.meta.last_included.index != index) {
+        let Some(restoring) = &self.snapshots.restoring else { return };
+        if restoring.meta.last_included.index != index {
             return;
         }
+
         let Some(id) = id else { return self.machine.do_send(SnapshotRequest::Feed(None)) };
         match self.storage.chunk(&id) {
             Some(bytes) => {

@@ -18,8 +18,8 @@ const LOOKAHEAD: usize = 1024;
 /// The chunks and lists of a snapshot that are known so far to be missing.
 #[derive(Default)]
 pub(super) struct Missing {
-    /// A chunk that the storage may have, but cannot read. Other chunks may be gone as well, so if
-    /// this is set, no list is skipped.
+    /// A chunk that counts as stored but cannot be read, and so must be downloaded anyway. Other
+    /// chunks may be gone as well, so if this is set, every list is downloaded and inspected.
     lost: Option<ChunkId>,
     /// The chunks that have not been requested yet, as a queue.
     chunks: VecDeque<ChunkId>,
@@ -49,7 +49,7 @@ impl Missing {
         self.wanted.is_empty()
     }
 
-    /// Whether all lists have arrived, so that every missing chunk is known.
+    /// Returns whether all lists have arrived, so that every missing chunk is known.
     pub(super) fn has_all_lists(&self) -> bool {
         self.wanted_lists == 0
     }
@@ -58,6 +58,7 @@ impl Missing {
     pub(super) fn add(&mut self, ids: BTreeSet<ChunkId>, storage: &dyn Storage) {
         self.seen += ids.len() as u64;
         let lost = self.lost;
+        // After a loss, the lost chunk and all lists are requested even if the storage has them.
         let is_suspect = |id: &ChunkId| lost.is_some_and(|lost| *id == lost || is_list(id));
         self.want(ids.into_iter().filter(|id| is_suspect(id) || !storage.has_chunk(id)));
     }
@@ -67,11 +68,18 @@ impl Missing {
         self.want(ids.iter().copied().filter(|id| !storage.has_chunk(id)));
     }
 
+    /// Queues these chunks and lists to be requested. Skips those that are already wanted, and
+    /// lists that have already arrived.
     fn want(&mut self, ids: impl Iterator<Item = ChunkId>) {
         for id in ids {
-            if self.open.contains_key(&id) || !self.wanted.insert(id) {
+            if self.open.contains_key(&id) {
                 continue;
             }
+            let is_new = self.wanted.insert(id);
+            if !is_new {
+                continue;
+            }
+
             if is_list(&id) {
                 self.lists.push(id);
                 self.wanted_lists += 1;
@@ -117,12 +125,13 @@ impl Missing {
 
         // Storing a list can complete its parent, so repeat until nothing changes.
         loop {
-            let is_whole = |list: &Bytes| listed(list).all(|id| storage.has_chunk(&id));
-            let whole: Vec<_> = self.open.extract_if(.., |_, list| is_whole(list)).collect();
-            if whole.is_empty() {
+            let is_complete = |list: &Bytes| listed(list).all(|id| storage.has_chunk(&id));
+            let complete_lists: Vec<_> =
+                self.open.extract_if(.., |_, list| is_complete(list)).collect();
+            if complete_lists.is_empty() {
                 break;
             }
-            for (id, list) in whole {
+            for (id, list) in complete_lists {
                 let size = list.len();
                 writes.push((storage.put_chunk(id, list), size));
             }
@@ -136,8 +145,9 @@ impl Missing {
         writes
     }
 
-    /// Replaces the open lists among these chunks with their contents. In a complete download,
-    /// lists are still open only if the storage does not support lists.
+    /// Returns `chunks` with each open (unstored) list replaced by its contents, recursively. This
+    /// flattens the snapshot for a storage that does not support lists. With any other storage, a
+    /// complete download has no open lists.
     pub(super) fn resolve(&self, chunks: Vec<ChunkId>) -> Vec<ChunkId> {
         if self.open.is_empty() {
             return chunks;

@@ -8,6 +8,9 @@
 //!
 //! As in TCP, a *window* limits the number of outstanding requests, and the retry timeout adapts to
 //! the round-trip time.
+//!
+//! Note that `SnapshotPart::List` requests a page. A list of chunks is requested like any other
+//! chunk, as `SnapshotPart::Chunk`.
 
 mod missing;
 
@@ -38,23 +41,25 @@ const SMALL_PARTS: (usize, usize) = (64, 64 << 10);
 /// The bounds of the retry timeout, after which a part is requested again.
 const MIN_RETRY_AFTER: Duration = Duration::from_millis(100);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// The first outstanding part is requested again after at most this time, as a probe. The probe
-/// soon notices a link that works again, without filling a slow link with duplicates.
+/// The first outstanding part is requested again after at most this time, even if the retry timeout
+/// has grown longer. This single *probe* quickly detects that a broken link works again, and does
+/// not fill a slow link with duplicates.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// While data from the sender is arriving, a part is assumed to be on its way, and is not requested
 /// again: that would only queue a copy behind it. The data may be something else, so this
 /// assumption ends when no part has arrived for this long.
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One page of the list of a snapshot's chunks.
+/// One page of a snapshot's top-level chunk IDs.
 #[derive(Serialize, Deserialize)]
 struct Page {
     meta: SnapshotMeta,
+    /// The total number of pages of the snapshot.
     pages: u32,
     chunks: Vec<ChunkId>,
 }
 
-/// Encodes one page of a snapshot's list; `None` if it has no such page.
+/// Encodes one page of a snapshot's top-level chunk IDs. Returns `None` if there is no such page.
 pub(crate) fn encode_page(snapshot: &Snapshot, number: u32) -> Option<Bytes> {
     let pages = snapshot.chunks.len().div_ceil(CHUNKS_PER_PAGE).max(1);
     if number as usize >= pages {
@@ -77,7 +82,8 @@ pub(crate) fn encode_page(snapshot: &Snapshot, number: u32) -> Option<Bytes> {
 pub(crate) struct SnapshotDownload {
     last_included: Position,
     meta: Option<SnapshotMeta>,
-    /// The pages of the list; empty until their number is known.
+    /// The chunk IDs on each page, or `None` for a page that has not arrived. The vector is empty
+    /// until the first page reveals the number of pages.
     pages: Vec<Option<Vec<ChunkId>>>,
     /// The chunks that are still needed. It is filled when all pages have arrived.
     missing: Missing,
@@ -86,9 +92,9 @@ pub(crate) struct SnapshotDownload {
     /// The outstanding parts, each with the time of its latest request.
     requested: BTreeMap<SnapshotPart, Time>,
     /// How many chunks have arrived from the sender.
-    sent: u64,
+    received_chunks: u64,
     /// How many of the latest chunks in a row were small.
-    small: usize,
+    small_in_a_row: usize,
     /// The retry timeout, which is a multiple of the time that recent parts took.
     retry_after: Duration,
     /// The shortest time in which a part has arrived, which is about the link's round trip.
@@ -98,11 +104,12 @@ pub(crate) struct SnapshotDownload {
     /// When the last part arrived, or the first was requested.
     progress_at: Option<Time>,
     /// When data from the sender was last seen arriving. Retry timeouts count from then.
-    moving_at: Time,
+    last_traffic_at: Time,
 }
 
 impl SnapshotDownload {
-    /// Begins a download. The storage may still have the chunk that is `lost`, but cannot read it.
+    /// Begins the download of the snapshot that ends at `last_included`. `lost` is a chunk that the
+    /// storage cannot read, and that must be downloaded even if it counts as stored.
     pub(crate) fn new(last_included: Position, lost: Option<ChunkId>) -> Self {
         let missing = Missing::new(lost);
         Self { last_included, missing, retry_after: MIN_RETRY_AFTER, ..Self::default() }
@@ -115,7 +122,7 @@ impl SnapshotDownload {
     /// Returns how many distinct chunks have been transferred, and how many have been discovered.
     pub(crate) fn counts(&self) -> (u64, u64) {
         let (seen, _) = self.missing.counts();
-        (self.sent, seen)
+        (self.received_chunks, seen)
     }
 
     pub(crate) fn progress(&self) -> Fetched {
@@ -127,10 +134,11 @@ impl SnapshotDownload {
         self.requested.contains_key(part)
     }
 
-    /// Records that data from the sender is arriving.
+    /// Records that data from the sender is arriving, which restarts the retry timeouts. This has
+    /// no effect once no part has arrived for `BUSY_TIMEOUT`.
     pub(crate) fn note_busy_link(&mut self, now: Time) {
         if self.progress_at.is_some_and(|at| now.since(at) < BUSY_TIMEOUT) {
-            self.moving_at = now;
+            self.last_traffic_at = now;
         }
     }
 
@@ -140,22 +148,22 @@ impl SnapshotDownload {
     /// they take no disk space, and even a server with a full disk may learn from them that there
     /// is a smaller snapshot.
     pub(crate) fn next_requests(&mut self, now: Time, more_chunks: bool) -> Vec<SnapshotPart> {
-        let mut wants = Vec::new();
+        let mut requests = Vec::new();
         let retry_after = self.retry_after;
         self.progress_at.get_or_insert(now);
 
         // Repeat the overdue requests, and double the timeout if there are any.
-        for (place, (part, requested_at)) in self.requested.iter_mut().enumerate() {
-            let waited = now.since(self.moving_at.max(*requested_at));
+        for (position, (part, requested_at)) in self.requested.iter_mut().enumerate() {
+            let waited = now.since(self.last_traffic_at.max(*requested_at));
             let is_overdue = waited >= retry_after;
             if is_overdue {
                 self.retry_after = (retry_after * 2).min(MAX_RETRY_AFTER);
             }
-            let is_probe_due = place == 0 && waited >= PROBE_INTERVAL;
+            let is_probe_due = position == 0 && waited >= PROBE_INTERVAL;
             if is_overdue || is_probe_due {
                 *requested_at = now;
                 self.repeated.insert(*part);
-                wants.push(*part);
+                requests.push(*part);
             }
         }
 
@@ -164,19 +172,22 @@ impl SnapshotDownload {
             && let Some(part) = self.next(more_chunks)
         {
             self.requested.insert(part, now);
-            wants.push(part);
+            requests.push(part);
         }
-        wants
+        requests
     }
 
-    /// Returns how many parts may be in flight. One large chunk for each millisecond of the round
-    /// trip fills a link of 1 GiB/s.
+    /// Returns how many parts may be in flight.
     fn window(&self) -> usize {
         let (small_window, _) = SMALL_PARTS;
-        if self.small >= small_window {
+        if self.small_in_a_row >= small_window {
             return small_window;
         }
-        self.round_trip.map_or(WINDOW, |it| (it.as_millis() as usize).clamp(MIN_WINDOW, WINDOW))
+
+        // Allow one part for each millisecond of the round trip. With chunks of 1 MiB, that fills a
+        // link of 1 GiB/s.
+        let Some(round_trip) = self.round_trip else { return WINDOW };
+        (round_trip.as_millis() as usize).clamp(MIN_WINDOW, WINDOW)
     }
 
     /// Returns the next part that has not been requested: the first page, which gives the number of
@@ -186,11 +197,12 @@ impl SnapshotDownload {
             let first = SnapshotPart::List(0);
             return (!self.requested.contains_key(&first)).then_some(first);
         }
-        let unasked = |(number, page): (usize, &Option<_>)| {
+
+        let request_if_needed = |(number, page): (usize, &Option<_>)| {
             let part = SnapshotPart::List(number as u32);
             (page.is_none() && !self.requested.contains_key(&part)).then_some(part)
         };
-        let page = self.pages.iter().enumerate().find_map(unasked);
+        let page = self.pages.iter().enumerate().find_map(request_if_needed);
         page.or_else(|| self.missing.next(more_chunks).map(SnapshotPart::Chunk))
     }
 
@@ -208,38 +220,51 @@ impl SnapshotDownload {
         // Store the part. A list is stored only once all chunks that it names have arrived.
         let mut writes = Vec::new();
         match part {
-            SnapshotPart::List(number) if self.receive_page(number, bytes) => {
+            SnapshotPart::List(number) => {
+                let is_valid = self.receive_page(number, bytes);
+                if !is_valid {
+                    return writes;
+                }
                 if self.has_pages() {
-                    self.missing.add(self.named().collect(), storage);
+                    self.missing.add(self.top_level_ids().collect(), storage);
                 }
             }
-            SnapshotPart::Chunk(id) if matches_id(&id, bytes) => {
-                self.sent += 1;
+            SnapshotPart::Chunk(id) => {
+                if !matches_id(&id, bytes) {
+                    return writes;
+                }
+                self.received_chunks += 1;
                 let (_, max_small_bytes) = SMALL_PARTS;
-                self.small = if bytes.len() <= max_small_bytes { self.small + 1 } else { 0 };
+                let is_small = bytes.len() <= max_small_bytes;
+                self.small_in_a_row = if is_small { self.small_in_a_row + 1 } else { 0 };
                 if !is_list(&id) {
                     writes.push((storage.replace_chunk(id, bytes.clone()), bytes.len()));
                 }
                 self.missing.arrived(id, bytes, storage);
             }
-            SnapshotPart::List(_) | SnapshotPart::Chunk(_) => return writes,
         }
         writes.extend(self.store_complete_lists(storage));
 
         self.requested.remove(&part);
         self.progress_at = Some(now);
+        self.adapt_retry_timeout(part, now.since(requested_at));
+        writes
+    }
 
-        // Adapt the retry timeout. A request that was repeated gives no round-trip sample, because
-        // the part may be the response to an earlier attempt (Karn's algorithm).
-        let took = now.since(requested_at);
-        let shortest = if self.repeated.remove(&part) {
+    /// Adapts the retry timeout to a part that has arrived `elapsed` after its latest request. The
+    /// new timeout is four times `elapsed`, but it shrinks by at most half for each part.
+    fn adapt_retry_timeout(&mut self, part: SnapshotPart, elapsed: Duration) {
+        let was_repeated = self.repeated.remove(&part);
+        let lower_bound = if was_repeated {
+            // The part may be the response to an earlier attempt, so `elapsed` may be too short. It
+            // is not used as a round-trip sample (Karn's algorithm), and it must not shrink the
+            // timeout below `PROBE_INTERVAL`.
             (self.retry_after / 2).max(self.retry_after.min(PROBE_INTERVAL))
         } else {
-            self.round_trip = Some(self.round_trip.map_or(took, |it| it.min(took)));
+            self.round_trip = Some(self.round_trip.map_or(elapsed, |known| known.min(elapsed)));
             self.retry_after / 2
         };
-        self.retry_after = shortest.max(took * 4).clamp(MIN_RETRY_AFTER, MAX_RETRY_AFTER);
-        writes
+        self.retry_after = lower_bound.max(elapsed * 4).clamp(MIN_RETRY_AFTER, MAX_RETRY_AFTER);
     }
 
     /// Stops waiting for a chunk that the storage has recorded as lost. Returns the writes of the
@@ -260,7 +285,7 @@ impl SnapshotDownload {
             self.discard_others(storage);
         }
         // Storing lists examines every unstored list, so it is not done after every chunk.
-        if self.missing.is_empty() || self.sent.is_multiple_of(WINDOW as u64) {
+        if self.missing.is_empty() || self.received_chunks.is_multiple_of(WINDOW as u64) {
             self.missing.store_lists(storage)
         } else {
             Vec::new()
@@ -283,12 +308,13 @@ impl SnapshotDownload {
         true
     }
 
+    /// Returns whether all pages have arrived.
     fn has_pages(&self) -> bool {
         !self.pages.is_empty() && self.pages.iter().all(Option::is_some)
     }
 
     /// Returns the chunks and lists on the pages.
-    fn named(&self) -> impl Iterator<Item = ChunkId> {
+    fn top_level_ids(&self) -> impl Iterator<Item = ChunkId> {
         self.pages.iter().flatten().flatten().copied()
     }
 
@@ -300,13 +326,13 @@ impl SnapshotDownload {
     pub(crate) fn discard_others(&mut self, storage: &mut dyn Storage) {
         if self.has_pages() && !self.has_discarded {
             self.has_discarded = true;
-            let needed = self.named().chain(self.missing.in_open_lists()).collect();
+            let needed = self.top_level_ids().chain(self.missing.in_open_lists()).collect();
             self.missing.add_dropped(&needed, storage);
             storage.discard_chunks(needed);
         }
     }
 
-    /// Whether every chunk of the snapshot has arrived.
+    /// Returns whether every chunk of the snapshot has arrived.
     pub(crate) fn is_complete(&self) -> bool {
         self.has_pages() && self.missing.is_empty() && self.requested.is_empty()
     }
@@ -316,7 +342,7 @@ impl SnapshotDownload {
         if !self.is_complete() {
             return None;
         }
-        let chunks = self.missing.resolve(self.named().collect()).into();
+        let chunks = self.missing.resolve(self.top_level_ids().collect()).into();
         Some(Snapshot { meta: self.meta.clone()?, chunks })
     }
 }
