@@ -1,6 +1,28 @@
 //! Tells a student which *blanks* may contain a mistake. The blanks are the numbered sections of
 //! the skeleton program that the student fills in. The suspects follow from the event that the
 //! server was handling, and from the rule of Raft that it broke.
+//!
+//! The numbers in this file refer to these blanks:
+//!
+//! | blank | what it implements |
+//! |---|---|
+//! | 1, 3, 6 | `RequestVote` at a follower, a candidate and a leader |
+//! | 2, 4, 7 | `AppendEntries` at a follower, a candidate and a leader |
+//! | 5 | a reply to a candidate |
+//! | 8 | a reply to a leader |
+//! | 9 | a client's command |
+//! | 10 | a follower appends its leader's entries |
+//! | 11 | a leader tracks a follower's progress |
+//! | 12 | a leader commits |
+//! | 13 | applying committed entries |
+//! | 14 | whether a candidate's log is up to date |
+//! | 15, 16 | saving the persistent state, and loading it after a crash |
+//! | 17 | whether a leader may commit an entry that a majority has |
+//! | 18 | compacting the log after a snapshot |
+//! | 19 | continuing from a snapshot |
+//! | 20, 21, 22 | sending, receiving and installing a snapshot |
+//! | 23 | whether a server with a snapshot has a given entry |
+//! | 24 | a client's request to the key-value service |
 
 use crate::protocol::{Event, Message, Role};
 use crate::referee::rules::{
@@ -26,7 +48,7 @@ const BLANKS_OF_RULES: [(&[Rule], &[u8]); 11] = [
 
 /// Names the blanks that handle `event` and those that implement the broken `rule`, as in "blanks 2
 /// and 10". `roles` are the server's roles before and after the event, and `has_snapshot` is
-/// whether it had a snapshot.
+/// whether it had a snapshot. Returns `None` if no blank is suspect.
 pub(crate) fn suspects(
     event: &Event,
     roles: (Role, Role),
@@ -34,16 +56,17 @@ pub(crate) fn suspects(
     rule: Rule,
 ) -> Option<String> {
     let (role_before, role_after) = roles;
-    let of_rule =
-        BLANKS_OF_RULES.iter().filter(|(known, _)| known.iter().any(|it| it.name == rule.name));
+    let rows_for_rule =
+        BLANKS_OF_RULES.iter().filter(|(rules, _)| rules.iter().any(|it| it.name == rule.name));
+
     let mut blanks = handlers(event, role_before).to_vec();
-    // A server that steps down handles the same event again.
+    // A server that steps down then handles the same event again, as a follower.
     if role_after == Role::Follower {
         blanks.extend(handlers(event, role_after));
     }
 
-    // A missing save, a crash or a hang can also be in what a handler calls: blank 2 leads to 10,
-    // and blank 8 to 11.
+    // A missing save, a crash or a hang can also originate in a function that the handler calls.
+    // Blank 2 calls blank 10, and blank 8 calls blank 11.
     if [PERSIST, CRASH, HANG].iter().any(|it| it.name == rule.name) {
         if blanks.contains(&2) {
             blanks.push(10);
@@ -53,7 +76,8 @@ pub(crate) fn suspects(
         }
     }
 
-    blanks.extend(of_rule.flat_map(|(_, blanks)| *blanks));
+    blanks.extend(rows_for_rule.flat_map(|(_, blanks)| *blanks));
+
     // With a snapshot, a restart (16) continues from it (19), and a heartbeat may send it (20).
     if has_snapshot {
         if blanks.contains(&16) {

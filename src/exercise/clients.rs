@@ -2,8 +2,12 @@
 //! history is linearizable.
 //!
 //! The lines of a scenario say when the clients send and retry requests, so the shrinker can remove
-//! single operations. A *call* is a line that names a client and an operation. A plain *command*,
-//! such as `x=1`, is turned into the fixed series of requests in `COMMAND_STEPS`.
+//! single operations. Requests come from two sources:
+//!
+//! - A *call* is a line that names a client and an operation. It produces one request.
+//! - A plain *command*, such as `x=1`, is what the sandbox submits to a Raft without a service. For
+//!   the key-value service, it stands for the fixed series of requests in `COMMAND_STEPS`. Each
+//!   time the sandbox submits the command, the first request that still lacks a reply is sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +24,9 @@ use crate::referee::rules;
 /// up to 99.
 const COMMAND_CLIENT: u64 = 100;
 /// The requests that stand for a plain command, each with its key and the number of replies that it
-/// needs. A reply can be lost, so a retry must get a reply too. The last two reads expose the
-/// effects of the faults.
+/// needs. A request that needs two replies is sent again after the first one, because a service
+/// must also reply to a retry, in case the first reply was lost. The last two requests read the
+/// keys of the scenario's own clients, to reveal whether the scenario's faults have damaged them.
 const COMMAND_STEPS: [(Operation, &str, usize); 5] = [
     (Operation::Put, "x", 1),
     (Operation::Append, "x", 2),
@@ -40,7 +45,8 @@ pub(crate) struct Clients {
     calls: BTreeMap<u64, usize>,
     /// Maps each plain command to the positions of its requests in `requests`.
     commands: BTreeMap<String, Vec<usize>>,
-    /// The latest moment in the history. Events at the same virtual time are a nanosecond apart.
+    /// The latest timestamp in the history. Events at the same virtual time get timestamps that are
+    /// a nanosecond apart, which preserves their order.
     clock: Duration,
     /// Whether a violation of linearizability has been reported. Only the first one is.
     has_failed: bool,
@@ -67,32 +73,36 @@ impl Clients {
                 return Some(sent.request.clone());
             }
         };
+
+        // A call that is sent to several servers arrives here once for each, with the same number.
         let known = self.calls.get(&number).copied();
-        let place = known.unwrap_or_else(|| self.begin(now, call.client, operation, key, value));
-        self.calls.insert(number, place);
-        Some(self.requests[place].request.clone())
+        let position = known.unwrap_or_else(|| self.begin(now, call.client, operation, key, value));
+        self.calls.insert(number, position);
+        Some(self.requests[position].request.clone())
     }
 
-    /// Returns the next request for a plain command. A command that is sent only once is a `put`.
+    /// Returns the first request of a plain command that still lacks a reply, or the last request
+    /// if none does. So a command that is submitted only once produces just its `put`.
     pub(crate) fn command(&mut self, now: Duration, command: &str) -> Request {
         let step = self.unfinished_step(command).unwrap_or(COMMAND_STEPS.len() - 1);
-        let place = self.place_of(command, step).unwrap_or_else(|| {
+        let position = self.position_of(command, step).unwrap_or_else(|| {
             let (operation, key, _) = COMMAND_STEPS[step];
             let value = if operation == Operation::Get { "" } else { command };
-            let place = self.begin(now, COMMAND_CLIENT, operation, key, value);
-            self.commands.entry(command.to_owned()).or_default().push(place);
-            place
+            let position = self.begin(now, COMMAND_CLIENT, operation, key, value);
+            self.commands.entry(command.to_owned()).or_default().push(position);
+            position
         });
-        self.requests[place].request.clone()
+        self.requests[position].request.clone()
     }
 
     /// Describes the reply that a command's requests still lack, or returns `None` if they lack
     /// none.
     pub(crate) fn unfinished(&self, command: &str) -> Option<String> {
-        let Some(place) = self.place_of(command, self.unfinished_step(command)?) else {
+        let step = self.unfinished_step(command)?;
+        let Some(position) = self.position_of(command, step) else {
             return Some("no leader has received the request".to_owned());
         };
-        let Sent { request, replies, .. } = &self.requests[place];
+        let Sent { request, replies, .. } = &self.requests[position];
         let retry = if replies.is_empty() { "" } else { "a retry of " };
         Some(format!("the leader does not reply to {retry}{request}"))
     }
@@ -100,17 +110,22 @@ impl Clients {
     /// Returns the first of the `COMMAND_STEPS` that has too few replies.
     fn unfinished_step(&self, command: &str) -> Option<usize> {
         (0..COMMAND_STEPS.len()).find(|&step| {
-            let replies = self.place_of(command, step).map(|it| self.requests[it].replies.len());
+            let replies = self
+                .position_of(command, step)
+                .map(|position| self.requests[position].replies.len());
             let (_, _, needed) = COMMAND_STEPS[step];
             replies.unwrap_or(0) < needed
         })
     }
 
-    fn place_of(&self, command: &str, step: usize) -> Option<usize> {
+    /// Returns the position in `requests` of the request for this step of a command, or `None` if
+    /// it has not been sent yet.
+    fn position_of(&self, command: &str, step: usize) -> Option<usize> {
         self.commands.get(command)?.get(step).copied()
     }
 
-    /// Records a server's reply, and checks that the history is still linearizable.
+    /// Records a server's reply. Returns a finding if the reply matches no request, or if the
+    /// history is no longer linearizable.
     pub(crate) fn receive(
         &mut self,
         now: Duration,
@@ -119,16 +134,18 @@ impl Clients {
     ) -> Option<Finding> {
         let Reply { client, sequence, value } = reply;
         let at = self.tick(now);
-        let is_meant = |it: &Sent| (it.request.client, it.request.sequence) == (*client, *sequence);
-        let Some(place) = self.requests.iter().position(is_meant) else {
+        let matches_reply =
+            |sent: &Sent| (sent.request.client, sent.request.sequence) == (*client, *sequence);
+        let Some(position) = self.requests.iter().position(matches_reply) else {
             let what = format!(
                 "{from} replies to request {sequence} of client {client}, which was never sent"
             );
             return Some(Finding::new(rules::PROTOCOL, now, what));
         };
 
-        // Keep the first two replies, and every reply to a read that has a new value.
-        let Sent { request, replies, .. } = &mut self.requests[place];
+        // Keep the first two replies, which is the most that `COMMAND_STEPS` counts. For a read,
+        // also keep every reply with a value that no earlier reply had.
+        let Sent { request, replies, .. } = &mut self.requests[position];
         let is_new_read =
             request.operation == Operation::Get && replies.iter().all(|it| it.value != *value);
         if is_new_read || replies.len() < 2 {
@@ -139,7 +156,7 @@ impl Clients {
         if !is_new_read || self.has_failed {
             return None;
         }
-        let request = &self.requests[place].request;
+        let request = &self.requests[position].request;
         let operations = contradiction(self.operations_on(&request.key))?;
 
         let what = format!(
@@ -178,6 +195,8 @@ impl Clients {
         self.clock
     }
 
+    /// Returns the history of one key. A write is one operation, and a read is one operation for
+    /// each recorded reply.
     fn operations_on(&self, key: &str) -> Vec<Observed<'_>> {
         let mut operations = Vec::new();
         for sent in self.requests.iter().filter(|it| it.request.key == key) {

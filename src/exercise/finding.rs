@@ -1,4 +1,8 @@
 //! A [`Finding`] tells a student which rule the program has broken, at which server, and when.
+//!
+//! Most findings come from the *referee*, which compares each step of a server with figure 2 of the
+//! Raft paper. This file creates the findings of two other sources: the sandbox's invariant
+//! monitor, and a process that fails to respond.
 
 use std::fmt::{self, Display, Formatter};
 use std::os::unix::process::ExitStatusExt;
@@ -24,14 +28,16 @@ pub struct Finding {
     /// The text of the rule.
     pub(crate) rule: &'static str,
     pub(crate) at: Duration,
-    /// A safe design that only the relaxed check accepts, and that would behave like this.
+    /// The name of a safe extension of Raft, such as pre-vote, that would also cause this finding.
+    /// If it is set, the student is advised to use `--relaxed`, which accepts such extensions.
     pub(crate) design: Option<&'static str>,
     /// The details of the failing step, each with a label such as `event` or `sent`.
     pub(crate) facts: Vec<(&'static str, String)>,
 }
 
 impl Finding {
-    /// `what` is a sentence without its time and its full stop.
+    /// Creates a finding at the virtual time `at`. `what` describes the mistake. This function
+    /// truncates it to 600 characters, and adds the time and a full stop.
     pub(crate) fn new(rule: Rule, at: Duration, what: impl Display) -> Self {
         let what = format!("At {:.3} s, {:.600}.", at.as_secs_f64(), what.to_string());
         Self {
@@ -49,11 +55,14 @@ impl Finding {
     pub(crate) fn of_violation(Violation { property, text, at }: Violation) -> Self {
         let mut lines = text.lines().map(str::trim);
         let first = lines.next().unwrap_or_default();
-        if !matches!(&*property, "liveness" | "scenario") {
+        let is_safety_property = !matches!(&*property, "liveness" | "scenario");
+        if is_safety_property {
             let what = format!("{property} is violated: {first}");
             return Self { name: property.replace('_', "-"), ..Self::new(rules::SAFETY, at, what) };
         }
-        let (_place, unmet) = first.split_once(": ").unwrap_or(("", first));
+
+        // The first line has the form `LOCATION: PROBLEM`, and the other lines have details.
+        let (_location, unmet) = first.split_once(": ").unwrap_or(("", first));
         let facts = lines.map(|line| ("", line.to_owned())).collect();
         let rule = if property == "scenario" { rules::SCENARIO } else { rules::PROGRESS };
         Self { facts, ..Self::new(rule, at, format!("the run cannot continue: {unmet}")) }
@@ -79,9 +88,13 @@ impl Finding {
     pub fn summary(&self) -> String {
         let advice =
             if self.is_inconclusive() { Some(self.rule.to_owned()) } else { self.advice() };
-        advice.map_or(self.what.clone(), |advice| format!("{} {advice}", self.what))
+        match advice {
+            Some(advice) => format!("{} {advice}", self.what),
+            None => self.what.clone(),
+        }
     }
 
+    /// Returns the advice to use `--relaxed`, if a safe design could explain this finding.
     fn advice(&self) -> Option<String> {
         Some(format!(
             "If this is deliberate: {} can be safe, but goes beyond the paper's rules. Check such a \
@@ -97,7 +110,8 @@ impl Finding {
             .any(|rule| self.is(rule))
     }
 
-    /// Whether each further step of the program would take long.
+    /// Returns whether the program misbehaves in a way that makes it slow to run any further, for
+    /// example by hanging or by flooding the network.
     pub(crate) fn is_costly(&self) -> bool {
         [rules::FLOOD, rules::HANG, rules::KILLED, rules::MEMORY, rules::STORM]
             .into_iter()
@@ -108,6 +122,7 @@ impl Finding {
         self.name == rule.name
     }
 
+    /// Adds the last lines of the program's debug output to the facts.
     pub(crate) fn add_printed(&mut self, printed: &str) {
         let last = printed.lines().skip(printed.lines().count().saturating_sub(SHOWN_LINES));
         self.facts.extend(last.map(|line| ("printed", format!("{line:.300}"))));
@@ -116,6 +131,8 @@ impl Finding {
 
 /// Explains why a program has not responded within `limit`, using what it has `printed`.
 pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Breach {
+    // Fragments of the messages that common languages print when they run out of a resource.
+    // "esource" matches both "Resource" and "resource".
     let lacks_memory = ["MemoryError", "memory allocation", "out of memory", "bad_alloc"];
     let lacks_threads =
         ["Cannot fork", "new thread", "new OS thread", "esource temporarily unavailable"];
@@ -124,7 +141,7 @@ pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Bre
     let mut lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
     let cause = lines
         .clone()
-        .rfind(|it| ["Error", "panicked at", "panic: "].iter().any(|mark| it.contains(mark)))
+        .rfind(|line| ["Error", "panicked at", "panic: "].iter().any(|mark| line.contains(mark)))
         .or(lines.next_back());
     let cause = cause.map(|line| format!(" ({line:.200})")).unwrap_or_default();
 
@@ -166,7 +183,7 @@ fn wrapped(text: &str) -> String {
     lines.join("\n")
 }
 
-/// With `{:#}`, the rule is broken into lines.
+/// With `{:#}`, the text of the rule and the advice are wrapped to the width of a terminal.
 impl Display for Finding {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let is_wrapped = f.alternate();

@@ -41,14 +41,17 @@ pub(crate) fn contradiction(mut operations: Vec<Observed<'_>>) -> Option<Vec<Obs
 
     // Drop each operation that the contradiction does not need: first the reads, then the writes.
     for removes_reads in [true, false] {
-        for place in (0..operations.len()).rev() {
+        for position in (0..operations.len()).rev() {
             let mut rest = operations.clone();
-            let operation = operations[place];
-            rest.remove(place);
-            // Keep a write whose value a read has seen. Without it, that read would be wrong for an
-            // artificial reason.
+            let operation = operations[position];
+            rest.remove(position);
+
+            // Keep a write whose value a read has returned. Without the write, that read would
+            // return a value that nobody wrote, which is not the contradiction that really
+            // occurred.
             let value = &operation.sent.request.value;
-            let is_seen = rest.iter().any(|it| it.read().is_some_and(|read| read.contains(value)));
+            let is_seen =
+                rest.iter().any(|other| other.read().is_some_and(|read| read.contains(value)));
             let is_candidate = if removes_reads {
                 operation.read().is_some()
             } else {
@@ -62,28 +65,39 @@ pub(crate) fn contradiction(mut operations: Vec<Observed<'_>>) -> Option<Vec<Obs
     Some(operations)
 }
 
-/// Names the first of the common mistakes that would explain a contradiction.
+/// Returns advice on the mistake that has probably made these operations non-linearizable.
+///
+/// Each hypothesis is tested by relaxing the history and checking it again. The first is that a
+/// write was executed twice, and the second that a read was stale. If neither explains the history,
+/// the service has computed a wrong value.
 pub(crate) fn likely_cause(operations: &[Observed<'_>]) -> &'static str {
     let writes = || operations.iter().filter(|it| it.read().is_none());
-    // A write without a reply may take effect at any later time, or never.
-    let unconfirmed = |it: &Observed<'_>| checker::Call { answer: None, ..it.call() };
-    // A second `put` would also explain any stale read, so it counts only if the client retried.
-    let may_repeat = |it: &&Observed<'_>| {
-        it.sent.request.operation == Operation::Append || it.sent.retried_at.is_some()
+    // Removes the reply from a write, so that the checker lets it take effect at any later time, or
+    // never.
+    let without_reply = |write: &Observed<'_>| checker::Call { answer: None, ..write.call() };
+
+    // Hypothesis 1: a write was executed twice. Either a read contains its value twice, or adding a
+    // copy of the write makes the history linearizable. A copy of a `put` would also explain any
+    // stale read, so a `put` is suspected only if its client retried it.
+    let may_repeat = |write: &&Observed<'_>| {
+        write.sent.request.operation == Operation::Append || write.sent.retried_at.is_some()
     };
     let is_doubled = |write: &Observed<'_>| {
         let value = &write.sent.request.value;
         let mut reads = operations.iter().filter_map(Observed::read);
         reads.any(|read| !value.is_empty() && read.matches(value).count() > 1)
-            || !is_violated(calls(operations).chain([unconfirmed(write)]))
+            || !is_violated(calls(operations).chain([without_reply(write)]))
     };
-    // These reads start at the beginning of the history, so they may return any stale value.
+
+    // Hypothesis 2: a read was stale. Pretend that all reads were invoked at the beginning of the
+    // history, which allows them to return any earlier value.
     let reads = operations.iter().filter(|it| it.read().is_some()).map(Observed::call);
-    let timeless_reads = reads.map(|call| checker::Call { invoked: 1, ..call });
+    let backdated_reads = reads.map(|call| checker::Call { invoked: 1, ..call });
+
     if writes().filter(may_repeat).any(is_doubled) {
         "A write seems to have been executed more than once. Execute a request only if it is\n\
          newer than its client's latest, and keep those numbers in snapshots."
-    } else if !is_violated(writes().map(unconfirmed).chain(timeless_reads)) {
+    } else if !is_violated(writes().map(without_reply).chain(backdated_reads)) {
         "A get seems to have missed a write that had taken effect. Reply only to a request that\n\
          was committed and executed, even to a get, and restore all values from a snapshot."
     } else {
@@ -96,23 +110,29 @@ fn calls(operations: &[Observed<'_>]) -> impl Iterator<Item = checker::Call> {
     operations.iter().map(Observed::call)
 }
 
+/// Returns whether the checker finds that these calls are not linearizable.
 fn is_violated(calls: impl Iterator<Item = checker::Call>) -> bool {
-    // The key has the empty value before the first request, which is at least a nanosecond later.
+    // A key initially has the empty value. Model that as the creation of an empty file at time 0.
+    // Every real request has a timestamp of at least one nanosecond, and so comes after it.
     let operation =
         checker::Operation::Create { name: String::new(), content: "".into(), replace: true };
     let answer = Some(checker::Answer { at: 0, outcome: checker::Outcome::Done });
-    let empty = checker::Call { client: 0, operation, invoked: 0, answer };
-    let history = History::from_calls([empty].into_iter().chain(calls).collect());
+    let initial = checker::Call { client: 0, operation, invoked: 0, answer };
+    let history = History::from_calls([initial].into_iter().chain(calls).collect());
     let history = history.expect("invariant: the clock only advances");
     matches!(check_linearizable(&history), Err(LinearizabilityError::Violated(_)))
 }
 
 impl Observed<'_> {
-    /// Returns the value that a `get` has returned.
+    /// Returns the value that a `get` has returned, or `None` for a write.
     fn read(&self) -> Option<&str> {
-        self.reply.filter(|_| self.sent.request.operation == Operation::Get).map(|it| &*it.value)
+        if self.sent.request.operation != Operation::Get {
+            return None;
+        }
+        self.reply.map(|reply| &*reply.value)
     }
 
+    /// Converts this operation to the checker's equivalent, on a file with an empty name.
     fn call(&self) -> checker::Call {
         let Sent { request, at, .. } = self.sent;
         let name = String::new();
@@ -128,6 +148,7 @@ impl Observed<'_> {
         checker::Call { client: request.client, operation, invoked: at.as_nanos() as u64, answer }
     }
 
+    /// Formats this operation as one line of the history that the student sees.
     pub(crate) fn describe(&self) -> String {
         let outcome = match self.reply {
             None => "no reply".to_owned(),

@@ -1,6 +1,9 @@
 //! A [`Node`] runs one server of a student's program in real time, so that each server can run in
 //! its own terminal. A node listens on a loopback port, and uses a file as its disk. Each message
 //! uses a new connection, so restarting a node needs no reconnection logic.
+//!
+//! The node passes each `Event` to the program, and executes the program's `Answer`. As in a check,
+//! a *referee* compares each step with the rules of Raft, and reports a broken rule as a *finding*.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -24,7 +27,7 @@ use crate::stage::{Mode, Stage};
 
 /// The timers run this many times slower than in the laboratory, so that a person can follow.
 const SLOWDOWN: u32 = 10;
-/// How long one message may take.
+/// The timeout for connecting to a peer, and for each read or write of a message.
 const TIMEOUT: Duration = Duration::from_millis(100);
 const MAX_WAITING_EVENTS: usize = 64;
 const MAX_COMMAND_BYTES: u64 = 1024;
@@ -66,9 +69,9 @@ impl Node {
 
         // Typed commands and messages from peers arrive as events on one channel.
         let (sender, events) = sync_channel(MAX_WAITING_EVENTS);
-        let typed = sender.clone();
+        let command_sender = sender.clone();
         let peers = server.referee.peers.clone();
-        thread::Builder::new().spawn(move || read_commands(&typed))?;
+        thread::Builder::new().spawn(move || read_commands(&command_sender))?;
         thread::Builder::new().spawn(move || accept(&listener, &peers, &sender))?;
 
         let mut rng = ChaCha8Rng::seed_from_u64(std::process::id().into());
@@ -77,23 +80,27 @@ impl Node {
         let mut event = server.start_event();
         let mut due = Duration::ZERO;
         let mut last_status = String::new();
-        let mut reported = Vec::new();
+        let mut reported_rules = Vec::new();
         let mut was_leader = false;
         loop {
             // Handle the event. Each broken rule is reported only once.
             let Exchange { printed, answer, finding, .. } =
                 server.handle(clock.elapsed(), &event, &[]);
             let Some(answer) = answer else {
+                // The program has failed to answer, and the finding says why.
                 return Ok(finding.map(|it| it.to_string()).unwrap_or_default());
             };
             for line in printed.lines() {
                 (self.say)(format!("  {line}"));
             }
-            if let Some(finding) = finding.filter(|it| !reported.contains(&it.name)) {
+            if let Some(finding) = finding
+                && !reported_rules.contains(&finding.name)
+            {
                 (self.say)(format!("{finding:#}"));
-                reported.push(finding.name);
+                reported_rules.push(finding.name);
             }
 
+            // Execute the answer, and show the server's status if it has changed.
             self.carry_out(&answer)?;
             let leads = answer.state.role == Role::Leader;
             if matches!(event, Event::Command { .. }) && !leads {
@@ -107,8 +114,8 @@ impl Node {
 
             // Restart the timer at the start, after it has fired, if leadership has changed, or if
             // a server other than the leader asks for it.
-            let is_timer = !matches!(event, Event::Message { .. } | Event::Command { .. });
-            if was_leader != leads || is_timer || (answer.reset_timer && !leads) {
+            let is_timer_stopped = !matches!(event, Event::Message { .. } | Event::Command { .. });
+            if was_leader != leads || is_timer_stopped || (answer.reset_timer && !leads) {
                 let timeout = rng.random_range(election_timeout_min..=election_timeout_max);
                 let period = if leads { heartbeat } else { timeout };
                 due = clock.elapsed() + period * SLOWDOWN;
@@ -116,9 +123,11 @@ impl Node {
             was_leader = leads;
 
             // Wait for the next event, or else for the timer.
-            let next =
-                due.checked_sub(clock.elapsed()).and_then(|left| events.recv_timeout(left).ok());
-            event = next.unwrap_or(if leads { Event::Heartbeat } else { Event::Timeout });
+            let timer_event = if leads { Event::Heartbeat } else { Event::Timeout };
+            event = match due.checked_sub(clock.elapsed()) {
+                Some(time_left) => events.recv_timeout(time_left).unwrap_or(timer_event),
+                None => timer_event,
+            };
         }
     }
 
@@ -126,15 +135,17 @@ impl Node {
         (Ipv4Addr::LOCALHOST, self.base_port + id.0 as u16).into()
     }
 
+    /// Returns the path of the file that holds this server's persistent state.
     fn disk(&self) -> PathBuf {
         self.program.folder.join(format!("saved/{}.json", self.id))
     }
 
+    /// Returns the state that the program has last saved, or `Null` if it has saved none.
     fn load(&self) -> io::Result<Value> {
         let read = |file| Ok(serde_json::from_reader(BufReader::new(file))?);
         match fs::File::open(self.disk()).and_then(read) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Value::Null),
-            read => read.map_err(|error| self.disk_error(&error)),
+            result => result.map_err(|error| self.disk_error(&error)),
         }
     }
 
@@ -176,6 +187,7 @@ impl Node {
     }
 }
 
+/// Returns a line with the server's state and, if it follows one, its leader.
 fn describe(Server { referee, .. }: &Server) -> String {
     let leader = referee.leader.filter(|leader| *leader != referee.id);
     let follows = leader.map(|leader| format!(", and follows {leader}")).unwrap_or_default();
@@ -186,7 +198,8 @@ fn describe(Server { referee, .. }: &Server) -> String {
 fn read_commands(events: &SyncSender<Event>) {
     let mut input = io::stdin().lock();
     let mut line = Vec::new();
-    while (&mut input).take(MAX_COMMAND_BYTES).read_until(b'\n', &mut line).is_ok_and(|it| it > 0) {
+    while (&mut input).take(MAX_COMMAND_BYTES).read_until(b'\n', &mut line).is_ok_and(|len| len > 0)
+    {
         let command = String::from_utf8_lossy(&std::mem::take(&mut line)).trim().to_owned();
         if !command.is_empty() && events.send(Event::Command { command }).is_err() {
             return;
@@ -197,12 +210,16 @@ fn read_commands(events: &SyncSender<Event>) {
 /// Reads one message from each connection. Ignores anything that is not a message from a peer.
 fn accept(listener: &TcpListener, peers: &[ServerId], events: &SyncSender<Event>) {
     for stream in listener.incoming().flatten() {
-        if stream.set_read_timeout(Some(TIMEOUT)).is_ok()
-            && let Ok((from, message)) =
-                serde_json::from_reader(BufReader::new(stream.take(MAX_LINE_BYTES as u64)))
-            && peers.contains(&from)
-            && events.send(Event::Message { from, message }).is_err()
-        {
+        if stream.set_read_timeout(Some(TIMEOUT)).is_err() {
+            continue;
+        }
+        let reader = BufReader::new(stream.take(MAX_LINE_BYTES as u64));
+        let Ok((from, message)) = serde_json::from_reader(reader) else { continue };
+        if !peers.contains(&from) {
+            continue;
+        }
+        if events.send(Event::Message { from, message }).is_err() {
+            // The node has stopped.
             return;
         }
     }

@@ -1,9 +1,12 @@
-//! An [`Overview`] makes the checks of a student's Raft that need the state of all servers. A
-//! referee, in contrast, knows only one server.
+//! An [`Overview`] makes the checks of a student's Raft that need the state of all servers. Each
+//! server also has a `Referee`, which checks its steps and knows only that server's state.
 //!
 //! Most of this file serves *relaxed* mode, which accepts safe designs beyond figure 2 of the Raft
 //! paper. The sandbox's invariant monitor would reject some of those, so the overview also decides
 //! which commits and votes the monitor sees.
+//!
+//! A check returns a `Verdict`: `Ok`, or the rule that was broken. `require!` returns such an error
+//! unless its condition holds.
 
 use std::collections::BTreeMap;
 
@@ -27,8 +30,9 @@ pub(crate) struct Overview {
     leaders: BTreeMap<Term, ServerId>,
     /// Each server's latest term, and its vote in that term, in relaxed mode.
     votes: BTreeMap<ServerId, (Term, Option<ServerId>)>,
-    /// The last commit that the monitor is told of in relaxed mode. The monitor would reject the
-    /// commit of an old entry that all servers have, although that is safe.
+    /// In relaxed mode, the highest commit index that is reported to the monitor. It does not
+    /// advance when a server safely commits an entry of an earlier term, for example one that all
+    /// servers have, because the monitor would reject that commit.
     pub(crate) monitored_commit: usize,
 }
 
@@ -56,22 +60,28 @@ impl Overview {
     fn check_first_commit(&mut self, Referee { state, peers, .. }: &Referee) -> Verdict {
         let index = state.commit_index;
         let term = state.current_term;
-        let own = state.term_at(index).unwrap_or(term);
+        let entry_term = state.term_at(index).unwrap_or(term);
+        // Counts the servers that have the entry at `index`, including this one.
         let copies = |index| {
             let others = peers.iter().filter_map(|peer| self.states.get(peer));
-            1 + others.filter(|it| it.term_at(index) == state.term_at(index)).count()
+            1 + others.filter(|other| other.term_at(index) == state.term_at(index)).count()
         };
         let servers = peers.len() + 1;
+
         // An entry of this term on a majority commits all entries before it.
-        let first_own = (index..=state.log().len()).find(|it| state.term_at(*it) == Some(term));
-        let is_implied = first_own.is_some_and(|it| copies(it) >= majority(servers));
+        let first_of_term =
+            (index..=state.log().len()).find(|later| state.term_at(*later) == Some(term));
+        let is_implied = first_of_term.is_some_and(|later| copies(later) >= majority(servers));
         let is_safe_old_entry = copies(index) >= servers || is_implied;
-        if own == term || !is_safe_old_entry {
+
+        // Hide the safe commit of an old entry from the monitor. The monitor sees every other
+        // commit, which is a mistake unless the entry is of the current term.
+        if entry_term == term || !is_safe_old_entry {
             self.monitored_commit = index;
             require!(
-                own == term,
+                entry_term == term,
                 OLD_TERM,
-                "commits entry {index}, of term {own}, in term {term}, although not all servers have it"
+                "commits entry {index}, of term {entry_term}, in term {term}, although not all servers have it"
             );
         }
         Ok(())
@@ -86,14 +96,16 @@ impl Overview {
         if state.role == Role::Leader {
             self.leaders.insert(term, id);
         }
-        let has_voted = matches!(self.votes.get(&id), Some((of, Some(_))) if *of == term);
+        let has_voted =
+            matches!(self.votes.get(&id), Some((vote_term, Some(_))) if *vote_term == term);
         let is_for_leader = vote.is_some() && vote.as_ref() == self.leaders.get(&term);
         if !has_voted || !is_for_leader {
             self.votes.insert(id, (term, vote));
         }
     }
 
-    /// Returns the vote that the monitor is told of, if it may differ from the server's.
+    /// Returns the vote to report to the monitor in relaxed mode. `None` means that the server's
+    /// actual vote should be reported.
     pub(crate) fn monitored_vote(&self, id: ServerId) -> Option<ServerId> {
         self.votes.get(&id)?.1
     }
@@ -103,25 +115,31 @@ impl Overview {
         self.states.get(&id).is_some_and(|it| (it.role, it.current_term) == (Role::Leader, term))
     }
 
-    /// Records the commands that a server has just applied, and checks State Machine Safety. The
-    /// monitor stops checking that property once another one is violated.
+    /// Records the commands that a server has just applied. Returns a violation of State Machine
+    /// Safety if a different command was applied at the same index before. The monitor checks that
+    /// property too, but stops once any other property has been violated.
     pub(crate) fn apply(
         &mut self,
         referee: &Referee,
         commands: &[Option<String>],
     ) -> Option<Violation> {
         let first = referee.applied - commands.len();
-        (first..).zip(commands).find_map(|(place, command)| {
-            if place == self.applied.len() {
+        for (position, command) in (first..).zip(commands) {
+            if position == self.applied.len() {
                 self.applied.push(command.clone());
             }
-            let other = self.applied.get(place).filter(|other| *other != command)?;
-            let [own, other] = [command, other].map(|it| it.as_deref().unwrap_or("a no-op"));
+            let Some(earlier) = self.applied.get(position) else { continue };
+            if earlier == command {
+                continue;
+            }
+
+            let [own, other] = [command, earlier].map(|it| it.as_deref().unwrap_or("a no-op"));
             let id = referee.id;
-            let index = place + 1;
+            let index = position + 1;
             let text =
                 format!("{id} applies `{own:.80}` at {index}, where `{other:.80}` was applied");
-            Some(Violation { property: Property::StateMachineSafety, text })
-        })
+            return Some(Violation { property: Property::StateMachineSafety, text });
+        }
+        None
     }
 }

@@ -20,9 +20,10 @@ pub(crate) const MAX_LINE_BYTES: usize = 1 << 20;
 /// The maximum size of the debug output for one event.
 pub(crate) const MAX_PRINTED_BYTES: usize = 64 << 10;
 pub(crate) const MAX_MEMORY_MIB: usize = 1024;
-/// Each wait counts as at most this long, so a check that is suspended with Ctrl+Z loses only one
-/// such step of its timeout.
-const STEP: Duration = Duration::from_millis(100);
+/// The longest single wait for the program's output. Each wait is also charged to the timeout with
+/// at most this duration. So if the user suspends jangada with Ctrl+Z, the timeout does not expire
+/// in the meantime.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running shell command. Dropping it kills the command and all processes that it has started.
 pub(crate) struct Process {
@@ -30,8 +31,10 @@ pub(crate) struct Process {
     /// A shell that leads the process group, and kills the group when its own input closes. So the
     /// program ends even if jangada is killed.
     guard: Child,
+    /// The pipe to the program's standard input.
     input: PipeWriter,
-    /// The other end of `input`, which shows whether the program has read it.
+    /// A copy of the reading end of `input`. It is never read, but shows whether the pipe still
+    /// holds bytes that the program has not read.
     unread: PipeReader,
     /// Standard output and standard error, until they are closed.
     outputs: [Option<PipeReader>; 2],
@@ -76,18 +79,23 @@ impl Stopwatch {
 }
 
 impl Process {
+    /// Starts a shell command in `folder`, in a new process group.
     pub(crate) fn start(folder: &Path, command: &str) -> io::Result<Self> {
         let shell = |script: &str| {
             let mut shell = Command::new("/bin/sh");
             shell.args(["-c", script]).current_dir(folder);
             shell
         };
+
+        // Create the program's three standard streams, and make jangada's ends non-blocking.
         let [(stdin, input), (answers, stdout), (printed, stderr)] =
             [io::pipe()?, io::pipe()?, io::pipe()?];
         for end in [input.as_fd(), answers.as_fd(), printed.as_fd()] {
             ioctl_fionbio(end, true)?;
         }
 
+        // The guard blocks in `read` until jangada's end of its input closes, and then kills its
+        // whole process group, which the program joins.
         let mut guard = shell("read -r _; kill -9 0");
         let guard = guard.stdin(std::process::Stdio::piped()).process_group(0).spawn()?;
         let child = shell(command)
@@ -110,20 +118,23 @@ impl Process {
         timeout: &mut Duration,
     ) -> Result<Vec<u8>, Trouble> {
         let mut answer = Vec::new();
-        let mut silence = Trouble::Silent;
-        let should_have_read = timeout.saturating_sub(ANSWER_TIMEOUT);
+        let mut timeout_error = Trouble::Silent;
+        // The value of `timeout` once `ANSWER_TIMEOUT` has passed.
+        let left_when_read_is_due = timeout.saturating_sub(ANSWER_TIMEOUT);
 
         while !timeout.is_zero() {
             let stopwatch = Stopwatch::start();
-            input = &input[self.input.write(input).unwrap_or(0)..];
+            let written = self.input.write(input).unwrap_or(0);
+            input = &input[written..];
             self.wait_for_pipes(!input.is_empty())?;
-            *timeout = timeout.saturating_sub(stopwatch.elapsed().min(STEP));
+            *timeout = timeout.saturating_sub(stopwatch.elapsed().min(POLL_INTERVAL));
 
             let ended = self.child.try_wait()?;
             // Read standard error last. Whatever the program printed there before its answer is
             // then already in the pipe.
-            drain(&mut self.outputs[0], &mut answer, MAX_LINE_BYTES)?;
-            drain(&mut self.outputs[1], printed, MAX_PRINTED_BYTES)?;
+            let [stdout, stderr] = &mut self.outputs;
+            drain(stdout, &mut answer, MAX_LINE_BYTES)?;
+            drain(stderr, printed, MAX_PRINTED_BYTES)?;
             if answer.contains(&b'\n') {
                 return Ok(answer);
             }
@@ -132,22 +143,26 @@ impl Process {
             }
 
             // A program that has not even read its input is slow to start, rather than hanging.
-            if *timeout < should_have_read && ioctl_fionread(&self.unread).is_ok_and(|it| it > 0) {
-                silence = Trouble::SlowToStart;
+            let is_read_overdue = *timeout < left_when_read_is_due;
+            if is_read_overdue && ioctl_fionread(&self.unread).is_ok_and(|bytes| bytes > 0) {
+                timeout_error = Trouble::SlowToStart;
             }
         }
-        Err(silence)
+        Err(timeout_error)
     }
 
+    /// Waits for at most `POLL_INTERVAL`, until an output pipe is readable or, if `has_input`, the
+    /// input pipe is writable.
     fn wait_for_pipes(&self, has_input: bool) -> io::Result<()> {
         let open = self.outputs.iter().flatten();
         let mut pipes: Vec<_> = open.map(|pipe| PollFd::new(pipe, PollFlags::IN)).collect();
-        // A process that has closed both outputs is about to end.
-        let time = if pipes.is_empty() { STEP / 100 } else { STEP };
+        // A process that has closed both outputs is about to end, and no pipe will signal that. So
+        // wait only briefly.
+        let max_wait = if pipes.is_empty() { POLL_INTERVAL / 100 } else { POLL_INTERVAL };
         if has_input {
             pipes.push(PollFd::new(&self.input, PollFlags::OUT));
         }
-        match poll(&mut pipes, Timespec::try_from(time).ok().as_ref()) {
+        match poll(&mut pipes, Timespec::try_from(max_wait).ok().as_ref()) {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -159,6 +174,8 @@ impl Process {
 fn drain(pipe: &mut Option<PipeReader>, into: &mut Vec<u8>, limit: usize) -> Result<(), Trouble> {
     let Some(open) = pipe else { return Ok(()) };
     into.reserve(1024);
+    // Read up to one byte beyond the limit, to detect an excess. The pipe is non-blocking, so
+    // `WouldBlock` means that it is empty for now.
     match open.take((limit + 1 - into.len()) as u64).read_to_end(into) {
         _ if into.len() > limit => return Err(Trouble::Floods),
         Ok(_) => *pipe = None,

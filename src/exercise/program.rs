@@ -26,11 +26,12 @@ const SHOWN_LINES: usize = 60;
 pub struct Program {
     pub(crate) folder: PathBuf,
     command: String,
-    /// Processes that wait to be reused. There are at most as many as servers have run at once,
-    /// plus one for each thread.
+    /// Processes that wait to be reused. Their number is limited to the peak number of servers that
+    /// ran at the same time, plus one for each thread.
     idle: Mutex<VecDeque<Process>>,
 }
 
+/// The contents of `exercise.toml`. `run` and `build` are shell commands.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Settings {
@@ -57,6 +58,8 @@ impl Program {
         if let Some(command) = build_command {
             build(folder, &command)?;
         }
+
+        // Disable core dumps, and limit the program's memory. `ulimit -d` counts in KiB.
         let command =
             format!("ulimit -c 0; ulimit -S -d {} 2>/dev/null; {run}", MAX_MEMORY_MIB << 10);
         Ok(Arc::new(Self { folder: folder.to_owned(), command, idle: Mutex::default() }))
@@ -64,23 +67,31 @@ impl Program {
 
     /// Returns a copy of this program that has no idle processes, and so starts new ones.
     pub(crate) fn anew(&self) -> Arc<Self> {
-        let folder = self.folder.clone();
-        let command = self.command.clone();
-        Arc::new(Self { folder, command, idle: Mutex::default() })
+        Arc::new(Self {
+            folder: self.folder.clone(),
+            command: self.command.clone(),
+            idle: Mutex::default(),
+        })
     }
 
-    /// Whether the program was created from one of the skeletons, and so has their numbered blanks.
+    /// Returns whether the program was created from one of the skeletons of `jangada exercise new`.
+    /// A skeleton has numbered *blanks*, the sections that the student fills in.
     pub(crate) fn has_blanks(&self) -> bool {
-        // A language's second file implements the protocol.
+        // Recognize a skeleton by its second file, which implements the JSON protocol. Each element
+        // of `files` begins with the file's name.
         LANGUAGES.iter().any(|(_, files)| self.folder.join(files[1].0).exists())
     }
 
     /// Returns the process that has waited longest, or a new one.
     pub(crate) fn take_process(&self) -> io::Result<Process> {
         let idle = lock(&self.idle).pop_front();
-        idle.map_or_else(|| Process::start(&self.folder, &self.command), Ok)
+        match idle {
+            Some(process) => Ok(process),
+            None => Process::start(&self.folder, &self.command),
+        }
     }
 
+    /// Keeps a process for reuse. Does nothing for `None`.
     pub(crate) fn give_back(&self, process: Option<Process>) {
         lock(&self.idle).extend(process);
     }
@@ -96,9 +107,10 @@ fn read_settings(folder: &Path) -> Result<Settings, String> {
         return Err(format!("{} is not a directory", folder.display()));
     }
     if !path.is_file() {
-        // Students often hand in the directory above theirs.
-        let inner = folder.read_dir().into_iter().flatten().flatten().map(|it| it.path());
-        let advice = match inner.filter(|it| it.join(SETTINGS).is_file()).min() {
+        // Students often pass the parent of their directory, so look for the settings one level
+        // down.
+        let children = folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+        let advice = match children.filter(|child| child.join(SETTINGS).is_file()).min() {
             Some(inner) => format!("did you mean {}?", inner.display()),
             None => "pass a directory that `jangada exercise new` created".to_owned(),
         };
@@ -110,12 +122,13 @@ fn read_settings(folder: &Path) -> Result<Settings, String> {
 }
 
 fn build(folder: &Path, command: &str) -> Result<(), String> {
-    // `Process::ask` waits for a line on standard output. `echo` prints one if the build succeeds.
+    // `Process::ask` waits for a line on standard output. So redirect the build's own output to
+    // standard error, and let `echo` print that line if the build succeeds.
     let script = format!("({command}\n) </dev/null >&2 && echo");
     let mut printed = Vec::new();
     let mut timeout = BUILD_TIMEOUT;
     let process = Process::start(folder, &script).map_err(Trouble::Io);
-    let why = match process.and_then(|mut it| it.ask(&[], &mut printed, &mut timeout)) {
+    let why = match process.and_then(|mut process| process.ask(&[], &mut printed, &mut timeout)) {
         Ok(_) => return Ok(()),
         Err(Trouble::Ended(_)) => "fails".to_owned(),
         Err(Trouble::Silent | Trouble::SlowToStart) => {

@@ -15,7 +15,12 @@
 //! while that position advances.
 //!
 //! A custom state machine also has a `Gate`, which keeps the server from serving until its state is
-//! verified. A server whose gate is closed takes no part in the comparisons.
+//! verified. A server whose gate is closed takes no part in the comparisons. During a rolling
+//! upgrade, the gate can also make an upgraded server *yield to* a server that runs the previous
+//! binary: if their hashes differ, the upgraded server stops, whatever the majority says.
+//!
+//! The comparisons use `Audit` messages. Other modules use that type too, for full disks and for
+//! repairs, and `on_audit` dispatches all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,9 +45,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The leader's state comparisons that are in progress.
 #[derive(Default)]
 pub(super) struct Auditor {
-    /// The time of the last round, and the leader's applied index and state hash at that time. That
-    /// hash is compared next, so followers have one heartbeat interval to apply the entry.
-    last: Option<(Time, Index, u64)>,
+    /// When `audit` last ran, and the leader's applied index and state hash at that time. The next
+    /// run compares that hash, which gives followers one heartbeat interval to apply the entry.
+    last_sample: Option<(Time, Index, u64)>,
     /// The comparison that is complete once a majority of the voters agrees.
     of_majority: Option<Comparison>,
     /// The comparison that is complete once every live member has responded.
@@ -61,7 +66,7 @@ struct Comparison {
     /// The applied index of each server that is still behind.
     behind: BTreeMap<ServerId, Index>,
     /// When a server in `behind` last advanced.
-    advanced: Time,
+    last_progress: Time,
     /// The hashes received so far, including the leader's own.
     answers: BTreeMap<ServerId, u64>,
     /// For each server that disagrees with the leader, the first entry known to differ.
@@ -70,41 +75,57 @@ struct Comparison {
 
 impl Comparison {
     fn new(leader: ServerId, index: Index, hash: u64, now: Time, timeout: Duration) -> Self {
-        let answers = [(leader, hash)].into();
-        let behind = [].into();
-        let differences = [].into();
-        Self { index, hash, began: now, timeout, behind, advanced: now, answers, differences }
+        Self {
+            index,
+            hash,
+            began: now,
+            timeout,
+            behind: [].into(),
+            last_progress: now,
+            answers: [(leader, hash)].into(),
+            differences: [].into(),
+        }
     }
 
     /// Returns the hash that a majority of these voters has reported, if there is one.
-    fn verdict(&self, voters: &[ServerId]) -> Option<u64> {
-        let have = |hash| voters.iter().filter(|id| self.answers.get(id) == Some(hash)).count();
-        self.answers.values().find(|hash| have(hash) >= majority(voters.len())).copied()
+    fn majority_hash(&self, voters: &[ServerId]) -> Option<u64> {
+        let votes_for =
+            |hash| voters.iter().filter(|id| self.answers.get(id) == Some(hash)).count();
+        self.answers.values().find(|hash| votes_for(hash) >= majority(voters.len())).copied()
     }
 
     /// Whether no hash can get a majority of these voters, whatever the remaining voters report.
     fn is_split(&self, voters: &[ServerId]) -> bool {
-        let may_have = |hash| {
+        // A voter that has not responded could still report any hash.
+        let possible_votes_for = |hash| {
             voters.iter().filter(|id| self.answers.get(id).is_none_or(|it| it == hash)).count()
         };
-        self.answers.values().all(|hash| may_have(hash) < majority(voters.len()))
+        self.answers.values().all(|hash| possible_votes_for(hash) < majority(voters.len()))
     }
 
     /// Records a server's applied index, if the server is still behind the compared entry.
     fn note_position(&mut self, server: ServerId, index: Index, now: Time) {
-        if index < self.index && self.behind.insert(server, index) != Some(index) {
-            self.advanced = now;
+        if index >= self.index {
+            return;
+        }
+        let previous = self.behind.insert(server, index);
+        if previous != Some(index) {
+            self.last_progress = now;
         }
     }
 
-    /// Returns the timeout for a new comparison at `next`, or `None` if none is due yet. The
-    /// timeout doubles until it is long enough for the slowest server.
+    /// Decides whether a new comparison, of the entry at `next`, should replace this one. Returns
+    /// the new comparison's timeout if so, and `None` otherwise. `is_complete` says whether this
+    /// comparison has all the responses that it needs.
+    ///
+    /// The new timeout is twice the age of this comparison, so timeouts grow until they are long
+    /// enough for the slowest server.
     fn successor(&self, is_complete: bool, next: Index, now: Time) -> Option<Duration> {
         let age = now.since(self.began);
         let is_over = if is_complete {
             next != self.index || age >= INTERVAL
         } else {
-            now.since(self.advanced) >= self.timeout
+            now.since(self.last_progress) >= self.timeout
         };
         is_over.then(|| INTERVAL.max(2 * age))
     }
@@ -118,21 +139,21 @@ impl Server {
             return;
         }
 
-        // The timer also fires for disk deadlines, so limit how often this runs.
+        // The server's timer calls this function for each heartbeat, but also for each deadline of
+        // the disk. Limit how often the comparisons run.
         let now = self.clock.now();
-        let pause = self.node.timing().heartbeat / 2;
-        if self.auditor.last.is_some_and(|(at, ..)| now.since(at) < pause) {
+        let min_interval = self.node.timing().heartbeat / 2;
+        if self.auditor.last_sample.is_some_and(|(at, ..)| now.since(at) < min_interval) {
             return;
         }
 
-        // Compare the hash from the previous round, so that followers have had time to apply its
-        // entry.
+        // Save the latest hash for the next run, and compare the hash that the previous run saved.
+        // The followers have had time to apply that entry.
         let latest = self.shared.latest_state_hash().map(|(index, hash)| (now, index, hash));
-        let Some((_, index, hash)) = std::mem::replace(&mut self.auditor.last, latest) else {
-            return;
-        };
+        let previous = std::mem::replace(&mut self.auditor.last_sample, latest);
+        let Some((_, index, hash)) = previous else { return };
 
-        let own = self.id;
+        let own_id = self.id;
         let configuration = self.node.configuration();
         let members = configuration.members();
         let voters = configuration.voters();
@@ -141,29 +162,31 @@ impl Server {
         // Restart each of the two comparisons if it is over. A new comparison asks all members, and
         // an ongoing one asks only the live members that have not responded.
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
-        let mut questions = BTreeSet::new();
+        let mut requests = BTreeSet::new();
         for (slot, needs_all) in [(of_majority, false), (of_all, true)] {
-            let new_timeout = slot.as_ref().map_or(Some(INTERVAL), |comparison| {
+            let new_timeout = if let Some(comparison) = slot.as_ref() {
                 let is_complete = if needs_all {
                     members.iter().all(|id| comparison.answers.contains_key(id) || !is_up(*id))
                 } else {
-                    comparison.verdict(&voters).is_some()
+                    comparison.majority_hash(&voters).is_some()
                 };
                 comparison.successor(is_complete, index, now)
-            });
+            } else {
+                Some(INTERVAL)
+            };
             if let Some(timeout) = new_timeout {
-                *slot = Some(Comparison::new(own, index, hash, now, timeout));
+                *slot = Some(Comparison::new(own_id, index, hash, now, timeout));
             }
 
             let Some(comparison) = slot else { continue };
             let is_new = new_timeout.is_some();
-            let silent = members.iter().filter(|id| !comparison.answers.contains_key(id));
-            let asked = silent.filter(|id| is_new || is_up(**id));
-            questions.extend(asked.map(|id| (*id, comparison.index, comparison.hash)));
+            let awaited = members.iter().filter(|id| !comparison.answers.contains_key(id));
+            let recipients = awaited.filter(|id| is_new || is_up(**id));
+            requests.extend(recipients.map(|id| (*id, comparison.index, comparison.hash)));
         }
 
-        for (peer, index, hash) in questions {
-            self.network.audit(own, peer, Audit::State { index, hash, vote: true });
+        for (peer, index, hash) in requests {
+            self.network.audit(own_id, peer, Audit::State { index, hash, vote: true });
         }
     }
 
@@ -186,7 +209,8 @@ impl Server {
         }
 
         match audit {
-            // A follower that lacks the requested hash responds with its position instead.
+            // A follower that lacks the requested hash has responded with its position instead: its
+            // last applied entry, and its hash after that entry.
             Audit::State { index, hash, vote: false } if self.node.role() == RoleKind::Leader => {
                 self.on_position(from, index, hash);
             }
@@ -223,36 +247,41 @@ impl Server {
         }
     }
 
-    /// Records the position of a peer that does not have the requested hash. If the peer's state
-    /// already differs at that position, the comparison moves to that entry.
+    /// Handles the response of a peer that does not have the requested hash. `index` is the peer's
+    /// last applied entry, and `hash` is its hash after that entry. If that hash already differs
+    /// from the leader's, the comparison of all members moves back to that entry.
     fn on_position(&mut self, from: ServerId, index: Index, hash: u64) {
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
-        if let Some(own) = self.shared.state_hash_at(index).filter(|own| *own != hash)
-            && let Some(later) = of_all.as_mut().filter(|it| index < it.index)
+        if let Some(own_hash) = self.shared.state_hash_at(index)
+            && own_hash != hash
+            && let Some(comparison) = of_all.as_mut()
+            && index < comparison.index
         {
-            *later = Comparison::new(self.id, index, own, self.clock.now(), later.timeout);
+            let timeout = comparison.timeout;
+            *comparison = Comparison::new(self.id, index, own_hash, self.clock.now(), timeout);
         }
-        for it in [of_majority, of_all].into_iter().flatten() {
-            it.note_position(from, index, self.clock.now());
+
+        for comparison in [of_majority, of_all].into_iter().flatten() {
+            comparison.note_position(from, index, self.clock.now());
         }
     }
 
     /// Handles the response of a peer that disagrees with the hash it was sent. `hashes` are the
     /// peer's hashes after consecutive entries, from `first` up to the compared entry.
     fn on_difference(&mut self, from: ServerId, first: Index, hashes: &[u64]) {
-        let theirs = || (first.0..=u64::MAX).map(Index).zip(hashes.iter().copied());
-        let Some((index, hash)) = theirs().last() else { return };
+        let peer_hashes = || (first.0..=u64::MAX).map(Index).zip(hashes.iter().copied());
+        let Some((index, hash)) = peer_hashes().last() else { return };
         let differs = |(at, hash): &(Index, u64)| {
             self.shared.state_hash_at(*at).is_some_and(|own| own != *hash)
         };
-        let since = theirs().find(differs).map_or(index, |(at, _)| at);
-        self.count_response(from, index, Some((hash, since)));
+        let first_difference = peer_hashes().find(differs).map_or(index, |(at, _)| at);
+        self.count_response(from, index, Some((hash, first_difference)));
     }
 
-    /// Counts a peer's response. `other` is `None` if the peer agrees, and otherwise holds its hash
-    /// and the first entry that differs. Servers that differ from a majority of the voters are
-    /// taken out of service.
-    fn count_response(&mut self, from: ServerId, index: Index, other: Option<(u64, Index)>) {
+    /// Counts a peer's response for the entry at `index`. `mismatch` is `None` if the peer agrees,
+    /// and otherwise holds its hash and the first entry that differs. Servers that differ from a
+    /// majority of the voters are taken out of service.
+    fn count_response(&mut self, from: ServerId, index: Index, mismatch: Option<(u64, Index)>) {
         let voters = self.node.configuration().voters();
 
         // Record the response, and find the correct hash: that of a majority or, if a custom state
@@ -261,25 +290,24 @@ impl Server {
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         for comparison in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index)
         {
-            comparison.answers.insert(from, other.map_or(comparison.hash, |(hash, _)| hash));
-            if let Some((_, since)) = other {
+            comparison.answers.insert(from, mismatch.map_or(comparison.hash, |(hash, _)| hash));
+            if let Some((_, since)) = mismatch {
                 comparison.differences.insert(from, since);
             }
             let Some(first_difference) = comparison.differences.values().min() else { continue };
 
-            let leader_decides = self.shared.has_gate()
+            let is_custom_machine = self.shared.has_gate();
+            let leader_decides = is_custom_machine
                 && comparison.is_split(&voters)
                 && !comparison.differences.keys().any(|id| self.shared.yields_to(*id));
             let fallback = leader_decides.then_some(comparison.hash);
-            let Some(correct_hash) = comparison.verdict(&voters).or(fallback) else {
+            let Some(correct_hash) = comparison.majority_hash(&voters).or(fallback) else {
                 continue;
             };
             for (server, _) in comparison.answers.iter().filter(|(_, hash)| **hash != correct_hash)
             {
-                outvoted.insert(
-                    *server,
-                    *comparison.differences.get(server).unwrap_or(first_difference),
-                );
+                let wrong_since = comparison.differences.get(server).unwrap_or(first_difference);
+                outvoted.insert(*server, *wrong_since);
             }
         }
 
@@ -289,8 +317,9 @@ impl Server {
                 self.diverged(since);
                 continue;
             }
-            // The gate says that this leader is wrong if it differs from `server`, and no client
-            // has received the entry's response yet. The gate is about to stop this leader instead.
+            // During a rolling upgrade, spare a server that runs this leader's previous binary, as
+            // long as no client has received the entry's response. The upgraded binary then counts
+            // as wrong, and the gate is about to stop this leader instead.
             if self.shared.yields_to(server) && index > self.shared.confirmed() {
                 continue;
             }

@@ -1,6 +1,9 @@
 //! Runs the server's single timer. The timer is set to the earliest deadline of the Raft core
 //! (`self.node`), the disk and the scrubber, and so drives elections, heartbeats and all periodic
-//! work.
+//! work. The *scrubber* reads the stored snapshot chunks in the background to find corruption.
+//!
+//! The timer runs on `self.clock`, the true time. The Raft core instead sees `self.local`, the
+//! server's own clock, which fault injection can make drift or jump.
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler};
 use jangada_raft::internal::prelude::*;
@@ -42,6 +45,7 @@ impl Handler<ByHand> for Server {
     }
 }
 
+/// Returns whether a leader's lease may rely on this server not starting an election now.
 impl Handler<BacksLease> for Server {
     type Result = bool;
 
@@ -63,11 +67,11 @@ impl Server {
     /// heartbeats postpone the deadline far more often than it is reached. The timer is a separate
     /// task, because a future in the actor's context would be polled with every message.
     pub(super) fn set_timer(&mut self, ctx: &mut Context<Self>) {
-        let node = self.local.when(self.node.deadline());
-        let deadlines = [self.storage.deadline(), self.next_scrub()];
-        let due = deadlines.into_iter().flatten().fold(node, Time::min);
-        if let Some((armed, task)) = &self.timer {
-            if *armed <= due {
+        let raft_deadline = self.local.when(self.node.deadline());
+        let other_deadlines = [self.storage.deadline(), self.next_scrub()];
+        let due = other_deadlines.into_iter().flatten().fold(raft_deadline, Time::min);
+        if let Some((scheduled_for, task)) = &self.timer {
+            if *scheduled_for <= due {
                 return;
             }
             task.abort();
@@ -75,6 +79,7 @@ impl Server {
         self.timer = Some((due, tick_at(self.clock, due, ctx)));
     }
 
+    /// Runs all periodic work that is due.
     pub(super) fn on_timer(&mut self, ctx: &mut Context<Self>) {
         if let Some((_, task)) = self.timer.take() {
             task.abort();
@@ -88,19 +93,22 @@ impl Server {
         self.poll_repairs(now);
         self.scrub(now);
 
-        // Keep the election timer from firing if an order holds it, or if a busy link rather than a
-        // failure has caused the silence.
+        // In a sandbox, a console order can freeze the election timer.
         if self.shared.is_timer_held() {
             self.restart_election_timer();
         }
+
+        // Do not time out if a peer's messages are late only because they are queued behind a large
+        // transfer on the same link.
         if let Some(restart) =
             self.node.timer_restart_for_busy_link(self.local.at(now), self.busy_links())
         {
             self.step_once(now, restart, InputData::Nothing);
         }
 
-        // Report progress while the state machine pauses to encode or hash a large state. Otherwise
-        // the node would consider it stalled, and transfer leadership.
+        // While a leader's state machine deliberately pauses to encode or hash a large state,
+        // report all committed entries as applied. Otherwise the Raft core would consider the state
+        // machine stalled, and transfer leadership.
         if self.node.role() == RoleKind::Leader
             && self.controls.as_ref().is_some_and(|controls| controls.is_pausing())
         {
@@ -111,9 +119,12 @@ impl Server {
         // clock may have been set back.
         self.step(Input::Deadline, InputData::Nothing, ctx);
 
+        // On a leader, compare the hashes of the servers' states.
         self.audit();
+
         if self.node.leader().is_none() {
-            // Without a leader, no further commit may arrive, so apply the deferred entries now.
+            // The server may have put off applying committed entries until more are committed.
+            // Without a leader, that may never happen, so apply them now.
             self.apply_committed();
         }
     }

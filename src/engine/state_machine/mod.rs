@@ -31,7 +31,8 @@ use base::polls::Polls;
 use disk::OnDisk;
 use memory::InMemory;
 
-/// The invariant monitor receives a digest of the full state once per this many entries.
+/// A sandbox's invariant monitor, which compares the servers' states, receives a digest of the full
+/// state once per this many entries.
 const DIGEST_EVERY: u64 = 128;
 
 /// The maximum size of a query's response. A response must fit into one network frame. Otherwise it
@@ -144,6 +145,7 @@ impl Handler<Query> for StateMachineActor {
     type Result = ();
 
     fn handle(&mut self, query: Query, ctx: &mut Context) {
+        // A long poll only waits for the next entry, and never reaches the state machine.
         if let Some(after) = self.base().polls.parse(&query.query) {
             return self.base().take_poll(query, after, ctx);
         }
@@ -169,6 +171,7 @@ impl Handler<SnapshotRequest> for StateMachineActor {
     }
 }
 
+/// Returns whether a command would remove anything from the file store's current state.
 impl Handler<WouldRemove> for StateMachineActor {
     type Result = bool;
 
@@ -180,6 +183,7 @@ impl Handler<WouldRemove> for StateMachineActor {
     }
 }
 
+/// Returns a summary of the file store's state, for the archive.
 impl Handler<Summarize> for StateMachineActor {
     type Result = Option<StateSummary>;
 
@@ -191,6 +195,7 @@ impl Handler<Summarize> for StateMachineActor {
     }
 }
 
+/// Runs a query immediately, even if the state machine is paused.
 impl Handler<Peek> for StateMachineActor {
     type Result = MessageResult<Peek>;
 
@@ -222,6 +227,7 @@ impl Handler<SetApplyDelay> for StateMachineActor {
     }
 }
 
+/// Resumes work after a pause has ended, or after the server's clock or disk has changed.
 impl Handler<Wake> for StateMachineActor {
     type Result = ();
 
@@ -238,8 +244,8 @@ impl Handler<End> for StateMachineActor {
     type Result = ();
 
     fn handle(&mut self, _: End, ctx: &mut Context) {
-        // Use `stop`: after `terminate`, actix loops forever if a timer was cancelled in the same
-        // turn.
+        // Use `stop` rather than `terminate`. After `terminate`, actix loops forever if a timer was
+        // cancelled during the same poll of the actor.
         ctx.stop();
     }
 }

@@ -1,5 +1,6 @@
 //! Lets the sandbox's supervisor act as the clients in `jangada exercise`, where the servers run a
-//! third-party Raft implementation. The commands are numbered: `x=1`, `x=2` and so on.
+//! third-party Raft implementation (their *core*), such as a student's. The supervisor generates
+//! the clients' commands by numbering them: `x=1`, `x=2` and so on.
 
 use actix::prelude::{Addr, Context, Handler, Message as ActixMessage};
 
@@ -24,11 +25,12 @@ impl Handler<Probe> for Supervisor {
         if cores.peek().is_none() {
             return Err("no server is up".to_owned());
         }
+
         let Some(missing) = cores.find_map(|core| core.borrow().unfinished(&command)) else {
             return Ok(());
         };
-        let leader = self.student_servers(&Servers::Leader).map_err(|it| it.to_string())?;
-        for leader in &leader {
+        let leaders = self.student_servers(&Servers::Leader).map_err(|error| error.to_string())?;
+        for leader in &leaders {
             leader.do_send(Request(command.clone()));
         }
         Err(missing)
@@ -40,7 +42,7 @@ fn command(number: u64) -> String {
 }
 
 impl Supervisor {
-    /// Sends the same new commands to each of these servers.
+    /// Generates `count` new commands, and sends all of them to each of these servers.
     pub(super) fn request(&self, servers: &Servers, count: u64) -> Result<(), OrderError> {
         let first = self.staging.borrow().requests + 1;
         for server in self.student_servers(servers)? {
@@ -63,6 +65,8 @@ impl Supervisor {
         if !cores.all(|core| core.borrow().has_service()) {
             return Err(OrderError::NotInExercise);
         }
+
+        // Every server receives the call under the same new number.
         let requests = &mut self.staging.borrow_mut().requests;
         *requests += 1;
         for server in &servers {
@@ -71,6 +75,7 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Returns the addresses of the selected servers. Fails if they run jangada's own Raft.
     fn student_servers(&self, servers: &Servers) -> Result<Vec<Addr<StudentServer>>, OrderError> {
         let address = |server| match server {
             AnyServer::Student(address, _) => Ok(address),

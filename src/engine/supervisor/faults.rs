@@ -66,6 +66,7 @@ impl Supervisor {
         self.change_hosts(servers, |host, now| host.clock.set_rate(now, rate))
     }
 
+    /// Sets the clocks of these servers forward by `by`, or backward if `back` is true.
     pub(super) fn jump_clocks(
         &self,
         servers: &Servers,
@@ -86,8 +87,8 @@ impl Supervisor {
         servers: &Servers,
         fault: DiskFault,
     ) -> Result<(), OrderError> {
-        let named = matches!(servers, Servers::Only(_));
-        let error = |id, why| match why {
+        let must_apply_to_all = matches!(servers, Servers::Only(_));
+        let to_order_error = |id, why| match why {
             ServerDiskError::Memory => OrderError::MemoryDisk(id),
             ServerDiskError::NothingToCorrupt => OrderError::NothingToHarm(id),
             ServerDiskError::Running => OrderError::MustBeDown(id),
@@ -96,27 +97,30 @@ impl Supervisor {
 
         // Check all disks first, so that a refused order changes nothing.
         let mut targets = Vec::new();
-        let mut refused = None;
+        let mut first_refusal = None;
         for id in self.network.resolve(servers)? {
             let running = self.network.running(id);
             let Some(host) = self.hosts.get(&id) else { continue };
             match host.disk.can_inject_fault(fault, running.is_some()) {
                 Ok(()) => targets.push((id, running)),
-                Err(why) => refused = refused.or(Some(error(id, why))),
+                Err(why) => first_refusal = first_refusal.or(Some(to_order_error(id, why))),
             }
         }
-        if let Some(error) = refused
-            && (named || targets.is_empty())
+        if let Some(error) = first_refusal
+            && (must_apply_to_all || targets.is_empty())
         {
             return Err(error);
         }
 
+        // Inject the fault, and wake each running server so that it notices.
         for (id, running) in targets {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             if fault.harms() {
                 self.recorder.report(&Fact::DiskHarmed { server: id });
             }
-            host.disk.inject_fault(fault, running.is_some()).map_err(|why| error(id, why))?;
+            host.disk
+                .inject_fault(fault, running.is_some())
+                .map_err(|why| to_order_error(id, why))?;
             if fault == DiskFault::Destroy {
                 host.machine.destroy();
             }
@@ -127,6 +131,8 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Makes the state machines of these servers wait before each batch of entries. `None` stalls
+    /// them completely. The setting is stored with the host, so it survives restarts.
     pub(super) fn set_apply_delay(
         &mut self,
         servers: &Servers,

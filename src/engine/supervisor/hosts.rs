@@ -71,6 +71,7 @@ impl Supervisor {
     fn create_joining(&mut self, id: ServerId) {
         if !self.hosts.contains_key(&id) {
             self.network.add(id);
+            // The user may have frozen the election timers of future servers too.
             if self.staging.borrow().holds_new_timers {
                 self.staging.borrow_mut().held_timers.insert(id);
             }
@@ -91,8 +92,8 @@ impl Supervisor {
         }
     }
 
-    /// Starts servers that are down. With `all`, servers that cannot start stay down. With any
-    /// other selection, such a server fails the whole order.
+    /// Starts servers that are down. If a server cannot start from its disk, the whole order fails,
+    /// unless the selection is `Servers::All`. In that case, only that server stays down.
     pub(super) fn start(&mut self, servers: &Servers) -> Result<(), OrderError> {
         let down = self.resolve_down(servers)?;
         if *servers != Servers::All {
@@ -118,15 +119,16 @@ impl Supervisor {
             }
         };
 
-        // Each incarnation gets its own stream of random numbers.
+        // Each incarnation, that is, each start of a server, gets its own stream of random numbers.
         let incarnation = self.network.incarnation(id);
-        let chosen = self.staging.borrow().machines.as_ref().map(|choose| choose(id));
+        let machine_override = self.staging.borrow().machines.as_ref().map(|choose| choose(id));
         let rng = seeded_rng(self.options.seed, &RngStream::Server { id, incarnation });
         let network = self.network.clone();
         let recorder = self.recorder.clone();
 
         let running = if let Some(core) = host.student.clone() {
-            // A third-party server can also stop without an order, when its process exits.
+            // A third-party server can also stop without an order, when its process exits. Nothing
+            // updates `ended` in that case, so set it in advance.
             host.ended = Condition::Crashed;
             let settings = (self.options.raft.timing, self.options.snapshots.entries);
             let network = (Box::new(network) as _, Configuration::new(self.network.servers()));
@@ -146,7 +148,7 @@ impl Supervisor {
                 clock: self.clock,
                 local: host.clock.clone(),
                 rng,
-                machine: chosen.unwrap_or_else(|| (self.options.machine)()),
+                machine: machine_override.unwrap_or_else(|| (self.options.machine)()),
                 seam: self.options.seam,
                 apply_delay: host.apply_delay,
                 black_box: None,
@@ -197,7 +199,8 @@ impl Supervisor {
     }
 
     /// Formats the disks of servers that cannot start from them, or belong to another cluster, and
-    /// starts the servers. Fails if a named server need not rejoin, or if no server needs to.
+    /// starts the servers. Fails if a selected server's disk is usable. With `Servers::All`, it
+    /// skips such servers instead, and fails only if that leaves none.
     pub(super) fn rejoin(&mut self, servers: &Servers) -> Result<(), OrderError> {
         let is_usable = |id: &ServerId| {
             self.hosts.get(id).is_some_and(|host| host.disk.is_usable_in(self.cluster))
@@ -209,6 +212,7 @@ impl Supervisor {
         {
             return Err(OrderError::NotLost(*id));
         }
+
         for id in lost {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             let formatted = host.disk.reformat(self.cluster, false);
@@ -226,10 +230,11 @@ impl Supervisor {
 
     /// Creates a new cluster from the disk of a server that is down, and starts that server.
     pub(super) fn salvage(&mut self, id: ServerId) -> Result<(), OrderError> {
-        let running = self.network.running(self.network.check_exists(id)?).is_some();
+        let is_running = self.network.running(self.network.check_exists(id)?).is_some();
+        // Derive the new cluster's ID from the seed, so that the run stays reproducible.
         let cluster = Uuid::from_u64_pair(1 + self.network.incarnation(id), self.options.seed);
         let Some(host) = self.hosts.get_mut(&id) else { return Err(OrderError::Down(id)) };
-        let salvage = host.disk.salvage(cluster, running).map_err(|why| match why {
+        let salvage = host.disk.salvage(cluster, is_running).map_err(|why| match why {
             SalvageError::Running => OrderError::MustBeDown(id),
             why => OrderError::Unsalvaged(id, why.to_string()),
         })?;

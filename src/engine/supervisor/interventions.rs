@@ -21,7 +21,8 @@ use crate::{Recorder, StateMachine, TraceKind};
 /// Creates the state machine that a server starts with.
 type ChooseMachine = Rc<dyn Fn(ServerId) -> Box<dyn StateMachine>>;
 
-/// The changes that interventions have made. They persist across server restarts.
+/// The changes that interventions have made in order to stage a situation, for example in a lesson.
+/// They persist across server restarts.
 #[derive(Default)]
 pub(crate) struct Staging {
     /// Whether the servers run Raft as in the paper, without extensions such as pre-vote and
@@ -29,7 +30,9 @@ pub(crate) struct Staging {
     paper: bool,
     /// How many commands and calls the clients of an exercise have made.
     pub(crate) requests: u64,
+    /// The known bug that has been switched on in all servers, if any.
     bug: Option<Bug>,
+    /// A limit on the number of entries in one `AppendEntries` message, if an order has set one.
     entries_per_message: Option<NonZeroU64>,
     /// The servers whose election timers are held, and so never expire by themselves.
     pub(super) held_timers: BTreeSet<ServerId>,
@@ -42,7 +45,7 @@ pub(crate) struct Staging {
 }
 
 impl Staging {
-    /// Returns the orders that would make these changes.
+    /// Returns the interventions that would reproduce these changes in a new sandbox.
     pub(crate) fn interventions(&self) -> impl Iterator<Item = Intervention> {
         let servers = Servers::Only(self.held_timers.iter().copied().collect());
         let timers = Intervention::Timer { servers, action: TimerAction::Hold };
@@ -70,18 +73,20 @@ impl Handler<Intervene> for Supervisor {
         self.recorder.trace(|| TraceKind::OrderIssued { order: order.to_string() });
         let meant = Meant::of(order.servers_mut(), |servers| self.network.resolve(servers));
 
+        // Execute the order. An order to expire election timers is only validated here, and yields
+        // the servers whose timers should expire.
         let expiring = match &order {
             Intervention::Timer { servers, action: TimerAction::Expire } => self.expiring(servers),
             _ => Ok(Vec::new()),
         };
-        let done = expiring.and_then(|expiring| Ok((expiring, self.intervene(order)?)));
+        let result = expiring.and_then(|expiring| Ok((expiring, self.intervene(order)?)));
 
-        // Expire the timers only if none of the servers backs a leader's lease. Asking them is
-        // asynchronous.
+        // A leader's lease relies on its followers not starting an election early. So ask each
+        // server whether a lease relies on it, and expire the timers only if none does.
         let network = self.network.clone();
         let recorder = self.recorder.clone();
         let work = async move {
-            let (expiring, messages) = done?;
+            let (expiring, messages) = result?;
             let expiring = expiring.into_iter().filter_map(|id| Some((id, network.running(id)?)));
             let expiring: Vec<_> = expiring.collect();
             for (id, server) in &expiring {
@@ -103,20 +108,22 @@ fn trace_refusal(recorder: &Recorder, error: &OrderError) {
 }
 
 impl Supervisor {
+    /// Executes an intervention. Returns the messages in flight that it has affected, if it is an
+    /// order about messages.
     fn intervene(&mut self, mut order: Intervention) -> Result<Vec<InFlight>, OrderError> {
         // Resolve `leader` now, even if the order applies to future messages. `all` stays
         // unresolved, so that it includes servers added later.
-        let mut sides = order.servers_mut();
-        for servers in sides.iter_mut().filter(|servers| ***servers != Servers::All) {
+        let mut selections = order.servers_mut();
+        for servers in selections.iter_mut().filter(|servers| ***servers != Servers::All) {
             **servers = self.network.resolve(servers)?.into();
         }
 
         // Refuse an order about the link from a server to itself.
-        if let [Servers::Only(from), Servers::Only(to)] = &sides[..]
-            && let [one] = from[..]
+        if let [Servers::Only(from), Servers::Only(to)] = &selections[..]
+            && let [server] = from[..]
             && from == to
         {
-            return Err(OrderError::OwnLink(one));
+            return Err(OrderError::OwnLink(server));
         }
 
         match order {
@@ -126,6 +133,7 @@ impl Supervisor {
             Intervention::Request { servers, count } => self.request(&servers, count)?,
             Intervention::Call { servers, call } => self.call_service(&servers, &call)?,
             Intervention::PaperRaft => {
+                // Switch off all extensions to the paper's Raft. A window of 0 disables pipelining.
                 let raft = &mut self.options.raft;
                 raft.pre_vote = false;
                 raft.check_quorum = false;
@@ -154,8 +162,8 @@ impl Supervisor {
                 }
             }
             Intervention::Latency(latency) => self.network.set_common_latency(latency),
-            // The message handler expires the timers, because it must first ask the servers about
-            // leases.
+            // The handler of `Intervene` expires the timers, because it must first ask the servers
+            // about leases.
             Intervention::Timer { action: TimerAction::Expire, .. } => {}
             Intervention::Timer { servers, action } => {
                 self.hold_timers(&servers, action == TimerAction::Hold)?;
@@ -168,9 +176,11 @@ impl Supervisor {
         Ok(Vec::new())
     }
 
-    /// Returns the servers whose election timers should expire. `all` skips those that have none.
+    /// Returns the servers whose election timers should expire. Leaders and paused servers have no
+    /// running election timer. Selecting such a server by its ID or as `leader` is an error,
+    /// whereas a selection such as `all` skips it.
     fn expiring(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
-        let named = matches!(servers, Servers::Leader | Servers::Only(_));
+        let is_explicit = matches!(servers, Servers::Leader | Servers::Only(_));
         let mut expiring = Vec::new();
         for (id, server) in self.resolve_running(servers)? {
             let role = server.shared().role();
@@ -182,7 +192,7 @@ impl Supervisor {
                 expiring.push(id);
                 continue;
             };
-            if named {
+            if is_explicit {
                 return Err(refusal);
             }
         }
@@ -207,6 +217,7 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Sends a change to every running server.
     fn tell_all(&self, change: &ByHand) {
         for server in self.network.servers().into_iter().filter_map(|id| self.network.running(id)) {
             server.tell(change.clone());

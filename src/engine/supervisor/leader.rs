@@ -10,20 +10,20 @@ use crate::messages::order::{Order, OrderError};
 use crate::messages::{AdminCall, AdminRequest};
 
 /// Receives the leader's response to an [`AdminRequest`].
-type Answer = oneshot::Receiver<Result<(), OrderError>>;
+pub(super) type Answer = oneshot::Receiver<Result<(), OrderError>>;
 
 impl Supervisor {
     /// Returns the request to the leader that an order requires, if any.
     pub(super) fn admin_request(&self, order: &Order) -> Result<Option<AdminRequest>, OrderError> {
         let change = |change| Some(AdminRequest::Change(ChangeRequest { change, expected: None }));
-        let number = |id: ServerId| ServerId::from_number(id.0).ok_or(OrderError::Number);
+        let valid_id = |id: ServerId| ServerId::from_number(id.0).ok_or(OrderError::Number);
         Ok(match order {
-            Order::Add { server, learner: false } => change(Change::Add(number(*server)?)),
-            Order::Add { server, learner: true } => change(Change::AddLearner(number(*server)?)),
+            Order::Add { server, learner: false } => change(Change::Add(valid_id(*server)?)),
+            Order::Add { server, learner: true } => change(Change::AddLearner(valid_id(*server)?)),
             Order::Remove(servers) => change(Change::Remove(self.single_server(servers)?)),
             Order::Members(voters) => {
                 for id in voters {
-                    number(*id)?;
+                    valid_id(*id)?;
                 }
                 change(Change::Voters(voters.clone()))
             }
@@ -40,7 +40,7 @@ impl Supervisor {
         })
     }
 
-    /// Sends a request to the leader.
+    /// Sends a request to the leader, and returns the channel on which the response will arrive.
     pub(super) fn ask(&self, request: AdminRequest) -> Result<Answer, OrderError> {
         let leader = self.network.leader().ok_or(OrderError::NoLeader)?;
         let running = self.network.running(leader).ok_or(OrderError::NoLeader)?;
@@ -53,16 +53,21 @@ impl Supervisor {
         Ok(answer)
     }
 
-    /// Asks a leader that is about to stop to transfer leadership first, if another server keeps
-    /// running.
+    /// If `order` stops the leader while another server keeps running, asks the leader to transfer
+    /// leadership first. Returns the channel for its response, or `None` if it was not asked.
     pub(super) fn step_down_before_stop(&self, order: &Order) -> Option<Answer> {
         let Order::Stop(servers) = order else { return None };
         let stopping = self.network.resolve(servers).ok()?;
-        let leader = self.network.leader().filter(|leader| stopping.contains(leader))?;
-        let stays = |id: &ServerId| !stopping.contains(id) && self.network.running(*id).is_some();
+        let leader = self.network.leader()?;
+        if !stopping.contains(&leader) {
+            return None;
+        }
+
+        let keeps_running =
+            |id: &ServerId| !stopping.contains(id) && self.network.running(*id).is_some();
         let is_paused = self.network.running(leader)?.shared().is_paused();
-        let another_stays = self.network.servers().iter().any(stays);
-        if is_paused || !another_stays {
+        let has_possible_successor = self.network.servers().iter().any(keeps_running);
+        if is_paused || !has_possible_successor {
             return None;
         }
         self.ask(AdminRequest::StepDown).ok()

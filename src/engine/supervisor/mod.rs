@@ -57,7 +57,8 @@ pub struct Supervisor {
     recorder: Recorder,
     /// Every server, running or not.
     hosts: BTreeMap<ServerId, Host>,
-    /// The changes that interventions have made, such as held timers.
+    /// The changes made by *interventions*, the orders that manipulate timers, single messages or
+    /// the servers' code. An example is the set of servers whose election timers are frozen.
     staging: Rc<RefCell<Staging>>,
 }
 
@@ -89,7 +90,9 @@ impl Handler<ExecuteOrder> for Supervisor {
         // Record the order first, so that it precedes the events that it causes.
         self.recorder.record(EventKind::OrderIssued(order.clone()));
         let meant = Meant::by(&order, |servers| self.network.resolve(servers));
-        // Resolve `leader` now. After the leadership transfer, it would refer to the successor.
+
+        // `stop leader` first transfers leadership. Resolve `leader` now, because afterwards it
+        // would refer to the successor.
         if let Order::Stop(servers) = &mut order
             && *servers == Servers::Leader
             && let Some(leader) = self.network.leader()
@@ -98,17 +101,16 @@ impl Handler<ExecuteOrder> for Supervisor {
         }
 
         // Some orders go to the leader first, and are finished once it has responded.
-        let leader_answer = check_kind_of_servers(&order)
-            .and_then(|()| self.admin_request(&order))
-            .and_then(|request| request.map(|it| self.ask(it)).transpose())
-            .map(|answer| answer.or_else(|| self.step_down_before_stop(&order)));
-        match leader_answer {
-            Ok(Some(answer)) => Box::pin(answer.into_actor(self).map(move |answer, this, _| {
-                // The leader stops even if the leadership transfer failed.
-                let stops = matches!(order, Order::Stop(_));
-                let answer = answer.unwrap_or(Err(OrderError::Unknown));
-                this.finish(&order, if stops { Ok(()) } else { answer }).map(|()| meant)
-            })),
+        let forwarded = self.forward_to_leader(&order);
+        match forwarded {
+            Ok(Some(receiver)) => {
+                Box::pin(receiver.into_actor(self).map(move |answer, this, _| {
+                    // The leader stops even if the leadership transfer failed.
+                    let stops = matches!(order, Order::Stop(_));
+                    let answer = answer.unwrap_or(Err(OrderError::Unknown));
+                    this.finish(&order, if stops { Ok(()) } else { answer }).map(|()| meant)
+                }))
+            }
             // The order does not involve the leader, or was refused already.
             checked => Box::pin(ready(self.finish(&order, checked.map(drop)).map(|()| meant))),
         }
@@ -143,15 +145,21 @@ impl Supervisor {
         recorder: Recorder,
     ) -> Self {
         let servers = network.servers();
-        let cluster = Uuid::from_u64_pair(0, options.seed);
-        let hosts = BTreeMap::new();
-        let staging = Rc::default();
-        let mut supervisor = Self { options, cluster, clock, network, recorder, hosts, staging };
-        let founding = PersistentState::founding(Configuration::new(servers.iter().copied()));
+        let mut supervisor = Self {
+            cluster: Uuid::from_u64_pair(0, options.seed),
+            options,
+            clock,
+            network,
+            recorder,
+            hosts: BTreeMap::new(),
+            staging: Rc::default(),
+        };
+
+        let initial_state = PersistentState::founding(Configuration::new(servers.iter().copied()));
         // Start the servers here instead of in `Actor::started`, so that clients can use them
         // immediately.
         for id in servers {
-            supervisor.create(id, &founding);
+            supervisor.create(id, &initial_state);
         }
         supervisor
     }
@@ -160,9 +168,24 @@ impl Supervisor {
         self.staging.clone()
     }
 
-    /// Executes an order, unless it needed the leader's approval and the leader refused.
-    fn finish(&mut self, order: &Order, agreed: Result<(), OrderError>) -> Result<(), OrderError> {
-        let result = agreed.and_then(|()| {
+    /// Checks that the servers support an order, and sends the leader any request that the order
+    /// requires. Returns the channel for the leader's response, or `None` if nothing was sent.
+    fn forward_to_leader(&self, order: &Order) -> Result<Option<leader::Answer>, OrderError> {
+        check_kind_of_servers(order)?;
+        match self.admin_request(order)? {
+            Some(request) => self.ask(request).map(Some),
+            None => Ok(self.step_down_before_stop(order)),
+        }
+    }
+
+    /// Executes an order, unless `approval` is an error because the leader or an earlier check has
+    /// refused the order. Records any refusal as an event.
+    fn finish(
+        &mut self,
+        order: &Order,
+        approval: Result<(), OrderError>,
+    ) -> Result<(), OrderError> {
+        let result = approval.and_then(|()| {
             self.create_missing(order);
             self.execute(order)
         });
@@ -232,6 +255,7 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Makes these servers start an election now.
     fn campaign(&self, servers: &Servers) -> Result<(), OrderError> {
         let awake = self.resolve_awake(servers)?;
         self.network.check_eligible(&self.network.resolve(servers)?)?;
@@ -243,6 +267,8 @@ impl Supervisor {
 
     fn take_snapshots(&self, servers: &Servers) -> Result<(), OrderError> {
         for server in self.resolve_awake(servers)? {
+            // Create a throwaway state machine to find out whether it supports snapshots. An
+            // on-disk state machine, which has an `opener`, always does.
             let machine = (self.options.machine)();
             if machine.opener().is_none() && restorable_snapshot(&*machine, None).is_none() {
                 return Err(OrderError::NoSnapshots);

@@ -26,26 +26,29 @@ impl Handler<GetStatus> for Supervisor {
         self.collect_failures();
         let clock = self.clock;
         let timing = self.options.raft.timing;
-        let server = |(id, host): (&ServerId, &Host)| {
+
+        // Collect what the supervisor knows by itself, and then ask each running server for the
+        // rest.
+        let known_locally = |(id, host): (&ServerId, &Host)| {
             (self.external_status(*id, host), self.network.running(*id), host.clock.clone())
         };
-        let servers: Vec<_> = self.hosts.iter().map(server).collect();
+        let servers: Vec<_> = self.hosts.iter().map(known_locally).collect();
         Box::pin(async move {
             let mut statuses = Vec::with_capacity(servers.len());
-            for (mut status, running, local) in servers {
+            for (mut status, running, local_clock) in servers {
                 if let Some(running) = running
-                    && let Ok(seen) = running.ask(Observe).await
+                    && let Ok(observation) = running.ask(Observe).await
                 {
                     // jangada's own servers report the deadline by their local clock, which may be
-                    // skewed.
+                    // skewed. Convert it to the true time.
                     let deadline = match running {
-                        AnyServer::Own(_) => local.when(seen.raft.deadline),
-                        AnyServer::Student(..) => seen.raft.deadline,
+                        AnyServer::Own(_) => local_clock.when(observation.raft.deadline),
+                        AnyServer::Student(..) => observation.raft.deadline,
                     };
                     let time_left = deadline.since(clock.now());
                     let timer =
                         if running.shared().is_timer_held() { None } else { Some(time_left) };
-                    status.update(seen.raft, seen.applied, timer);
+                    status.update(observation.raft, observation.applied, timer);
                 }
                 statuses.push(status);
             }
@@ -63,8 +66,8 @@ impl Supervisor {
             Some(_) => Condition::Running,
             None => host.ended,
         };
-        let links = self.network.servers().into_iter().filter(|to| *to != id);
-        let links = links.map(|to| (to, self.network.rule(id, to)));
+        let peers = self.network.servers().into_iter().filter(|to| *to != id);
+        let links = peers.map(|to| (to, self.network.rule(id, to)));
         ServerStatus {
             term,
             voted_for,
@@ -102,6 +105,7 @@ impl Handler<GetLog> for Supervisor {
             const MAX_BYTES: u64 = 16 << 20;
             let Some(Host { disk, student, .. }) = self.hosts.get(&id) else { return Vec::new() };
             let after = after.max(disk.log_base());
+            // This empty state machine serves only to describe the commands.
             let machine = (self.options.machine)();
             let indexes = (after.0..).skip(1).map(Index);
             let entries = disk.read(after, last, MAX_BYTES);
@@ -131,14 +135,15 @@ impl Handler<GetStates> for Supervisor {
     type Result = ResponseFuture<Vec<(ServerId, Index, [u8; 32])>>;
 
     fn handle(&mut self, _: GetStates, _: &mut Context<Self>) -> Self::Result {
-        let running = self.network.servers().into_iter();
+        // Servers that run a third-party Raft have no state machine actor, and are left out.
+        let ids = self.network.servers().into_iter();
         let running: Vec<_> =
-            running.filter_map(|id| Some((id, self.network.running(id)?.own()?))).collect();
+            ids.filter_map(|id| Some((id, self.network.running(id)?.own()?))).collect();
         Box::pin(async move {
             let mut states = Vec::with_capacity(running.len());
             for (id, server) in running {
-                if let Ok(seen) = server.machine.send(Inspect).await {
-                    states.push((id, seen.applied, seen.digest));
+                if let Ok(inspection) = server.machine.send(Inspect).await {
+                    states.push((id, inspection.applied, inspection.digest));
                 }
             }
             states

@@ -3,7 +3,12 @@
 //!
 //! A stage has prepared scenarios, called *situations*, and random ones that are generated from
 //! seeds. The program reads one line for each event, and prints one line as its *answer*. A
-//! *finding* is a rule that the program has broken.
+//! *finding* is a rule that the program has broken. A *trial* is one scenario, and a *run* is one
+//! execution of a scenario. A trial may need several runs: to check that the program is
+//! deterministic, or to rule out an overloaded host as the cause of a missing answer.
+//!
+//! By default, each step must follow figure 2 of the Raft paper. The *relaxed* check (`--relaxed`)
+//! requires only safety, durability and progress.
 
 mod shrink;
 
@@ -29,9 +34,10 @@ use crate::server::Exchange;
 use crate::stage::{Mode, Stage, Trial};
 use shrink::shrink;
 
-/// A stage's budget of real time for the program's answers grows by this much for each run.
+/// The program has a budget of real time for all its answers in a stage: `TIME_PER_STAGE`, plus
+/// this much for each trial.
 const TIME_PER_RUN: Duration = Duration::from_secs(2);
-/// The fixed part of that budget.
+/// The fixed part of a stage's time budget.
 const TIME_PER_STAGE: Duration = Duration::from_secs(60);
 /// The maximum number of attempts at a run whose missing answer may be due to an overloaded host.
 const MAX_TRIES: usize = 3;
@@ -47,6 +53,7 @@ const MAX_KEPT_BYTES: usize = 2048;
 pub struct Check {
     program: Arc<Program>,
     mode: Mode,
+    /// The rest of the stage's time budget, which all threads share.
     time_left: Arc<Mutex<Duration>>,
 }
 
@@ -80,8 +87,8 @@ struct Step {
     server: ServerId,
     input: String,
     output: String,
-    /// The hash of the whole answer, if `output` is only a part of it. Other answers are hashed on
-    /// demand, because hashing parses them, and most are never compared.
+    /// The hash of the whole answer, if `output` was truncated. Otherwise the hash is computed from
+    /// `output` on demand, because hashing parses the JSON, and most answers are never compared.
     hash: Option<u64>,
 }
 
@@ -94,8 +101,10 @@ impl Step {
     }
 
     fn has_same_answer(&self, other: &Self) -> bool {
-        let hash = |it: &Self| it.hash.unwrap_or_else(|| hash_of(&it.output));
-        (self.hash, &self.output) == (other.hash, &other.output) || hash(self) == hash(other)
+        let is_identical = (self.hash, &self.output) == (other.hash, &other.output);
+        // Answers that differ only in the order of their JSON fields have the same hash.
+        let hash = |step: &Self| step.hash.unwrap_or_else(|| hash_of(&step.output));
+        is_identical || hash(self) == hash(other)
     }
 }
 
@@ -116,9 +125,12 @@ impl Check {
         origin: &str,
         scenario: &Scenario,
     ) -> io::Result<Option<Failure>> {
-        let origin = origin.to_owned();
-        let scenario = scenario.clone();
-        let trial = Trial { origin, scenario, closing: None, is_repeated: true };
+        let trial = Trial {
+            origin: origin.to_owned(),
+            scenario: scenario.clone(),
+            closing: None,
+            is_repeated: true,
+        };
         let check = Self::new(program, mode, 1);
         let mut finding = check.attempt(&trial)?;
         if let Some(finding) = &mut finding {
@@ -132,8 +144,8 @@ impl Check {
     }
 
     /// Runs the situations of a stage and the given number of `seeds` on `jobs` threads. Returns
-    /// the failure of the earliest run, however many threads there are. `found` receives that
-    /// failure before it is shrunk.
+    /// the failure of the lowest-numbered trial that fails, so the result does not depend on the
+    /// number of threads. `found` receives that failure's origin and finding before it is shrunk.
     pub fn run(
         program: &Arc<Program>,
         mode: Mode,
@@ -144,6 +156,7 @@ impl Check {
         let runs = mode.stage.situations().len() as u64 + seeds;
         let check = Self::new(program, mode, runs);
 
+        // Run the trials until one fails. The last closure returns whether to continue.
         let shared = check.clone();
         let mut failed = Vec::new();
         let attempt = move |number| shared.attempt(&mode.trial(number));
@@ -154,7 +167,8 @@ impl Check {
             failed.is_empty()
         })?;
 
-        // Shrink the earliest failure. Advise `--relaxed` only if that run would pass with it.
+        // Shrink the earliest failure. Advise `--relaxed` only if the same trial passes the relaxed
+        // check.
         let first = failed.into_iter().min_by_key(|(number, _)| *number);
         let failure = first
             .map(|(number, finding)| {
@@ -175,7 +189,7 @@ impl Check {
     /// marked as repeated, to check that the program is deterministic. After a failure, the second
     /// run uses new processes.
     fn attempt(&self, trial: &Trial) -> io::Result<Option<Finding>> {
-        let Record { finding, steps: first, .. } = self.run_despite_load(&trial.scenario)?;
+        let Record { finding, steps: first_steps, .. } = self.run_despite_load(&trial.scenario)?;
         match &finding {
             Some(finding) if is_final(finding) => return Ok(Some(finding.clone())),
             Some(_) => {}
@@ -184,11 +198,14 @@ impl Check {
         }
 
         let check = if finding.is_some() { self.with_new_processes() } else { self.clone() };
-        let Record { finding: again, steps: second, .. } =
+        let Record { finding: second_finding, steps: second_steps, .. } =
             check.run_despite_load(&trial.scenario)?;
 
+        if second_finding.as_ref().is_some_and(is_final) {
+            return Ok(second_finding);
+        }
         // If the two runs differ, report that rather than the first run's finding.
-        Ok(again.filter(is_final).or_else(|| difference(&first, &second)).or(finding))
+        Ok(difference(&first_steps, &second_steps).or(finding))
     }
 
     /// Runs a scenario, and repeats it in new processes if an answer is missing.
@@ -198,19 +215,21 @@ impl Check {
     /// becomes `BUSY`, which blames the host.
     fn run_despite_load(&self, scenario: &Scenario) -> io::Result<Record> {
         let mut record = self.run_once(scenario)?;
-        let mut stuck_at = None;
+        let mut previously_blamed_step = None;
         for tries in 1.. {
             let Some(finding) = record.finding.as_mut().filter(|it| it.may_be_due_to_load()) else {
                 break;
             };
-            // At the first event, a program counts as hanging only if it has promptly read the
-            // event.
+
+            // A program that fails at its very first event may never have started. The finding
+            // `HANG` shows that it did start, because it implies that the program read the event.
             let has_started = record.step_count > 1 || finding.is(rules::HANG);
             let may_blame_program = has_started
                 && !finding.is(rules::BUSY)
                 && record.earlier_answers_took < ANSWER_TIMEOUT;
-            let step = may_blame_program.then_some(record.step_count);
-            if step.is_some() && step == stuck_at {
+            let blamed_step = may_blame_program.then_some(record.step_count);
+            if blamed_step.is_some() && blamed_step == previously_blamed_step {
+                // The same step has failed twice in a row, so the finding stands.
                 break;
             }
             if tries == MAX_TRIES || !has_started {
@@ -219,16 +238,18 @@ impl Check {
                 break;
             }
             record = self.with_new_processes().run_once(scenario)?;
-            stuck_at = step;
+            previously_blamed_step = blamed_step;
         }
         Ok(record)
     }
 
-    /// Withdraws the advice to use `--relaxed` if the scenario fails the relaxed check, too.
+    /// Withdraws the advice to use `--relaxed`, which a finding gives if its `design` is set, if
+    /// the scenario fails the relaxed check too.
     fn verify_advice(&self, finding: &mut Finding, scenario: &Scenario) -> io::Result<()> {
         if finding.design.is_some() {
             let relaxed = Self::new(&self.program, Mode { is_relaxed: true, ..self.mode }, 1);
-            if relaxed.run_despite_load(scenario)?.finding.is_some_and(|it| !it.is_error()) {
+            let relaxed_finding = relaxed.run_despite_load(scenario)?.finding;
+            if relaxed_finding.is_some_and(|it| !it.is_error()) {
                 finding.design = None;
             }
         }
@@ -240,10 +261,12 @@ impl Check {
         Self { program: self.program.anew(), ..self.clone() }
     }
 
+    /// Runs a scenario once, records its steps, and charges their time to the stage's budget.
     fn run_once(&self, scenario: &Scenario) -> io::Result<Record> {
         let record = Rc::new(RefCell::new(Record::default()));
         let check = self.clone();
         let recorded = record.clone();
+        // The sandbox calls this closure after each answer. Returning a finding fails the run.
         let watch = move |at, server, Exchange { input, output, took, .. }: &Exchange| {
             let record = &mut *recorded.borrow_mut();
             if record.steps.len() < MAX_COMPARED_STEPS {
@@ -258,16 +281,20 @@ impl Check {
         };
         let finding = sandbox::run(&self.program, scenario, self.mode, Box::new(watch))?;
 
-        // Before the stage `figure-8`, a run that reaches the situation of figure 8 of the Raft
-        // paper ends without a finding.
-        let counts = |it: &Finding| self.mode.stage >= Stage::Figure8 || !it.is(rules::OLD_TERM);
-        Ok(Record { finding: finding.filter(counts), ..record.take() })
+        // The rule against committing entries of earlier terms (figure 8 of the Raft paper) is
+        // introduced in the stage `figure-8`. In earlier stages, breaking it ends the run without a
+        // finding.
+        let applies_in_stage =
+            |it: &Finding| self.mode.stage >= Stage::Figure8 || !it.is(rules::OLD_TERM);
+        Ok(Record { finding: finding.filter(applies_in_stage), ..record.take() })
     }
 
     fn shrink(&self, trial: Trial, finding: Finding) -> io::Result<Failure> {
         let mut failure = Failure { origin: trial.origin, finding, scenario: trial.scenario };
         if failure.finding.can_be_watched() {
-            let run = |it: &Scenario| self.run_once(it).map(|it| (it.finding, it.step_count));
+            let run = |scenario: &Scenario| {
+                self.run_once(scenario).map(|record| (record.finding, record.step_count))
+            };
             shrink(&mut failure, trial.closing, &run)?;
         }
         Ok(failure)
@@ -288,7 +315,8 @@ fn hash_of(answer: &str) -> u64 {
     xxh3_64(sorted.as_deref().unwrap_or(answer).as_bytes())
 }
 
-/// Finds the first answer in which two runs of one scenario differ.
+/// Returns a finding of nondeterminism for the first answer in which two runs of one scenario
+/// differ, or `None` if all answers agree.
 fn difference(first: &[Step], second: &[Step]) -> Option<Finding> {
     let (one, other) = first.iter().zip(second).find(|(one, other)| !one.has_same_answer(other))?;
     let what = format!(

@@ -1,6 +1,14 @@
 //! Shrinks a scenario that a student's program fails, using the laboratory's shrinker. The student
 //! runs the result again after fixing the mistake, so it must remain a scenario that a correct Raft
 //! passes.
+//!
+//! The shrinker proposes smaller *candidate* scenarios, and keeps each one that *fails alike*: its
+//! run produces a `Finding` for the same rule. Three kinds of failure need different handling:
+//!
+//! - A lack of progress is a mistake only after all faults have ended, so the final lines that heal
+//!   the cluster must stay.
+//! - A *message storm*, in which a server floods the network, is first tried without any faults.
+//! - For any other failure, the scenario is first rewritten so that any line can be removed.
 
 use std::io;
 
@@ -19,7 +27,7 @@ const MAX_RUNS: u64 = 600;
 const MAX_STEPS: usize = 60_000;
 /// Scenarios without faults. A message storm takes thousands of steps in each run, and most storms
 /// need no fault, so these scenarios are tried first.
-const CALM: [&str; 2] = [
+const FAULTLESS_SCENARIOS: [&str; 2] = [
     "servers 5\ntry timeout 1\nwait 5s",
     "servers 5\ntry timeout 1\nwait 100ms\ntry request 1\nwait 5s",
 ];
@@ -37,7 +45,7 @@ pub(crate) fn shrink(
     run: Run<'_>,
 ) -> io::Result<()> {
     let original = failure.scenario.clone();
-    let first = violation(&failure.finding);
+    let original_violation = violation(&failure.finding);
     let lacks_progress = failure.finding.is(rules::PROGRESS);
     let mut steps = 0;
     let is_storm = failure.finding.is(rules::STORM);
@@ -46,15 +54,18 @@ pub(crate) fn shrink(
     // Runs a candidate, and adopts it if it breaks the same rule. Once the budget of steps is
     // spent, every candidate is rejected.
     let mut fails_alike = |candidate: &Scenario| {
+        // A correct program must be able to pass the candidate.
         let is_fair = lacks_progress || !may_be_refused(candidate);
-        if !is_fair || steps > max_steps || candidate.servers < Some(*SERVERS.start()) {
+        let has_too_few_servers = candidate.servers < Some(*SERVERS.start());
+        if !is_fair || steps > max_steps || has_too_few_servers {
             return Ok(None);
         }
-        let (finding, taken) = run(candidate)?;
+
+        let (finding, steps_taken) = run(candidate)?;
         // Detecting a hang takes seconds, so the budget allows only two such runs.
         let is_slow = |it: &Finding| it.is(rules::HANG) || it.is(rules::MEMORY);
         let penalty = if finding.as_ref().is_some_and(is_slow) { MAX_STEPS / 2 } else { 0 };
-        steps += taken + penalty;
+        steps += steps_taken + penalty;
 
         let Some(finding) = finding.filter(|it| it.name == failure.finding.name) else {
             return Ok(None);
@@ -66,24 +77,33 @@ pub(crate) fn shrink(
 
     if lacks_progress {
         // Keep the closing lines: without the orders that heal it, any cluster would fail.
-        let shrunk = closing
-            .map(|fixed| shrink_scenario(&original, fixed, first, MAX_RUNS, &mut fails_alike));
-        return shrunk.transpose().map(drop);
+        if let Some(closing_lines) = closing {
+            shrink_scenario(
+                &original,
+                closing_lines,
+                original_violation,
+                MAX_RUNS,
+                &mut fails_alike,
+            )?;
+        }
+        return Ok(());
     }
 
     // Most message storms need no fault, so try scenarios without faults first.
     if is_storm {
-        for calm in &CALM {
-            let calm =
-                Scenario::parse(calm.as_bytes()).expect("invariant: these scenarios are valid");
-            if fails_alike(&calm)?.is_some() {
+        for text in &FAULTLESS_SCENARIOS {
+            let faultless =
+                Scenario::parse(text.as_bytes()).expect("invariant: these scenarios are valid");
+            if fails_alike(&faultless)?.is_some() {
                 return Ok(());
             }
         }
     }
 
-    // Replace expectations with waits, and let orders fail, so that any line can be removed. Waits
-    // change the timing, so a mistake that needs a split vote may need another seed.
+    // Removing a line could make a later expectation fail, or a later order be refused. So replace
+    // each `expect` with a `wait`, and prefix orders with `try`, which tolerates a refusal. That
+    // changes the timing, so try several waits until the mistake reappears. A mistake that needs a
+    // split vote may even need another seed.
     let with_own_seed = ["wait 1s", "wait 500ms", "wait 5s"].map(|wait| (wait, original.seed));
     let with_other_seeds = (2..32).map(|seed| ("wait 400ms", Some(seed)));
     for (wait, seed) in with_own_seed.into_iter().chain(with_other_seeds) {
@@ -108,9 +128,10 @@ fn violation(finding: &Finding) -> Violation {
     Violation { property: finding.name.clone(), text: finding.what.clone(), at: finding.at }
 }
 
+/// Returns whether a line has an order that can be refused, and has no `try` that tolerates this.
 fn is_refusable(line: &str) -> bool {
-    REFUSABLE.iter().any(|order| line.starts_with(order))
-        || line.contains("leader") && !line.starts_with("try ")
+    let needs_leader = line.contains("leader") && !line.starts_with("try ");
+    needs_leader || REFUSABLE.iter().any(|order| line.starts_with(order))
 }
 
 /// Whether an order could be refused when the scenario runs with another program, which may elect
@@ -120,6 +141,7 @@ fn may_be_refused(scenario: &Scenario) -> bool {
     lines.clone().any(|line| line.contains("leader")) && lines.any(is_refusable)
 }
 
+/// Returns a copy of the scenario in which `change` has been applied to each line.
 fn rewritten(scenario: &Scenario, change: impl Fn(&str) -> String) -> Scenario {
     let mut scenario = scenario.clone();
     for step in &mut scenario.steps {

@@ -13,8 +13,12 @@ const SHOWN_ENTRIES: usize = 8;
 fn listed(after: usize, entries: &[Entry]) -> String {
     let skipped = entries.len().saturating_sub(SHOWN_ENTRIES);
     let shown = entries.iter().enumerate().skip(skipped);
-    let shown = shown.map(|(place, it)| format!("{}@{}", after.saturating_add(place + 1), it.term));
-    format!("[{}{}]", if skipped > 0 { "… " } else { "" }, Vec::from_iter(shown).join(" "))
+    let labels = shown.map(|(position, entry)| {
+        let index = after.saturating_add(position + 1);
+        format!("{index}@{}", entry.term)
+    });
+    let ellipsis = if skipped > 0 { "… " } else { "" };
+    format!("[{ellipsis}{}]", Vec::from_iter(labels).join(" "))
 }
 
 impl Display for Role {
@@ -27,14 +31,17 @@ impl Display for State {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let vote = self.voted_for.map_or("nobody".to_owned(), |it| it.to_string());
         write!(f, "{} in term {}, voted for {vote}", self.role, self.current_term)?;
+
         if self.log().is_empty() {
             return Ok(());
         }
         if let Some(snapshot) = &self.snapshot {
             write!(f, ", {snapshot}")?;
         }
+        // List only the entries after the snapshot, which ends at index `base`.
         let log = listed(self.base(), &self.log()[self.base()..]);
         write!(f, ", log {log}, commit_index={}", self.commit_index)?;
+
         if self.role != Role::Leader || self.next_index.is_empty() {
             return Ok(());
         }
@@ -65,10 +72,11 @@ impl Display for Message {
                  leader_commit={leader_commit})",
                 listed(*prev_log_index, entries)
             ),
-            Self::AppendEntriesReply(it) | Self::InstallSnapshotReply(it) => {
-                write!(f, "success={}, match_index={})", it.success, it.match_index)
+            Self::AppendEntriesReply(reply) | Self::InstallSnapshotReply(reply) => {
+                write!(f, "success={}, match_index={})", reply.success, reply.match_index)
             }
             Self::InstallSnapshot { snapshot, .. } => write!(f, "{snapshot})"),
+            // The fields of a message type that the student has defined are unknown.
             Self::Own { .. } => f.write_str("…)"),
         }
     }

@@ -24,7 +24,9 @@ pub(crate) enum Event {
     Start {
         id: ServerId,
         peers: Vec<ServerId>,
+        /// What the server saved last before it crashed, or `null` if it has saved nothing.
         saved: Value,
+        /// Whether the program must run the key-value service.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         service: bool,
     },
@@ -39,7 +41,8 @@ pub(crate) enum Event {
     },
     Snapshot {
         index: usize,
-        /// A program with a key-value service provides the data itself.
+        /// The snapshot's contents. `None` for a program with a key-value service, which produces
+        /// the contents itself.
         #[serde(skip_serializing_if = "Option::is_none")]
         data: Option<String>,
     },
@@ -84,6 +87,7 @@ pub(crate) struct Letter {
     pub(crate) message: Message,
 }
 
+/// A message between two servers, as in figures 2 and 13 of the Raft paper.
 #[derive(Deserialize)]
 #[serde(tag = "type")]
 pub(crate) enum Message {
@@ -104,8 +108,8 @@ pub(crate) enum Message {
         snapshot: Snapshot,
     },
     InstallSnapshotReply(Outcome),
-    /// A message that matches none of the above, with the parse error in `why`. Only the relaxed
-    /// check allows it.
+    /// A message that matches none of the above, such as one of the student's own design. `why` is
+    /// the parse error. Such messages are allowed only with `--relaxed`.
     #[serde(skip)]
     Own {
         name: String,
@@ -156,10 +160,14 @@ pub(crate) struct Answer {
     pub(crate) send: Vec<Outgoing>,
     #[serde(default)]
     pub(crate) reset_timer: bool,
+    /// The state to persist. The server gets it back in the next `Event::Start`.
     pub(crate) save: Option<Value>,
+    /// The commands to apply to the state machine, in order. `None` is a no-op entry.
     #[serde(default, deserialize_with = "or_default")]
     pub(crate) apply: Vec<Option<String>>,
+    /// The data of a snapshot that replaces the state machine's state, before `apply` takes effect.
     pub(crate) restore: Option<String>,
+    /// The replies to clients of the key-value service.
     #[serde(default, deserialize_with = "or_default")]
     pub(crate) reply: Vec<Reply>,
 }
@@ -179,7 +187,8 @@ pub(crate) struct State {
     pub(crate) voted_for: Option<ServerId>,
     pub(crate) commit_index: usize,
     /// In an answer, these are the entries after the snapshot, and may be left out while they are
-    /// unchanged. In the referee's state, these are all entries from index 1 on.
+    /// unchanged. The referee, which checks each answer, fills in the rest: in its copy of the
+    /// state, these are all entries from index 1 on.
     pub(crate) log: Option<Rc<[Entry]>>,
     pub(crate) snapshot: Option<Rc<Snapshot>>,
     #[serde(default, deserialize_with = "or_default")]
@@ -235,8 +244,8 @@ impl Answer {
         if answer.reply.len() > MAX_MESSAGES {
             return Err(format!("it sends more than {MAX_MESSAGES} replies to clients at once"));
         }
-        let last = answer.state.base().saturating_add(answer.state.log().len());
-        if last.max(answer.state.commit_index) > MAX_ENTRIES {
+        let last_index = answer.state.base().saturating_add(answer.state.log().len());
+        if last_index.max(answer.state.commit_index) > MAX_ENTRIES {
             return Err(format!(
                 "its log length or its commit_index exceeds the limit of {MAX_ENTRIES}"
             ));
@@ -259,9 +268,12 @@ fn in_plain_words(error: &serde_json::Error) -> String {
 /// Describes an error together with the text that leads up to it.
 fn explain(error: &serde_json::Error, line: &str) -> String {
     let text = in_plain_words(error);
+    // An error from parsing a `Letter` already quotes the whole message.
     if text.contains(", in the message ") {
         return text;
     }
+
+    // Quote the 40 bytes before the error.
     let [start, end] =
         [error.column().saturating_sub(40), error.column()].map(|at| line.floor_char_boundary(at));
     format!("{text}, at the end of `{}`", &line[start..end])
@@ -281,16 +293,17 @@ impl State {
     pub(crate) fn term_at(&self, index: usize) -> Option<Term> {
         match index.checked_sub(1) {
             None => Some(0),
-            Some(place) => self.log().get(place).map(|entry| entry.term),
+            Some(position) => self.log().get(position).map(|entry| entry.term),
         }
     }
 
-    /// Returns the term and the index of the last entry, which is the order in which logs compare.
+    /// Returns the term and the index of the last entry. Of two logs, the one with the greater
+    /// tuple is more up to date (section 5.4.1 of the Raft paper).
     pub(crate) fn last(&self) -> (Term, usize) {
         (self.log().last().map_or(0, |entry| entry.term), self.log().len())
     }
 
-    /// Returns what must survive a crash.
+    /// Returns the state that must survive a crash: the term, the vote, the log and the snapshot.
     pub(crate) fn persistent(&self) -> (Term, Option<ServerId>, &[Entry], Option<&Snapshot>) {
         (self.current_term, self.voted_for, self.log(), self.snapshot.as_deref())
     }
@@ -344,8 +357,8 @@ impl Message {
         }
     }
 
-    /// For a leader's request, returns the index before the entries that it covers, and the index
-    /// of the last one.
+    /// For a leader's request, returns `(prev, last)`: the request carries the entries after index
+    /// `prev`, up to and including `last`. Returns `None` for any other message.
     pub(crate) fn covered(&self) -> Option<(usize, usize)> {
         match self {
             Self::AppendEntries(it) => Some((it.prev_log_index, it.last_index())),
@@ -354,6 +367,8 @@ impl Message {
         }
     }
 
+    /// Returns whether this is an `AppendEntries` or an `InstallSnapshot`, which only a leader
+    /// sends.
     pub(crate) fn is_from_leader(&self) -> bool {
         self.covered().is_some()
     }

@@ -1,5 +1,11 @@
 //! The referee's rules for the votes, roles and election timer of a student's server (sections 5.2
 //! and 5.4.1 of the Raft paper).
+//!
+//! A `Step` is one event and the program's answer, with the server's state `before` and `after` it.
+//! `step.current()` is the received message, unless it is from an earlier term, and `step.agrees()`
+//! says whether the server's reply is positive. `require!(condition, RULE, text)` reports a broken
+//! rule unless the condition holds. Brackets after the rule name a safe design beyond the paper
+//! that would also break it, so that the student can be advised to use `--relaxed`.
 
 use jangada_raft::ServerId;
 
@@ -17,6 +23,7 @@ impl Referee {
             check_timer(step)?;
         }
 
+        // A `RequestVote` must describe the sender's own log.
         for (_, message) in step.sent() {
             if let Message::RequestVote { last_log_term, last_log_index, .. } = *message {
                 let is_own = (last_log_term, last_log_index) == step.after.last();
@@ -25,9 +32,10 @@ impl Referee {
         }
 
         // A leader must contact every peer when it is elected, and at each heartbeat.
-        let owes_heartbeats = step.is_elected()
-            || matches!(step.event, Event::Heartbeat) && step.after.role == Role::Leader;
-        if owes_heartbeats && let Some(peer) = self.left_out(step) {
+        let is_heartbeat_due =
+            matches!(step.event, Event::Heartbeat) && step.after.role == Role::Leader;
+        let must_send_heartbeats = step.is_elected() || is_heartbeat_due;
+        if must_send_heartbeats && let Some(peer) = self.left_out(step) {
             return Err(rules::HEARTBEAT
                 .broken(format!("leads, and sends {peer} no heartbeat"))
                 .or_design(OWN_TIMERS));
@@ -38,13 +46,13 @@ impl Referee {
     /// Checks that a server starts an election when its timer expires.
     fn check_campaign(&self, step: &Step<'_>) -> Verdict {
         let after = step.after;
-        let next = step.before.current_term.saturating_add(1);
+        let next_term = step.before.current_term.saturating_add(1);
         // A server that is a majority by itself may become the leader at once.
-        let stands = after.role == Role::Candidate || self.is_majority(0);
+        let has_valid_role = after.role == Role::Candidate || self.is_majority(0);
         require!(
-            stands && after.current_term == next,
+            has_valid_role && after.current_term == next_term,
             CAMPAIGN["pre-vote or timers of your own"],
-            "times out, and does not become a candidate in term {next}"
+            "times out, and does not become a candidate in term {next_term}"
         );
         require!(after.voted_for == Some(self.id), CAMPAIGN, "does not vote for itself");
         match self.left_out(step) {
@@ -62,9 +70,9 @@ impl Referee {
         let servers = self.peers.len() + 1;
 
         match step.current() {
-            // A higher term changes the role, and is left to the rules about terms.
+            // A higher term makes the server a follower, which `terms.rs` checks.
             Some((_, message)) if message.term() > term => {}
-            Some((from, it)) if it.is_from_leader() && old == Role::Candidate => {
+            Some((from, message)) if message.is_from_leader() && old == Role::Candidate => {
                 require!(
                     new == Role::Follower,
                     FOLLOW,
@@ -95,8 +103,9 @@ impl Referee {
         Ok(())
     }
 
-    /// Whether a candidate can no longer win, or a leader has lost contact with the majority (thesis
-    /// 6.2).
+    /// Returns whether the server may become a follower by itself. A candidate may if too many
+    /// peers have refused their votes. A leader may if it has lost contact with the majority
+    /// (section 6.2 of Ongaro's thesis on Raft).
     fn may_give_up(&self, step: &Step<'_>) -> bool {
         let supporters = match step.before.role {
             Role::Leader => self.progress.values().filter(|it| it.is_in_contact(step.now)).count(),
@@ -116,7 +125,7 @@ fn check_vote(step: &Step<'_>) -> Verdict {
             check_request(step, earlier_vote, from, (last_log_term, last_log_index))?;
         }
         // A vote for the term's leader does no harm.
-        Some((from, it)) if it.is_from_leader() && after.voted_for == Some(from) => {}
+        Some((from, message)) if message.is_from_leader() && after.voted_for == Some(from) => {}
         _ => require!(
             earlier_vote.is_some() || after.voted_for.is_none(),
             GRANT,
@@ -133,32 +142,36 @@ fn check_vote(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
-/// Checks the reply to the candidate `from`, whose log ends with `last`. `given` is the vote that
-/// the server had already cast in this term.
+/// Checks the reply to a `RequestVote` from the candidate `from`. `candidate_last` has the term and
+/// index of the candidate's last entry. `earlier_vote` is the vote that the server had already cast
+/// in this term.
 fn check_request(
     step: &Step<'_>,
-    given: Option<ServerId>,
+    earlier_vote: Option<ServerId>,
     from: ServerId,
-    last: (Term, usize),
+    candidate_last: (Term, usize),
 ) -> Verdict {
     let grants = step.agrees();
     let term = step.after.current_term;
-    let own = step.before.last();
+    let own_last = step.before.last();
 
     // The server must grant its vote exactly if it has voted for no other candidate, and the
     // candidate's log is at least as up to date as its own.
-    if let Some(other) = given.filter(|given| *given != from) {
+    if let Some(other) = earlier_vote
+        && other != from
+    {
         require!(
             !grants,
             ONE_VOTE,
             "votes for {from}, after it has voted for {other} in term {term}"
         );
-    } else if last != own {
-        let (does, is) = if grants { ("votes for", "behind") } else { ("refuses", "ahead of") };
+    } else if candidate_last != own_last {
+        let (action, comparison) =
+            if grants { ("votes for", "behind") } else { ("refuses", "ahead of") };
         require!(
-            grants == (last > own),
+            grants == (candidate_last > own_last),
             UP_TO_DATE[(!grants).then_some(STICKINESS)],
-            "{does} {from}, whose log is {is} its own"
+            "{action} {from}, whose log is {comparison} its own"
         );
     } else {
         require!(
@@ -178,7 +191,7 @@ fn check_request(
         );
     } else {
         require!(
-            given.is_some() || step.after.voted_for.is_none(),
+            earlier_vote.is_some() || step.after.voted_for.is_none(),
             GRANT,
             "refuses {from}, and yet sets voted_for"
         );
@@ -194,7 +207,7 @@ fn check_timer(step: &Step<'_>) -> Verdict {
     match step.current() {
         // A leader has no election timer, and gets a new one when it steps down.
         _ if before.role == Role::Leader => {}
-        Some((from, it)) if it.is_from_leader() => {
+        Some((from, message)) if message.is_from_leader() => {
             require!(
                 resets,
                 TIMER[OWN_TIMERS],
@@ -202,6 +215,7 @@ fn check_timer(step: &Step<'_>) -> Verdict {
             );
         }
         Some((from, Message::RequestVote { .. })) if step.agrees() => {
+            // Confirming a vote that the server had already cast need not reset the timer.
             let is_repeated = before.persistent() == after.persistent();
             require!(
                 resets || is_repeated,

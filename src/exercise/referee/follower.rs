@@ -1,5 +1,11 @@
 //! The referee's rules for how a student's server handles `AppendEntries` (section 5.3 of the Raft
 //! paper).
+//!
+//! A `Step` is one event and the program's answer, with the server's state `before` and `after` it.
+//! `step.agrees()` says whether the server replies with success, and a state's `base()` is the last
+//! index that its snapshot covers. `require!(condition, RULE, text)` reports a broken rule unless
+//! the condition holds. Brackets after the rule name a safe design beyond the paper that would also
+//! break it, so that the student can be advised to use `--relaxed`.
 
 use super::Step;
 use super::rules::{self, LAZY_COMMIT, Verdict, require};
@@ -9,20 +15,22 @@ use crate::protocol::Append;
 pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
     let Step { before, after, .. } = step;
     let prev = request.prev_log_index;
-    let term = request.prev_log_term;
-    let old = before.commit_index;
-    let new = after.commit_index;
+    let prev_term = request.prev_log_term;
+    let old_commit = before.commit_index;
+    let new_commit = after.commit_index;
 
     // If the logs differ at `prev`, the follower must refuse, and take nothing from the request.
-    if before.term_at(prev) != Some(term) {
+    if before.term_at(prev) != Some(prev_term) {
         require!(
             !step.agrees(),
             CONSISTENCY,
-            "replies with success, but has no entry {prev} of term {term}"
+            "replies with success, but has no entry {prev} of term {prev_term}"
         );
-        // An entry at `prev` conflicts with the leader's, so the follower may delete it at once.
-        let is_cut = Some(after.log()) == before.log().get(..prev.saturating_sub(1));
-        let is_unchanged = (after.log() == before.log() || is_cut) && new == old;
+        // If the follower has an entry at `prev`, that entry conflicts with the leader's. So the
+        // follower may already delete it and all later entries.
+        let is_truncated = Some(after.log()) == before.log().get(..prev.saturating_sub(1));
+        let is_unchanged =
+            (after.log() == before.log() || is_truncated) && new_commit == old_commit;
         require!(
             is_unchanged,
             CONSISTENCY,
@@ -31,7 +39,8 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
         return Ok(());
     }
 
-    // Otherwise it must accept the request.
+    // The logs agree at `prev`, so the follower must accept the request. A refusal breaks a more
+    // specific rule if `prev` lies within the follower's snapshot.
     require!(
         step.agrees() || prev >= before.base(),
         COMPACTED["a refusal that carries a hint"],
@@ -47,12 +56,16 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
     check_match_index(step, last)?;
 
     // The commit index follows the leader's, but only up to the request's last entry.
-    let right = old.max(request.leader_commit.min(last));
-    require!(new >= old, FOLLOWER_COMMIT, "lowers its commit_index from {old} to {new}");
+    let expected_commit = old_commit.max(request.leader_commit.min(last));
     require!(
-        new == right,
-        FOLLOWER_COMMIT[(new < right).then_some(LAZY_COMMIT)],
-        "has the commit_index {new}, and should have {right}"
+        new_commit >= old_commit,
+        FOLLOWER_COMMIT,
+        "lowers its commit_index from {old_commit} to {new_commit}"
+    );
+    require!(
+        new_commit == expected_commit,
+        FOLLOWER_COMMIT[(new_commit < expected_commit).then_some(LAZY_COMMIT)],
+        "has the commit_index {new_commit}, and should have {expected_commit}"
     );
     Ok(())
 }
@@ -60,6 +73,8 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
 /// Checks the `match_index` in a follower's successful reply to a request that ends at `last`.
 pub(super) fn check_match_index(step: &Step<'_>, last: usize) -> Verdict {
     for reply in step.replies().filter_map(|(_, reply)| reply.outcome()) {
+        // The reply must confirm `last`, or more if the follower's snapshot reaches further.
+        // Confirming up to the commit index would be safe too, but goes beyond the paper.
         let claimed = reply.match_index;
         let is_safe = (last..=step.after.commit_index).contains(&claimed);
         require!(
@@ -82,19 +97,20 @@ fn check_log(Step { before, after, .. }: &Step<'_>, request: &Append) -> Verdict
 
     // If the request has an entry that the follower lacks, its entries replace everything after
     // `prev`. Otherwise the log must stay as it is.
-    let known = prev + common_prefix(&old[prev..], &request.entries[..]);
-    let has_new_entries = known < request.last_index();
+    let last_matching = prev + common_prefix(&old[prev..], &request.entries[..]);
+    let has_new_entries = last_matching < request.last_index();
     let joined = has_new_entries.then(|| [&old[..prev], &request.entries].concat());
     let expected = joined.as_deref().unwrap_or(old);
-    let must_keep = if has_new_entries { known } else { old.len() };
+    let must_keep = if has_new_entries { last_matching } else { old.len() };
 
+    // Find the first index at which the log differs from the expected one, and name the mistake.
     let index = common_prefix(new, expected) + 1;
     if new == expected {
         Ok(())
     } else if index <= must_keep {
         Err(rules::KEEP.broken(format!("deletes its entry {index}, which conflicts with nothing")))
     } else if index <= old.len() && new.get(index - 1) == old.get(index - 1) {
-        let first = known + 1;
+        let first = last_matching + 1;
         Err(rules::CONFLICT
             .broken(format!("has a conflict at index {first}, and keeps its entry {index}")))
     } else if index <= expected.len() {

@@ -1,5 +1,14 @@
 //! The referee's rules for how a student's leader appends, sends and commits entries (sections 5.3
 //! and 5.4.2 of the Raft paper). They also check that no other server does these things by itself.
+//!
+//! A `Step` is one event and the program's answer, with the server's state `before` and `after` it.
+//! `require!(condition, RULE, text)` reports a broken rule unless the condition holds. Brackets
+//! after the rule name a safe design beyond the paper that would also break it, so that the student
+//! can be advised to use `--relaxed`.
+//!
+//! The referee does not trust the leader's own `match_index`. It keeps a `Progress` for each
+//! follower, which it derives from the messages. A follower *confirms* entries with a successful
+//! reply.
 
 use std::time::Duration;
 
@@ -23,16 +32,17 @@ const CONTACT_TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) struct Progress {
     /// The highest `match_index` in the follower's successful replies.
     confirmed: usize,
-    /// The highest such `match_index` that the leader must not ignore. The leader may ignore a
-    /// successful reply if its latest request ends at another index.
-    counted: usize,
+    /// The highest `match_index` that the leader is obliged to count. It can be less than
+    /// `confirmed`, because the leader may ignore a successful reply as outdated if its latest
+    /// request ends at another index.
+    must_count: usize,
     /// The index at which the latest request ends.
     last_sent: usize,
     /// The lowest `prev_log_index` that the leader has sent.
     lowest_prev: Option<usize>,
     /// Whether the latest reply was a success.
     has_succeeded: bool,
-    /// Whether a reply has arrived since the last heartbeat that counted as stuck.
+    /// Whether a reply has arrived since `stuck_heartbeats` was last incremented.
     has_replied: bool,
     replied_at: Option<Duration>,
     /// The number of answered heartbeats since the follower last made progress.
@@ -41,13 +51,18 @@ pub(super) struct Progress {
     stuck_since: Duration,
     /// Whether the latest reply was a success for the latest request.
     has_confirmed_latest: bool,
-    /// How many requests in a row have repeated entries that such a success had just confirmed.
+    /// How many times in a row the leader has resent entries directly after the follower confirmed
+    /// them.
     resends: u32,
 }
 
 impl Progress {
+    /// Updates the record with the messages that the leader receives from and sends to `peer` in
+    /// this step.
     pub(super) fn take_note(&mut self, peer: ServerId, step: &Step<'_>) {
-        let before = (self.confirmed, self.lowest_prev);
+        // Replication advances if the follower confirms more, or if the leader goes further back in
+        // its search for the last matching entry.
+        let progress_before = (self.confirmed, self.lowest_prev);
 
         // Record the follower's reply, if this step has delivered one.
         if let Some((from, reply)) = step.current()
@@ -60,33 +75,43 @@ impl Progress {
             if success {
                 self.confirmed = self.confirmed.max(match_index);
             }
-            // Figure 2 updates `matchIndex` only after an `AppendEntries`.
+            // Figure 2 updates `matchIndex` only after an `AppendEntries`, so the leader is not
+            // obliged to count the reply to a snapshot.
             let is_append = matches!(reply, Message::AppendEntriesReply(_));
             self.has_confirmed_latest = success && is_append && match_index == self.last_sent;
             if !success {
                 self.resends = 0;
             } else if self.has_confirmed_latest {
-                self.counted = self.counted.max(match_index);
+                self.must_count = self.must_count.max(match_index);
             }
         }
 
         // Record what the leader sends, and count the requests that repeat confirmed entries.
-        let sent = || step.sent().filter(|(to, _)| *to == peer).filter_map(|(_, it)| it.covered());
+        // `sent` yields `(prev, last)` for each request, which carries the entries after `prev` up
+        // to `last`.
+        let sent = || {
+            step.sent().filter(|(to, _)| *to == peer).filter_map(|(_, message)| message.covered())
+        };
         if let Some((prev, _)) = sent().next()
-            && std::mem::take(&mut self.has_confirmed_latest)
+            && self.has_confirmed_latest
         {
+            self.has_confirmed_latest = false;
             self.resends = if prev < self.last_sent { self.resends + 1 } else { 0 };
         }
         self.lowest_prev = sent().map(|(prev, _)| prev).chain(self.lowest_prev).min();
-        self.last_sent = sent().last().map_or(self.last_sent, |(_, last)| last);
+        if let Some((_, last)) = sent().last() {
+            self.last_sent = last;
+        }
 
-        // Count the answered heartbeats during which a lagging follower makes no progress. Entries
-        // of earlier terms may wait until the leader has one of its own to commit.
-        let (term, last) = step.after.last();
-        let is_behind = self.confirmed < last && term == step.after.current_term;
-        // The leader is not to blame if the network drops the right entries.
+        // Count the answered heartbeats during which a lagging follower makes no progress. A
+        // follower counts as lagging only if the leader's last entry is of the current term. Until
+        // then, the leader can commit nothing, and so may put off replicating older entries.
+        let (last_term, last_index) = step.after.last();
+        let is_behind = self.confirmed < last_index && last_term == step.after.current_term;
+        // If the leader sends the entry after `confirmed`, any lack of progress is the network's
+        // fault.
         let sends_next = sent().any(|(prev, last)| (prev..last).contains(&self.confirmed));
-        let has_advanced = before != (self.confirmed, self.lowest_prev);
+        let has_advanced = progress_before != (self.confirmed, self.lowest_prev);
         if has_advanced || !is_behind || sends_next {
             self.stuck_heartbeats = 0;
             self.stuck_since = step.now;
@@ -100,11 +125,13 @@ impl Progress {
         self.replied_at.is_some_and(|at| now < at + CONTACT_TIMEOUT)
     }
 
+    /// Checks the leader's `match_index` for `peer`, and that the leader neither keeps resending
+    /// confirmed entries nor leaves the follower behind forever.
     fn check(&self, peer: ServerId, step: &Step<'_>) -> Verdict {
         let confirmed = self.confirmed;
         if let Some(&believed) = step.after.match_index.get(&peer) {
             require!(
-                (self.counted..=confirmed).contains(&believed),
+                (self.must_count..=confirmed).contains(&believed),
                 MATCH_INDEX,
                 "has the match_index {believed} for {peer}, which has confirmed up to {confirmed} \
                  in this term"
@@ -119,10 +146,9 @@ impl Progress {
         // Report a stuck follower only in a step that handles a message from it, because that step
         // is shown to the student.
         let is_from_peer = step.received().is_some_and(|(from, _)| from == peer);
-        if is_from_peer
-            && self.stuck_heartbeats >= STUCK_AFTER_HEARTBEATS
-            && step.now >= self.stuck_since + STUCK_AFTER_TIME
-        {
+        let is_stuck = self.stuck_heartbeats >= STUCK_AFTER_HEARTBEATS
+            && step.now >= self.stuck_since + STUCK_AFTER_TIME;
+        if is_from_peer && is_stuck {
             return Err(if self.has_succeeded {
                 rules::SEND.broken(format!("never brings entry {} to {peer}", confirmed + 1))
             } else {
@@ -135,6 +161,7 @@ impl Progress {
     }
 }
 
+/// Returns the `AppendEntries` requests that a step sends, each with its receiver.
 fn requests<'a>(step: &'a Step<'_>) -> impl Iterator<Item = (ServerId, &'a Append)> {
     step.sent().filter_map(|(to, message)| match message {
         Message::AppendEntries(request) => Some((to, request)),
@@ -160,10 +187,12 @@ impl Referee {
         requests(step).try_for_each(|(to, request)| check_request(step, to, request))
     }
 
+    /// Checks that a leader commits only what it may, and commits in time what it can.
     fn check_commit(&self, Step { before, after, event, .. }: &Step<'_>) -> Verdict {
         let old = before.commit_index;
         let new = after.commit_index;
         let term = after.current_term;
+        // Counts the followers that have confirmed an entry. `is_majority` adds the leader itself.
         let copies = |index| self.progress.values().filter(|it| it.confirmed >= index).count();
 
         // The commit index may only advance, to an entry of the current term that a majority has.
@@ -176,24 +205,30 @@ impl Referee {
                 COMMIT,
                 "commits entry {new}, but knows it to be on only {known} of {servers} servers"
             );
-            let own = after.term_at(new).unwrap_or_default();
+
+            // Committing an entry of an earlier term always breaks the rule. The two checks differ
+            // in their explanation: the first covers an entry that all servers have.
+            let entry_term = after.term_at(new).unwrap_or_default();
             require!(
-                own == term || known < servers,
+                entry_term == term || known < servers,
                 OLD_TERM["committing what all servers have"],
-                "commits entry {new}, of term {own}, in term {term}. All servers have it this \
+                "commits entry {new}, of term {entry_term}, in term {term}. All servers have it this \
                  time, which is safe, but figure 2 makes no exception for that"
             );
-            let first_own = (new..=after.log().len()).find(|it| after.term_at(*it) == Some(term));
-            let is_implied = first_own.is_some_and(|index| self.is_majority(copies(index)));
+            // If a majority has a later entry of the current term, the leader could have committed
+            // that entry. Stopping short of it is then merely a delayed commit.
+            let first_of_term =
+                (new..=after.log().len()).find(|index| after.term_at(*index) == Some(term));
+            let is_implied = first_of_term.is_some_and(|index| self.is_majority(copies(index)));
             require!(
-                own == term,
+                entry_term == term,
                 OLD_TERM[is_implied.then_some(LAZY_COMMIT)],
-                "commits entry {new}, of term {own}, by counting its copies in term {term}"
+                "commits entry {new}, of term {entry_term}, by counting its copies in term {term}"
             );
         }
 
         // By its next heartbeat, the leader must have committed what a majority has confirmed.
-        let counted = |index| self.progress.values().filter(|it| it.counted >= index).count();
+        let counted = |index| self.progress.values().filter(|it| it.must_count >= index).count();
         let is_due = |index: &usize| {
             after.term_at(*index) == Some(term) && self.is_majority(counted(*index))
         };
@@ -250,7 +285,9 @@ fn check_request(Step { before, after, .. }: &Step<'_>, to: ServerId, request: &
         SEND,
         "sends {to} other entries than those that follow prev_log_index {prev} in its log"
     );
-    // A follower commits nothing beyond the request, so the leader need not tell it more.
+    // `leader_commit` must be the leader's commit index, from before or after this step. The leader
+    // may cap it at the request's last entry, because a follower commits nothing beyond that
+    // anyway.
     let least = before.commit_index.min(request.last_index());
     require!(
         (least..=after.commit_index).contains(&commit),

@@ -3,9 +3,14 @@
 //! server knows, so it can name a mistake in the step that makes it, whether or not the mistake
 //! does harm in this run.
 //!
-//! It allows what the figure leaves open, such as when a leader sends entries, and how many.
-//! In relaxed mode, it checks only what a server applies, saves and compacts, and leaves safety to
-//! the monitor.
+//! The referee allows what the figure leaves open, such as when a leader sends entries, and how
+//! many. *Relaxed mode* (`--relaxed`) is for designs beyond the paper. There, the referee checks
+//! only what a server applies, saves and compacts, and leaves safety to the sandbox's invariant
+//! monitor.
+//!
+//! Each check returns a `Verdict`: `Ok`, or the rule that was broken. `require!(condition, RULE,
+//! text)` returns such an error unless the condition holds. Brackets after the rule name a safe
+//! design that would also break it.
 
 mod apply;
 mod election;
@@ -39,18 +44,20 @@ pub(crate) struct Referee {
     pub(crate) state: State,
     /// How many entries the server has applied since it started.
     pub(crate) applied: usize,
-    /// The leader of its term, if it has heard of one.
+    /// The leader of the server's current term, if the server knows it.
     pub(crate) leader: Option<ServerId>,
     /// The peers that have granted the server their votes in its current term.
     votes: BTreeSet<ServerId>,
     /// The peers that have refused their votes.
     refusals: BTreeSet<ServerId>,
-    /// If the server leads its current term, what it has heard from each follower.
+    /// If the server leads its current term, the progress of replication to each follower.
     progress: BTreeMap<ServerId, Progress>,
+    /// Tracks the state that the server must still have after a crash.
     promises: Promises,
-    /// The current second of the run, and the number of requests in it that count towards
-    /// [`MAX_REQUESTS`].
-    requests: (u64, usize),
+    /// The second of the run in which the latest step happened.
+    current_second: u64,
+    /// The number of requests in that second that count towards [`MAX_REQUESTS`].
+    requests_this_second: usize,
 }
 
 /// One step of a server.
@@ -93,25 +100,24 @@ impl Step<'_> {
 
 impl Referee {
     pub(crate) fn new(id: ServerId, peers: Vec<ServerId>, mode: Mode) -> Self {
-        let (state, applied, leader, votes, refusals, progress, promises, requests) =
-            Default::default();
         Self {
             id,
             peers,
             mode,
-            state,
-            applied,
-            leader,
-            votes,
-            refusals,
-            progress,
-            promises,
-            requests,
+            state: State::default(),
+            applied: 0,
+            leader: None,
+            votes: BTreeSet::new(),
+            refusals: BTreeSet::new(),
+            progress: BTreeMap::new(),
+            promises: Promises::default(),
+            current_second: 0,
+            requests_this_second: 0,
         }
     }
 
     /// Records a step, and returns the first rule that it breaks. `after` is the
-    /// [completed](Self::complete) state of the answer.
+    /// state in the answer, [completed](Self::complete) with the log entries that the answer omits.
     pub(crate) fn judge(
         &mut self,
         now: Duration,
@@ -120,13 +126,19 @@ impl Referee {
         after: State,
     ) -> Verdict {
         let before = std::mem::take(&mut self.state);
+
+        // Forget what does not survive a restart or a new term.
         let starts = matches!(event, Event::Start { .. });
         if starts {
             self.applied = 0;
         }
         if starts || after.current_term != before.current_term {
-            (self.leader, self.votes, self.refusals, self.progress) = Default::default();
+            self.leader = None;
+            self.votes.clear();
+            self.refusals.clear();
+            self.progress.clear();
         }
+
         let step = Step { now, event, answer, before: &before, after: &after };
         self.take_note(&step);
         let verdict = self.check(&step);
@@ -138,7 +150,7 @@ impl Referee {
 
     /// Whether the server has sent more than [`MAX_REQUESTS`] in the current second.
     pub(crate) fn is_flooding(&self) -> bool {
-        self.requests.1 > MAX_REQUESTS
+        self.requests_this_second > MAX_REQUESTS
     }
 
     /// Checks the state with which the server would restart if it crashed right after sending a
@@ -151,13 +163,17 @@ impl Referee {
         Err(self.promises.loss(&self.state, restored, what))
     }
 
+    /// Records what the server learns in a step: votes, its leader, and its followers' progress.
+    /// Also counts the requests that the server sends.
     fn take_note(&mut self, step: &Step<'_>) {
-        match step.received().filter(|(_, it)| it.term() == step.after.current_term) {
+        match step.received().filter(|(_, message)| message.term() == step.after.current_term) {
             Some((from, &Message::RequestVoteReply { vote_granted, .. })) => {
                 let voters = if vote_granted { &mut self.votes } else { &mut self.refusals };
                 voters.insert(from);
             }
-            Some((from, it)) if it.is_from_leader() && step.after.role == Role::Follower => {
+            Some((from, message))
+                if message.is_from_leader() && step.after.role == Role::Follower =>
+            {
                 self.leader = Some(from);
             }
             _ => {}
@@ -168,11 +184,14 @@ impl Referee {
                 self.progress.entry(*peer).or_default().take_note(*peer, step);
             }
         }
-        if self.requests.0 != step.now.as_secs() {
-            self.requests = (step.now.as_secs(), 0);
+
+        // Count the requests that are sent in reaction to a message.
+        if self.current_second != step.now.as_secs() {
+            self.current_second = step.now.as_secs();
+            self.requests_this_second = 0;
         }
         if step.received().is_some() {
-            self.requests.1 += step.sent().count() - step.replies().count();
+            self.requests_this_second += step.sent().count() - step.replies().count();
         }
     }
 
@@ -218,7 +237,8 @@ impl Referee {
 
     /// Returns a peer to which a step sends no request.
     fn left_out(&self, step: &Step<'_>) -> Option<ServerId> {
-        let is_asked = |peer| step.sent().any(|(to, it)| to == peer && it.agrees().is_none());
+        let is_request = |message: &Message| message.agrees().is_none();
+        let is_asked = |peer| step.sent().any(|(to, message)| to == peer && is_request(message));
         self.peers.iter().copied().find(|peer| !is_asked(*peer))
     }
 }

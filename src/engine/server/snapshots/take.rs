@@ -5,6 +5,10 @@
 //! A snapshot goes through two stages. While it is *being taken*, the server requests chunks from
 //! the state machine and writes them. While it is *being saved*, the record that lists those chunks
 //! waits for its fsync.
+//!
+//! The server retains two snapshots: the latest, and the previous one, which a follower may still
+//! be fetching. Deleted data occupies the disk until neither snapshot contains it, so a server with
+//! a full disk also takes snapshots just to free that space.
 
 use std::sync::Arc;
 
@@ -23,9 +27,13 @@ use crate::server::repair::RETRY_AFTER;
 use crate::server::{InputData, Server, SnapshotPolicy};
 
 impl Server {
+    /// Returns the adjustments that keep the servers from all taking a snapshot at the same time.
+    /// They have no effect unless the application has enabled them with `pace_snapshots`.
     fn snapshot_pace(&self) -> SnapshotPace {
-        let may_wait = self.shared.snapshots_may_wait();
-        may_wait.map(|may_wait| SnapshotPace::new(self.id, may_wait)).unwrap_or_default()
+        match self.shared.snapshots_may_wait() {
+            Some(may_wait) => SnapshotPace::new(self.id, may_wait),
+            None => SnapshotPace::default(),
+        }
     }
 
     /// Takes a snapshot when the log has grown enough.
@@ -36,8 +44,8 @@ impl Server {
     ///   four times as much as the policy allows. A peer with a full disk is the exception, because
     ///   it may need a newer, smaller snapshot.
     pub(super) fn maybe_take_snapshot(&mut self, now: Time) {
-        // Check again only if an entry was applied, the server is idle, or a snapshot may free
-        // space.
+        // Skip the rest unless there is a reason to check again: an entry was applied since the
+        // last check, the server is idle, or a snapshot may free space.
         let Snapshots { policy, unsupported, last_check: (checked_index, checked_at), .. } =
             &self.snapshots;
         let applied = self.shared.applied();
@@ -55,8 +63,9 @@ impl Server {
             return;
         }
 
-        // Until the deletion is applied, a new snapshot would be aborted as too large and restarted
-        // in an endless loop.
+        // On a full disk, wait until the deletion is applied. An earlier snapshot would still
+        // contain the deleted data, so `poll_taking` would abort it as too large, and this function
+        // would restart it, in an endless loop.
         if applied < deletion_index
             && self.storage.is_full()
             && self.snapshots.unsynced.is_stalled(now)
@@ -66,31 +75,38 @@ impl Server {
 
         // Compare the growth of the log with the threshold that applies now.
         let (entries, bytes) = self.node.log_since_snapshot(applied);
-        let reaches = |growth: &SnapshotPolicy, times: u64| {
-            entries >= growth.entries.saturating_mul(times)
-                || bytes >= growth.bytes.saturating_mul(times)
+        let has_grown_by = |threshold: &SnapshotPolicy, factor: u64| {
+            entries >= threshold.entries.saturating_mul(factor)
+                || bytes >= threshold.bytes.saturating_mul(factor)
         };
-        // An idle server with a full disk waits, because the remaining space is reserved for
-        // deletions.
-        let mut due = if is_idle && !self.is_out_of_space() {
+        // An idle server uses a lower threshold, except on a full disk, where the remaining space
+        // is reserved for deletions.
+        let mut threshold = if is_idle && !self.is_out_of_space() {
             self.snapshots.due_when_idle()
         } else {
             self.snapshots.due()
         };
-        due = self.snapshot_pace().growth(due, self.snapshots.state_bytes);
+        threshold = self.snapshot_pace().growth(threshold, self.snapshots.state_bytes);
         if self.snapshots.are_automatic() && !self.is_out_of_space() {
-            due.bytes = due.bytes.min(self.free_space.most_unsaved_bytes());
+            // The snapshot may need as much space again as the new entries, so take it while it
+            // still fits on the disk.
+            threshold.bytes = threshold.bytes.min(self.free_space.most_unsaved_bytes());
         }
-        if !reaches(&due, 1) && !frees_space {
+        if !has_grown_by(&threshold, 1) && !frees_space {
             self.snapshots.last_check = (applied, now);
             return;
         }
 
         // A snapshot records the members, which a server that rejoins may not know yet.
         let knows_members = self.node.snapshot_at(applied).is_some();
+
+        // A peer that is being sent a snapshot will need the log after it. Keep that log, unless it
+        // has reached four times the policy's size or the peer's disk is full.
         let has_space = |peer| !self.disk_space.is_full(peer);
-        let local = self.local.at(now);
-        if knows_members && (reaches(policy, 4) || !self.node.sends_snapshot_to(has_space, local)) {
+        let local_now = self.local.at(now);
+        let keeps_log_for_peer =
+            || !has_grown_by(policy, 4) && self.node.sends_snapshot_to(has_space, local_now);
+        if knows_members && !keeps_log_for_peer() {
             self.take_snapshot();
         }
     }
@@ -104,12 +120,15 @@ impl Server {
             && self.full_peer_needs_snapshot(now)
     }
 
+    /// Returns whether this leader has paused replication to a peer with a full disk, because the
+    /// peer needs a snapshot or has too many unacknowledged entries.
     fn full_peer_needs_snapshot(&self, now: Time) -> bool {
         let is_full = |peer| self.disk_space.is_full(peer);
         self.node.withholds_log_from(is_full, self.local.at(now))
     }
 
-    /// Takes a snapshot that includes the committed entries whose application was deferred.
+    /// Takes a snapshot regardless of the log's size. Committed entries that the server has not
+    /// passed to the state machine yet are passed first, so that the snapshot includes them.
     pub(in crate::server) fn take_snapshot_now(&mut self) {
         self.apply_committed();
         self.take_snapshot();
@@ -124,29 +143,37 @@ impl Server {
             && self.clock.now() >= self.snapshots.paused_until
             && !self.snapshots.is_busy()
             && self.node.snapshot_at(applied).is_some();
-        let (_, unsaved) = self.node.log_since_snapshot(self.node.last_log().index);
-        let begins = is_possible && self.storage.prepare_to_shrink_log(unsaved);
-        if begins {
-            self.snapshots.replaces_log = true;
-            self.needs_sync = true;
-            self.take_snapshot();
+        if !is_possible {
+            return false;
         }
-        begins
+
+        // The storage decides whether replacing the log is worthwhile.
+        let (_, bytes_since_snapshot) = self.node.log_since_snapshot(self.node.last_log().index);
+        if !self.storage.prepare_to_shrink_log(bytes_since_snapshot) {
+            return false;
+        }
+        self.snapshots.replaces_log = true;
+        self.needs_sync = true;
+        self.take_snapshot();
+        true
     }
 
     /// For a custom state machine, drops the start of the log, so that new members get the snapshot
     /// instead of the whole log. Their version of the state machine may no longer be able to apply
     /// the earliest entries.
     pub(in crate::server) fn drop_first_entries(&mut self, now: Time) {
-        if self.shared.has_gate()
+        let is_custom_machine = self.shared.has_gate();
+        if is_custom_machine
             && self.node.log_base().index == Index(0)
             && let Some(meta) = self.snapshots.latest.as_ref().map(|it| it.meta.clone())
         {
-            // Reporting the same snapshot again makes the node drop all entries that it covers.
+            // Reporting the same snapshot again makes the Raft core drop all entries that it
+            // covers.
             self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
         }
     }
 
+    /// Asks the state machine to begin a snapshot, unless a snapshot operation is in progress.
     fn take_snapshot(&mut self) {
         // A custom state machine has a `Gate`, which stays closed until its state is verified.
         // Until then, the log is needed to roll back to the previous binary.
@@ -161,13 +188,17 @@ impl Server {
     /// Requests the next chunks if the disk keeps up, and saves the snapshot when it is complete.
     pub(super) fn poll_taking(&mut self, now: Time) {
         let unsynced_bytes = self.snapshots.unsynced.pending_bytes(self.durable.chunks);
-        let cleared = self.disk_space.cleared();
+
+        // Abort a snapshot that does not fit on the disk and contains data that has since been
+        // deleted. The next snapshot will be smaller.
+        let deletion_index = self.disk_space.cleared();
         let applied = self.shared.applied();
-        if self.snapshots.is_too_large(cleared, applied, self.storage.is_full(), now) {
+        if self.snapshots.is_too_large(deletion_index, applied, self.storage.is_full(), now) {
             return self.abort();
         }
 
         let Some(taking) = &mut self.snapshots.taking else { return };
+        // The index is unknown until the state machine has begun the snapshot.
         let Some(index) = taking.index else { return };
         if !taking.complete {
             if !taking.awaits_chunk && unsynced_bytes < MAX_UNSYNCED {
@@ -194,7 +225,8 @@ impl Server {
         let now = self.clock.now();
         for (id, bytes) in chunks {
             let Some(BuildState { chunks, .. }) = &mut self.snapshots.taking else { return };
-            // A list refers to the chunks that came just before it, and takes their place.
+            // The chunks of a snapshot form a tree, and `chunks` is its top level. A list chunk is
+            // the parent of the chunks that came just before it, so it replaces them there.
             if let Some(list) = &bytes
                 && is_list(&id)
             {
@@ -216,7 +248,7 @@ impl Server {
     /// Gives up the snapshot that is being taken, and repairs the chunk that it lacks.
     pub(super) fn abandon_snapshot(&mut self, lost: ChunkId) {
         self.snapshots.taking = None;
-        // Another attempt would fail as long as the repair takes.
+        // Pause snapshots, because another attempt would also fail until the chunk is repaired.
         self.snapshots.paused_until = self.clock.now() + RETRY_AFTER;
         self.repair(lost);
     }
@@ -257,21 +289,24 @@ impl Server {
             Some(from) => EventKind::Replaced { server, last_included, from },
         });
 
-        // Let the state machine release what the snapshot now holds, and the node compact the log.
+        // The state machine can drop from memory what the snapshot holds on disk, and the Raft core
+        // can compact the log.
         let previous = self.snapshots.previous.as_ref();
         let outdated = previous.map(|previous| previous.meta.last_included.index);
         self.machine.do_send(SnapshotRequest::Saved { outdated });
         self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
         self.drop_first_entries(now);
         if self.snapshots.replaces_log && self.repairs.log_cleanup.is_some() {
-            // The corruption may be in the retained entries. Reporting the snapshot again drops
-            // them.
+            // This snapshot replaces a corrupted log. The Raft core has retained some entries that
+            // the snapshot covers, and the corruption may be in them. Reporting the snapshot again
+            // makes the core drop those entries too.
             self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
         }
 
         // Stop offering the previous snapshot if the new one replaces the log, or if a peer with a
         // full disk had no space for the previous snapshot or for the log.
-        if std::mem::take(&mut self.snapshots.replaces_log) || self.full_peer_needs_snapshot(now) {
+        let has_replaced_log = std::mem::take(&mut self.snapshots.replaces_log);
+        if has_replaced_log || self.full_peer_needs_snapshot(now) {
             self.snapshots.retire_previous();
         }
     }

@@ -16,16 +16,19 @@ use super::{MAX_UNSYNCED, may_contain};
 use crate::server::{InputData, Server};
 
 impl Server {
-    /// Requests missing parts while the disk keeps up. Once none is missing, passes the snapshot to
-    /// the node, or replaces the latest snapshot with it.
+    /// Advances the download of a snapshot: requests missing parts as fast as the disk can store
+    /// them. Once the download is complete, the leader's snapshot goes to the Raft core, whereas a
+    /// replacement becomes this server's latest snapshot.
     pub(super) fn poll_fetching(&mut self, now: Time) {
+        // Tell the download if data is arriving from the sender, since a requested part may be in
+        // transit.
         let Some(fetching) = &self.snapshots.fetching else { return };
         let sender = fetching.source.or(self.node.leader());
         let is_link_busy = sender.is_some_and(|peer| self.is_receiving(peer));
         let Some(fetching) = &mut self.snapshots.fetching else { return };
-        let local = self.local.at(now);
+        let local_now = self.local.at(now);
         if is_link_busy {
-            fetching.fetch.note_busy_link(local);
+            fetching.fetch.note_busy_link(local_now);
         }
 
         // The leader's snapshot is no longer needed if the log has caught up in the meantime.
@@ -35,19 +38,27 @@ impl Server {
             return self.abort();
         }
 
-        // Request further parts: directly from the peer for a replacement, and otherwise through
-        // the node. If the disk seems full, first discard the chunks of earlier downloads.
-        let keeps_up = self.snapshots.unsynced.pending_bytes(self.durable.chunks) < MAX_UNSYNCED;
+        // If chunk writes have stalled, the disk is probably full. Free space by discarding the
+        // chunks of earlier downloads.
+        let disk_keeps_up =
+            self.snapshots.unsynced.pending_bytes(self.durable.chunks) < MAX_UNSYNCED;
         if self.snapshots.unsynced.is_stalled(now) {
             fetching.fetch.discard_others(&mut *self.storage);
         }
-        let wants = fetching.fetch.next_requests(local, keeps_up);
+
+        // Request further parts: directly from the peer for a replacement, and otherwise through
+        // the Raft core.
+        let wanted_parts = fetching.fetch.next_requests(local_now, disk_keeps_up);
         if let Some(peer) = source {
-            self.request_parts(peer, last_included.index, &wants);
-        } else if std::mem::take(&mut fetching.offered) || !wants.is_empty() {
-            let have = fetching.fetch.progress();
-            let input = Input::SnapshotFetching { last_included, want: &wants, have };
-            self.step_once(now, input, InputData::Nothing);
+            self.request_parts(peer, last_included.index, &wanted_parts);
+        } else {
+            // A leader that has offered its snapshot expects a response, even if no part is wanted.
+            let leader_awaits_response = std::mem::take(&mut fetching.offered);
+            if leader_awaits_response || !wanted_parts.is_empty() {
+                let have = fetching.fetch.progress();
+                let input = Input::SnapshotFetching { last_included, want: &wanted_parts, have };
+                self.step_once(now, input, InputData::Nothing);
+            }
         }
 
         // Finish only when all chunks are durable.
@@ -60,13 +71,15 @@ impl Server {
         }
         let Some(snapshot) = fetching.fetch.complete() else { return };
         self.step_once(now, Input::SnapshotFetched(&snapshot.meta), InputData::Nothing);
-        // If the node did not install the snapshot, drop its chunks.
+        // Installing the snapshot clears `fetching`. If it is still set, the Raft core did not
+        // install the snapshot, so drop its chunks.
         if self.snapshots.fetching.is_some() {
             self.abort();
         }
     }
 
-    /// Handles a part of another server's snapshot.
+    /// Passes a received part to the download, and tracks the resulting chunk writes until they are
+    /// durable.
     pub(in crate::server) fn receive_snapshot_part(
         &mut self,
         part: SnapshotPart,
@@ -124,12 +137,16 @@ impl Server {
                 // older snapshots have been dropped.
                 let is_lost =
                     bytes.is_none() && self.snapshots.ending_with(install.last_included).is_some();
-                let needs = |it: &Snapshot| is_lost && may_contain(it, &id, &*self.storage);
-                let has_same_end = |it: &Snapshot| it.meta.last_included == install.last_included;
+                let needs_lost_chunk =
+                    |snapshot: &Snapshot| is_lost && may_contain(snapshot, &id, &*self.storage);
+                let has_same_end =
+                    |snapshot: &Snapshot| snapshot.meta.last_included == install.last_included;
 
-                if self.snapshots.latest.as_ref().is_some_and(needs) {
-                    // Unless the snapshot is outdated, a corrupted chunk of it can only be file
-                    // content, which the follower can do without.
+                if self.snapshots.latest.as_ref().is_some_and(needs_lost_chunk) {
+                    // `is_corrupted` means that the server has found no copy of the chunk. If the
+                    // chunk is file content, tell the follower to continue without it. That is
+                    // certain unless the snapshot is outdated, in which case it may still refer to
+                    // a corrupted block of file records.
                     if self.is_corrupted(&id) && !self.is_snapshot_outdated() {
                         self.network.audit(self.id, to, Audit::NoChunk(id));
                     } else {
@@ -138,7 +155,7 @@ impl Server {
                     }
                 } else if is_lost && self.snapshots.latest.as_ref().is_some_and(has_same_end) {
                     self.deny_snapshot(to, install.last_included);
-                } else if self.snapshots.previous.as_ref().is_some_and(needs) {
+                } else if self.snapshots.previous.as_ref().is_some_and(needs_lost_chunk) {
                     self.snapshots.retire_previous();
                 }
                 bytes

@@ -1,6 +1,7 @@
 //! The actor for a sandbox server that runs a third-party Raft implementation (the *core*), such as
 //! a student's in `jangada exercise`. The actor runs the server's timer, passes each message to the
-//! core, and sends the messages that the core returns.
+//! core, and sends the messages that the core returns. It also reports the core's state to the
+//! sandbox's invariant monitor, which checks Raft's safety properties.
 
 use actix::prelude::{Actor, ActorContext, Addr, Context, Handler, MessageResult};
 use jangada_invariants::internal::Fact;
@@ -31,6 +32,8 @@ pub(crate) struct StudentServer {
     network: Box<dyn Links>,
     recorder: Recorder,
     reporter: Reporter,
+    /// The status that this actor shares with the sandbox, such as its role and whether it is
+    /// paused.
     shared: SharedStatus,
     timing: Timing,
     /// The number of applied entries after which the server takes a snapshot.
@@ -64,6 +67,8 @@ impl StudentServer {
         rng: ChaCha8Rng,
     ) -> (Addr<Self>, SharedStatus) {
         let shared = SharedStatus::default();
+        // One bug in the core often causes a chain of violations. Drop those that may be mere
+        // consequences of an earlier one.
         recorder.ignore_consequences();
         let server = Self {
             id,
@@ -118,18 +123,21 @@ impl StudentServer {
             self.network.send(server, to, message, Attachment::SnapshotData(encoded));
         }
 
-        // A leader's timer is its heartbeat, which the core's request to reset the election timer
-        // must not postpone.
-        let is_timer =
+        // Restart the timer if it is not running, or if the server has gained or lost leadership.
+        // The core can also ask to reset the election timer. Ignore that request from a leader,
+        // where it would postpone the next heartbeat.
+        let is_timer_stopped =
             matches!(input, StudentInput::Start | StudentInput::Timeout | StudentInput::Heartbeat);
-        if is_timer || was_leader != self.leads() || (step.resets_timer && !was_leader) {
+        let leadership_changed = was_leader != self.leads();
+        let resets_election_timer = step.resets_timer && !was_leader;
+        if is_timer_stopped || leadership_changed || resets_election_timer {
             self.restart_timer(ctx);
         }
 
         // Take a snapshot once enough entries have been applied since the last one.
         let applied = self.reporter.applied_since_snapshot();
-        if applied > applied_before
-            && applied >= self.snapshot_interval
+        let is_snapshot_due = applied > applied_before && applied >= self.snapshot_interval;
+        if is_snapshot_due
             && !matches!(input, StudentInput::Snapshot)
             && self.core.borrow().takes_snapshots()
         {
@@ -146,17 +154,19 @@ impl StudentServer {
         ctx.terminate();
     }
 
+    /// Starts a new heartbeat interval on a leader, and a new election timeout on any other server.
     fn restart_timer(&mut self, ctx: &mut Context<Self>) {
         let Timing { election_timeout_min, election_timeout_max, heartbeat } = self.timing;
-        let time = if self.leads() {
+        let delay = if self.leads() {
             heartbeat
         } else {
             self.rng.random_range(election_timeout_min..=election_timeout_max)
         };
-        self.deadline = self.recorder.clock().now() + time;
+        self.deadline = self.recorder.clock().now() + delay;
         self.set_timer(ctx);
     }
 
+    /// Schedules a `Tick` for `self.deadline`, and cancels the previously scheduled one.
     fn set_timer(&mut self, ctx: &mut Context<Self>) {
         let task = tick_at(self.recorder.clock(), self.deadline, ctx);
         if let Some(earlier) = self.timer.replace(task) {
@@ -175,7 +185,7 @@ impl Handler<Tick> for StudentServer {
         if self.leads() {
             self.step(StudentInput::Heartbeat, ctx);
         } else if self.shared.is_timer_held() {
-            // An order holds the election timer, so no election may start.
+            // A console order has frozen the election timer, so no election may start.
             self.restart_timer(ctx);
         } else {
             self.step(StudentInput::Timeout, ctx);
@@ -234,6 +244,7 @@ impl Handler<Campaign> for StudentServer {
     }
 }
 
+/// Handles a console order that restarts or expires the election timer. A leader has no such timer.
 impl Handler<ByHand> for StudentServer {
     type Result = ();
 
@@ -246,6 +257,7 @@ impl Handler<ByHand> for StudentServer {
     }
 }
 
+/// Reports that no leader's lease relies on this server, because student servers have no leases.
 impl Handler<BacksLease> for StudentServer {
     type Result = bool;
 
@@ -263,6 +275,7 @@ impl Handler<SetTiming> for StudentServer {
     }
 }
 
+/// Sets the timer again, for example after a pause, during which the server ignored its `Tick`.
 impl Handler<Wake> for StudentServer {
     type Result = ();
 

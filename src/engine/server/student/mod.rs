@@ -1,6 +1,9 @@
 //! A *student* server runs a third-party Raft implementation, such as a student's, in a sandbox. It
-//! has the same supervisor, network and monitor as jangada's own servers, but no membership changes
-//! and no file store.
+//! has the same supervisor, network and invariant monitor as jangada's own servers, but no
+//! membership changes and no file store.
+//!
+//! This module defines `StudentCore`, the interface to such an implementation. `jangada exercise`
+//! implements the trait, and installs it with `use_student_servers`.
 //!
 //! Student servers are enabled per thread rather than per sandbox, because rewinding and the
 //! console command `why` start new sandboxes, which need student servers too.
@@ -98,7 +101,7 @@ pub struct StudentState {
     pub applied: Index,
     /// The last entry that its snapshot covers.
     pub snapshot: Index,
-    /// The leader of its term, if it has heard of one.
+    /// The leader of the current term, if the server knows it.
     pub leader: Option<ServerId>,
     /// A leader's `nextIndex` and `matchIndex`.
     pub peers: Vec<PeerStatus>,
@@ -108,6 +111,7 @@ pub(crate) type SharedCore = Rc<RefCell<dyn StudentCore>>;
 type MakeCore = Box<dyn Fn(ServerId, &[ServerId]) -> SharedCore>;
 
 thread_local! {
+    /// Creates the core of a student server. `None` if this thread uses jangada's own servers.
     static MAKE_CORE: RefCell<Option<MakeCore>> = const { RefCell::new(None) };
 }
 
@@ -126,7 +130,10 @@ pub fn has_student_servers() -> bool {
 
 /// Creates the core of server `id`, or returns `None` if this thread has no student servers.
 pub(crate) fn new_core(id: ServerId, all: &[ServerId]) -> Option<SharedCore> {
-    MAKE_CORE.with_borrow(|make| Some(make.as_ref()?(id, all)))
+    MAKE_CORE.with_borrow(|make_core| {
+        let make_core = make_core.as_ref()?;
+        Some(make_core(id, all))
+    })
 }
 
 /// Checks that this thread's servers support the order. Student servers do not support orders about

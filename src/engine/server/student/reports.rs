@@ -22,6 +22,7 @@ pub(super) struct Reporter {
     storage: Box<dyn Storage>,
     recorder: Recorder,
     state: StudentState,
+    /// A digest of each entry in the core's log, starting at index 1.
     log: Vec<EntryDigest>,
     /// The ID of the latest write to `storage` that was reported to the monitor.
     last_write: u64,
@@ -34,21 +35,30 @@ impl Reporter {
         storage: Box<dyn Storage>,
         recorder: Recorder,
     ) -> Self {
-        let (term, voted_for, commit_index, applied, snapshot, leader, peers) = Default::default();
-        let role = RoleKind::Follower;
-        let state =
-            StudentState { role, term, voted_for, commit_index, applied, snapshot, leader, peers };
+        let state = StudentState {
+            role: RoleKind::Follower,
+            term: Term(0),
+            voted_for: None,
+            commit_index: Index(0),
+            applied: Index(0),
+            snapshot: Index(0),
+            leader: None,
+            peers: Vec::new(),
+        };
         Self { server, members, storage, recorder, state, log: Vec::new(), last_write: 0 }
     }
 
-    /// Reports the state after a step. `sends` is whether the step sends any message. If so, the
-    /// state must be durable, which the monitor can verify at the server's next start.
+    /// Reports the state after a step. `log` is `None` if the log has not changed.
+    ///
+    /// Raft requires a server to make its state durable before it sends a message. So if the step
+    /// `sends_messages`, the state is reported as durable. At the server's next start, the monitor
+    /// can then detect whether the core has lost any of it.
     pub(super) fn update(
         &mut self,
         input: StudentInput<'_>,
         state: StudentState,
         log: Option<Vec<Entry>>,
-        sends: bool,
+        sends_messages: bool,
     ) {
         let old = std::mem::replace(&mut self.state, state);
         if let StudentInput::Start = input {
@@ -63,7 +73,7 @@ impl Reporter {
 
         let server = self.server;
         let index = self.state.commit_index;
-        if sends {
+        if sends_messages {
             self.recorder.report(&Fact::Durable { server, write: self.last_write });
         }
         if index != old.commit_index {
@@ -129,16 +139,22 @@ impl Reporter {
 
     /// Reports a changed log as one write, which starts at the first entry that differs.
     fn replace_log(&mut self, mut log: Vec<Entry>) {
-        let new: Vec<_> = log.iter().map(EntryDigest::of).collect();
-        if new == self.log {
+        let digests: Vec<_> = log.iter().map(EntryDigest::of).collect();
+        if digests == self.log {
             return;
         }
-        let kept = self.log.iter().zip(&new).take_while(|(old, new)| old == new).count();
+
+        let kept = self.log.iter().zip(&digests).take_while(|(old, new)| old == new).count();
         let server = self.server;
         let first = Index(kept as u64 + 1);
         let write = self.storage.append(first, log.split_off(kept).into()).0;
-        self.recorder.report(&Fact::WroteEntries { server, write, first, entries: &new[kept..] });
-        self.log = new;
+        self.recorder.report(&Fact::WroteEntries {
+            server,
+            write,
+            first,
+            entries: &digests[kept..],
+        });
+        self.log = digests;
         self.last_write = write;
     }
 
@@ -147,6 +163,8 @@ impl Reporter {
         self.state.applied.0.saturating_sub(self.state.snapshot.0)
     }
 
+    /// Returns the server's status in the form that jangada's own servers report. `deadline` is
+    /// when the server's timer fires next.
     pub(super) fn observe(&self, deadline: Time) -> Observation {
         let StudentState { role, term, voted_for, commit_index, applied, leader, .. } = self.state;
         let last = Index(self.log.len() as u64);

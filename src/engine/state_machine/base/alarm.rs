@@ -32,19 +32,18 @@ impl Alarm {
 }
 
 impl Base {
-    /// Sets the timer if the alarm has changed, and proposes its entry if it is due.
+    /// Sets the timer for the state machine's next alarm, unless it is already set. If the alarm is
+    /// due and this server is the leader, also proposes the alarm's entry.
     pub(crate) fn schedule_alarm(&mut self, ctx: &mut Context) {
-        let Some((alarm, entry)) = self.alarm.controls.as_ref().and_then(|it| it.alarm()) else {
-            return;
-        };
-        if self.alarm.timer.is_some_and(|(scheduled, _)| scheduled == alarm)
-            || self.shared.has_ended()
-        {
+        let Some(controls) = &self.alarm.controls else { return };
+        let Some((due, entry)) = controls.alarm() else { return };
+        let is_scheduled = self.alarm.timer.is_some_and(|(scheduled_for, _)| scheduled_for == due);
+        if is_scheduled || self.shared.has_ended() {
             return;
         }
 
-        let date = self.server.local.date(self.server.clock.now());
-        let nanos_left = alarm.nanos().saturating_sub(date.nanos());
+        let wall_clock_now = self.server.local.date(self.server.clock.now());
+        let nanos_left = due.nanos().saturating_sub(wall_clock_now.nanos());
         let leads = matches!(self.shared.role(), Some((RoleKind::Leader, _)));
         let wait = match u64::try_from(nanos_left) {
             Ok(nanos @ 1..) => Duration::from_nanos(nanos).min(MAX_WAIT),
@@ -61,7 +60,7 @@ impl Base {
             actor.base().alarm.timer = None;
             actor.base().schedule_alarm(ctx);
         });
-        if let Some((_, earlier)) = self.alarm.timer.replace((alarm, timer)) {
+        if let Some((_, earlier)) = self.alarm.timer.replace((due, timer)) {
             ctx.cancel_future(earlier);
         }
     }

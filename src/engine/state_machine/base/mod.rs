@@ -1,5 +1,6 @@
-//! The part of the state machine actor that the in-memory and on-disk drivers share: the addresses
-//! of the server, and the queues of entries and queries.
+//! The state machine actor runs its state machine through one of two *drivers*: `memory/` for an
+//! in-memory state machine, or `disk/` for an on-disk one. `Base` holds what both drivers need: the
+//! link to the server actor, and the queues of entries and queries.
 
 pub(super) mod alarm;
 pub(crate) mod polls;
@@ -28,14 +29,18 @@ const MAX_WAITING: usize = 1 << 16;
 pub(super) struct Base {
     /// The state machine. For an on-disk state machine, a placeholder that only describes commands.
     pub(super) machine: Box<dyn StateMachine>,
+    /// The addresses and clocks of the server that this state machine belongs to.
     pub(super) server: Owner,
+    /// The status that the server and this actor share, such as the role and the applied index.
     pub(super) shared: SharedStatus,
     pub(super) recorder: Recorder,
-    /// Batches to apply, bounded by the server's window of unapplied entries.
+    /// The batches of entries to apply. The queue is bounded, because the server limits how many
+    /// entries it sends ahead of the applied index.
     pub(super) queue: VecDeque<Apply>,
     /// Queries that wait for an entry to be applied, or for their turn.
     pub(super) waiting: Vec<Query>,
-    /// How long a batch takes to apply; `None` while the state machine is stalled.
+    /// An artificial delay before each batch, with which a sandbox simulates a slow state machine.
+    /// `None` stalls the state machine completely.
     pub(super) apply_delay: Option<Duration>,
     /// Whether the next batch must wait, for an injected delay or so that other work can run.
     pub(super) busy: bool,

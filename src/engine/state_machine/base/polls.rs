@@ -1,5 +1,9 @@
 //! Handles long polls, with which the clients of a typed state machine wait for the next applied
-//! entry. The response is only an index, so the state machine never sees a poll.
+//! entry. A *typed* state machine is a custom one that is written with the traits of
+//! `jangada-machine`, which define the wire format of its queries.
+//!
+//! A poll arrives as a query. Its response is only an index, so the actor responds by itself, and
+//! the state machine never sees the poll.
 
 use std::time::Duration;
 
@@ -14,13 +18,14 @@ use crate::messages::call::{Reply, answer};
 use crate::state_machine::{Base, Context, StateMachineActor};
 
 /// The maximum time for which a poll is held. It is shorter than a client's timeout for one server,
-/// and it frees the polls that their clients have abandoned.
+/// so that the client does not give up first. The limit also frees the polls of clients that have
+/// gone away.
 const MAX_HOLD: Duration = Duration::from_secs(1);
 /// The maximum number of polls held at once.
 const MAX_POLLS: usize = 1 << 16;
 /// The prefix of a poll, which is a query of kind 4 in the wire format of typed state machines. An
 /// index follows as a little-endian `u64`.
-const HEAD: [u8; 3] = [0x7f, 1, 4];
+const POLL_PREFIX: [u8; 3] = [0x7f, 1, 4];
 
 /// The long polls that wait for the next applied entry.
 #[derive(Default)]
@@ -31,7 +36,8 @@ pub(crate) struct Polls {
     /// The reply channels of the waiting polls.
     held: Vec<Reply>,
     /// The applied index when the oldest held poll arrived.
-    seen: Index,
+    applied_at_arrival: Index,
+    /// Whether the timer that enforces `MAX_HOLD` is running.
     has_timer: bool,
 }
 
@@ -46,7 +52,7 @@ impl Polls {
         if !self.is_typed {
             return None;
         }
-        let index = query.strip_prefix(&HEAD)?;
+        let index = query.strip_prefix(&POLL_PREFIX)?;
         Some(Index(u64::from_le_bytes(index.try_into().ok()?)))
     }
 }
@@ -58,7 +64,7 @@ pub impl StateMachineActor {
     /// `index` is applied, for at most a second. The response is empty, and carries a committed
     /// index.
     fn poll_after(index: Index) -> Bytes {
-        [&HEAD[..], &index.0.to_le_bytes()].concat().into()
+        [&POLL_PREFIX[..], &index.0.to_le_bytes()].concat().into()
     }
 }
 
@@ -66,6 +72,7 @@ impl Base {
     /// Responds to a poll immediately if an entry after `after` is committed. Otherwise holds it.
     pub(crate) fn take_poll(&mut self, query: Query, after: Index, ctx: &mut Context) {
         let applied = self.shared.applied();
+        // The entry at `query.index` is committed, even if it has not been applied here yet.
         let index = query.index.max(applied);
         if index > after {
             return answer(query.reply, Ok(Response { index, answer: Bytes::new() }));
@@ -75,7 +82,7 @@ impl Base {
         }
 
         if self.polls.held.is_empty() {
-            self.polls.seen = applied;
+            self.polls.applied_at_arrival = applied;
         }
         self.polls.held.push(query.reply);
 
@@ -92,7 +99,7 @@ impl Base {
     /// Responds to the held polls if an entry has been applied since they arrived.
     #[inline]
     pub(crate) fn release_polls(&mut self) {
-        if !self.polls.held.is_empty() && self.shared.applied() > self.polls.seen {
+        if !self.polls.held.is_empty() && self.shared.applied() > self.polls.applied_at_arrival {
             self.answer_polls();
         }
     }

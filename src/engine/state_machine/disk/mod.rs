@@ -1,5 +1,7 @@
 //! Drives a state machine that keeps its state on disk. Entries and queries wait in the actor's
-//! bounded queues, and a worker runs one job at a time.
+//! bounded queues. The state machine may block, so it belongs to a *worker*, which has its own
+//! thread except in a sandbox. The driver sends the worker one `Job` at a time, and the worker
+//! responds with `Report`s, of which the last is `Report::Idle`.
 //!
 //! After a restart, the state machine may be ahead of the server's commit index, and even of its
 //! log. Everything it has applied was committed, so it can serve queries immediately. The server
@@ -40,8 +42,8 @@ const COMMIT_AFTER_TIME: Duration = Duration::from_secs(1);
 /// The state machine also commits after this many bytes of commands.
 const COMMIT_AFTER_BYTES: u64 = 16 << 20;
 
-/// The maximum number of responses awaiting confirmation. Beyond it, the oldest is dropped, and its
-/// client retries.
+/// The maximum number of responses that the gate can hold back. Beyond it, the oldest is dropped,
+/// and its client retries.
 const MAX_UNCONFIRMED: usize = 4096;
 
 /// The driver of an on-disk state machine.
@@ -65,17 +67,20 @@ pub(super) struct OnDisk {
     opened: Checkpoint,
     /// The entries that the worker is applying, with their clients' reply channels.
     applying: VecDeque<(Entry, Option<Reply>)>,
-    /// Replies that wait until other servers have confirmed them, by ascending index.
+    /// Responses that the gate holds back until other servers have confirmed that they reached the
+    /// same state, by ascending index.
     unconfirmed: VecDeque<(Reply, Response)>,
     /// The current job, if it applies entries.
     batch: Option<RunningBatch>,
     queries: queries::Queries,
-    /// Whether the injected delay before the next batch has elapsed.
+    /// Whether the artificial delay that a sandbox can add before each batch has elapsed.
     has_waited: bool,
     /// The bytes of the commands since the last commit.
     uncommitted_bytes: u64,
     has_commit_timer: bool,
     is_commit_due: bool,
+    /// Whether a `Job::CheckState` is due, in which the state machine verifies its state for the
+    /// gate.
     is_check_due: bool,
     /// The round-robin position among entries, queries and snapshot chunks.
     turn: usize,
@@ -87,7 +92,7 @@ struct RunningBatch {
     began: Instant,
     /// The number of entries.
     count: usize,
-    /// Whether the server waits to be told that the batch is applied.
+    /// Whether the server expects an `Applied` message after this batch.
     report: bool,
 }
 
@@ -105,6 +110,8 @@ impl Handler<Report> for StateMachineActor {
     }
 }
 
+/// Lets the state machine verify its state, and resumes the work that the gate no longer holds
+/// back.
 impl Handler<CheckState> for StateMachineActor {
     type Result = ();
 
@@ -214,11 +221,14 @@ impl OnDisk {
     /// Chooses the worker's next job. A restore comes first, then a due commit or state check.
     /// Entries, queries and snapshot chunks take turns after that.
     fn next_job(&mut self, ctx: &mut Context) -> Option<Job> {
-        let job = self.restore_job();
+        let restore_job = self.restore_job();
         if self.snapshots.is_restoring() {
             // If the gate is blocking the restore, only a state check can unblock it.
-            let needs_check = self.snapshots.is_held() && std::mem::take(&mut self.is_check_due);
-            return if needs_check { Some(Job::CheckState) } else { job };
+            if self.snapshots.is_held() && self.is_check_due {
+                self.is_check_due = false;
+                return Some(Job::CheckState);
+            }
+            return restore_job;
         }
 
         self.skip_applied();
@@ -229,6 +239,7 @@ impl OnDisk {
             return Some(Job::CheckState);
         }
 
+        // Try each of the three kinds of job once, starting after the kind that had the last turn.
         (0..3).find_map(|_| {
             self.turn = (self.turn + 1) % 3;
             match self.turn {
@@ -241,23 +252,23 @@ impl OnDisk {
 
     /// Takes the entries up to `last` out of the first batch in the queue, if it has any.
     fn take_entries(&mut self, last: Index) -> Option<Apply> {
-        let rest = self.base.queue.front_mut().filter(|batch| batch.first <= last)?;
-        let first = rest.first;
-        let all = rest.entries.len();
+        let batch = self.base.queue.front_mut().filter(|batch| batch.first <= last)?;
+        let first = batch.first;
+        let batch_len = batch.entries.len();
         let count = (last.next() - first) as usize;
-        if count >= all {
+        if count >= batch_len {
             return self.base.queue.pop_front();
         }
 
         // Split the batch, and leave the entries after `last` in the queue.
-        let entries = rest.entries.slice(0, count);
-        rest.first = last.next();
-        rest.entries = rest.entries.slice(count, all);
-        let awaited = rest.replies.partition_point(|(index, _)| *index <= last);
+        let entries = batch.entries.slice(0, count);
+        batch.first = last.next();
+        batch.entries = batch.entries.slice(count, batch_len);
+        let reply_count = batch.replies.partition_point(|(index, _)| *index <= last);
         Some(Apply {
             first,
             entries,
-            replies: rest.replies.drain(..awaited).collect(),
+            replies: batch.replies.drain(..reply_count).collect(),
             report: false,
         })
     }
@@ -269,13 +280,16 @@ impl OnDisk {
             let Some(last) = entries.last() else { continue };
             let index = Index(first.0 + entries.len() as u64 - 1);
             let opened = self.opened;
-            let differs = index == opened.index
+
+            // The checkpoint has a fingerprint of the last entry that was applied before the
+            // restart. The log must have the same entry at that index.
+            let fingerprint_differs = index == opened.index
                 && opened.fingerprint.is_some_and(|it| it != fingerprint(last));
             // A leader has all committed entries before it appends any. So an entry from its
             // current term cannot have been applied before the restart.
-            let is_new = index <= opened.index
+            let was_appended_after_restart = index <= opened.index
                 && self.base.shared.role() == Some((RoleKind::Leader, last.term));
-            if differs || is_new {
+            if fingerprint_differs || was_appended_after_restart {
                 return self.fail_machine(format!(
                     "it has applied another log than this server's, up to entry {}. Remove \
                      the state machine's directory (`machine/` in a node's data directory) and \
@@ -290,7 +304,8 @@ impl OnDisk {
         }
     }
 
-    /// Advances `last_applied` to an entry that the state machine has already applied.
+    /// Advances `last_applied` to an entry that the state machine has already applied. Once that
+    /// index has caught up with the state machine, the state is reported to the invariant monitor.
     fn reach(&mut self, index: Index) {
         self.base.shared.set_applied(index);
         if index == self.at && self.base.recorder.has_monitor() {
@@ -320,9 +335,13 @@ impl OnDisk {
 
         // End the job at the next multiple of `JOB_SIZE`, or before a command that the gate holds
         // back.
-        let last = Index(self.at.next().0.next_multiple_of(JOB_SIZE));
-        let last = self.first_held_back().map_or(last, |held| last.min(held.previous()));
+        let mut last = Index(self.at.next().0.next_multiple_of(JOB_SIZE));
+        if let Some(held_back) = self.first_held_back() {
+            last = last.min(held_back.previous());
+        }
         let Apply { first, entries, replies, report } = self.take_entries(last)?;
+
+        // Pair each entry with its client's reply channel, if any, for `on_applied`.
         let mut replies = replies.into_iter().peekable();
         for (index, entry) in (first.0..).map(Index).zip(entries.iter()) {
             let reply = replies.next_if(|(awaited, _)| *awaited == index);
@@ -338,11 +357,12 @@ impl OnDisk {
         let limit = self.base.shared.closed_gate()?.applies_up_to();
         let batch = self.base.queue.front()?;
         let mut entries = (batch.first.0..).map(Index).zip(batch.entries.iter());
-        let held =
-            entries.find(|(at, it)| *at > limit && matches!(it.payload, Payload::Command(_)));
+        let held = entries
+            .find(|(index, entry)| *index > limit && matches!(entry.payload, Payload::Command(_)));
         held.map(|(index, _)| index)
     }
 
+    /// Handles the worker's report on the progress of its current job.
     fn on_report(&mut self, report: Report, ctx: &mut Context) {
         match report {
             Report::Opened(checkpoint, hash) => {
@@ -370,14 +390,15 @@ impl OnDisk {
                 }
             }
             Report::Exporting => self.begin_export(),
-            // A custom state machine (which has a gate) keeps serving, and relies on its log.
-            // Elsewhere a failed export is fatal, because tests look for such failures.
+            // After a failed snapshot, the server of a custom state machine (which has a gate)
+            // keeps its log and continues to serve. On a server without a gate, the failure is
+            // fatal (see below), so that tests notice it.
             Report::ExportFailed(_) if self.base.shared.has_gate() => {
                 self.base.server.snapshots.do_send(SnapshotReply::Refused);
             }
             Report::Chunk(chunk) => {
-                // The state check lets `jangada-node` record its type information before the
-                // snapshot completes.
+                // Schedule a state check for a custom state machine. `jangada-node` records its
+                // type information during that check, which thus precedes the end of the snapshot.
                 self.is_check_due |= self.base.shared.has_gate();
                 self.send_chunk(chunk);
             }
@@ -398,6 +419,9 @@ impl OnDisk {
         }
     }
 
+    /// Handles the result of the oldest entry in `applying`. `output` is the response for the
+    /// client, and `hash` is the state hash after the entry. `request` has the session and serial
+    /// number of the client request that the entry executed, if any.
     fn on_applied(&mut self, output: Bytes, request: Option<(u64, u64)>, hash: u64) {
         let Some((entry, reply)) = self.applying.pop_front() else { return };
         let server = self.base.server.id;
@@ -424,7 +448,7 @@ impl OnDisk {
         }
 
         // Queue the response, because the gate may hold it back until other servers have confirmed
-        // it.
+        // that they reached the same state.
         if let Some(reply) = reply {
             if self.unconfirmed.len() == MAX_UNCONFIRMED {
                 self.unconfirmed.pop_front();
@@ -456,8 +480,9 @@ impl OnDisk {
             self.base.server.applied.do_send(Applied);
         }
 
-        // In a sandbox, the worker runs inline, and commits wherever the monitor compares the
-        // servers.
+        // In a sandbox, where the worker runs inline, also commit at each multiple of `JOB_SIZE`.
+        // The invariant monitor compares the servers' digests there, and only a committed state has
+        // a digest.
         let is_inline = matches!(self.runner, Some(Runner::Inline(_)));
         let is_monitor_checkpoint = is_inline && self.at.0.is_multiple_of(JOB_SIZE);
         self.is_commit_due |= self.uncommitted_bytes >= COMMIT_AFTER_BYTES || is_monitor_checkpoint;
@@ -480,13 +505,18 @@ impl OnDisk {
         self.runner.as_ref()?.look(Worker::export_digest)?
     }
 
+    /// Returns the applied index and the digest of the state. Both are zero unless the worker runs
+    /// inline, as it does in a sandbox.
     pub(super) fn inspect(&self) -> Inspection {
-        let seen = self.runner.as_ref().and_then(|it| it.look(Worker::inspect));
-        seen.unwrap_or(Inspection { applied: Index(0), digest: [0; 32] })
+        let inspection = self.runner.as_ref().and_then(|runner| runner.look(Worker::inspect));
+        inspection.unwrap_or(Inspection { applied: Index(0), digest: [0; 32] })
     }
 
+    /// Runs a query immediately, and returns the applied index and the response. The result is
+    /// empty unless the worker runs inline, as it does in a sandbox.
     pub(super) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
-        let seen = self.runner.as_ref().and_then(|it| it.look(|worker| worker.peek(query)));
-        seen.unwrap_or_default()
+        let result =
+            self.runner.as_ref().and_then(|runner| runner.look(|worker| worker.peek(query)));
+        result.unwrap_or_default()
     }
 }

@@ -1,6 +1,7 @@
-//! Runs the queries of an on-disk state machine. Ordinary queries take turns with the entries on
-//! the worker's thread. A query that the state machine classifies as *long* gets a thread of its
-//! own.
+//! Runs the queries of an on-disk state machine. The state machine belongs to a *worker* thread,
+//! which runs one job at a time. Queries wait in the actor's queue, and batches of them take turns
+//! with batches of entries as the worker's jobs. A query that the state machine classifies as
+//! *long* only begins on the worker, and is then *detached* to a thread of its own.
 //!
 //! A client that has waited for a while sends a *probe*, which asks whether its query is running or
 //! still queued.
@@ -31,12 +32,14 @@ const BUSY: Result<Response, CallError> = Err(CallError::Refused(Refusal::Busy))
 
 /// The queries that have left the actor's queue.
 pub(super) struct Queries {
+    /// Decides which queries are long.
     controls: Option<Arc<dyn MachineControls>>,
     /// The unanswered queries of the worker's current job, each with the index that it needs and
     /// its reply channel. A query that was refused after a probe has no reply channel.
     in_job: VecDeque<(Bytes, Index, Option<Reply>)>,
     /// The long queries that are running, each with the index of the state that it reads.
     long: BTreeMap<u64, Query>,
+    /// The key in `long` for the next long query.
     next_number: u64,
 }
 
@@ -49,11 +52,14 @@ impl Queries {
         self.controls.as_ref().is_some_and(|it| it.is_long(&query.query))
     }
 
-    /// Whether a query can start as soon as the worker is idle. `at` is the last applied entry.
-    fn is_ready(&self, query: &Query, at: Index) -> bool {
-        query.index <= at && (self.long.len() < MAX_LONG_QUERIES || !self.is_long(query))
+    /// Returns whether a query can start as soon as the worker is idle: the entry that it needs has
+    /// been applied and, if it is long, the limit on long queries has not been reached.
+    fn is_ready(&self, query: &Query, applied: Index) -> bool {
+        query.index <= applied && (self.long.len() < MAX_LONG_QUERIES || !self.is_long(query))
     }
 
+    /// Sends `output` as the response to the oldest query of the current job. `index` is the last
+    /// entry of the state that the query has read.
     pub(super) fn answer_next(&mut self, output: Bytes, index: Index) {
         if let Some((.., Some(reply))) = self.in_job.pop_front() {
             respond(reply, output, index);
@@ -76,7 +82,7 @@ fn respond(reply: Reply, output: Bytes, index: Index) {
 }
 
 impl OnDisk {
-    /// Queues a query for the worker.
+    /// Queues a query for the worker, or responds immediately if it is a probe.
     pub(crate) fn take_query(&mut self, query: Query, ctx: &mut Context) {
         if let Some(probe) = Probe::parse(&query.query) {
             let progress = self.progress_of(&probe).encode();
@@ -94,25 +100,27 @@ impl OnDisk {
     /// it is refused, so that it does not run both here and at the server that its client asks
     /// next.
     fn progress_of(&mut self, probe: &Probe<'_>) -> Progress {
-        let Self { queries, base, at, .. } = self;
-        let current = queries.in_job.front().map(|(query, ..)| query);
-        let mut running = current.into_iter().chain(queries.long.values().map(|it| &it.query));
-        if running.any(|it| probe.is_for(it)) {
+        let Self { queries, base, at: applied, .. } = self;
+        let on_worker = queries.in_job.front().map(|(query, ..)| query);
+        let on_own_threads = queries.long.values().map(|long| &long.query);
+        let mut running = on_worker.into_iter().chain(on_own_threads);
+        if running.any(|query| probe.is_for(query)) {
             return Progress::Running;
         }
 
         // Refuse the query if it is stuck in the actor's queue.
         let is_blocked = !self.is_idle && self.job_began.elapsed() >= BLOCKED_AFTER;
-        let is_stuck =
-            |it: &mut Query| probe.is_for(&it.query) && (is_blocked || !queries.is_ready(it, *at));
+        let is_stuck = |queued: &mut Query| {
+            probe.is_for(&queued.query) && (is_blocked || !queries.is_ready(queued, *applied))
+        };
         for query in base.waiting.extract_if(.., is_stuck) {
             answer(query.reply, BUSY);
         }
 
         // Refuse the query if it is part of the current job, behind the query that blocks the
         // worker.
-        let mut is_queued = base.waiting.iter().any(|it| probe.is_for(&it.query));
-        for (.., reply) in queries.in_job.iter_mut().filter(|(it, ..)| probe.is_for(it)) {
+        let mut is_queued = base.waiting.iter().any(|queued| probe.is_for(&queued.query));
+        for (.., reply) in queries.in_job.iter_mut().filter(|(query, ..)| probe.is_for(query)) {
             if is_blocked && let Some(reply) = reply.take() {
                 answer(reply, BUSY);
             }
@@ -121,10 +129,14 @@ impl OnDisk {
         if is_queued { Progress::Queued } else { Progress::Absent }
     }
 
-    /// Returns a job with the next long query, or with the ordinary queries before it.
+    /// Returns a job with either one long query or up to `JOB_SIZE` ordinary queries. Returns
+    /// `None` if no query is ready.
     pub(super) fn query_job(&mut self) -> Option<Job> {
-        let Self { queries, base, at, .. } = self;
-        // The gate may have stopped allowing stale reads since the server accepted these queries.
+        let Self { queries, base, at: applied, .. } = self;
+
+        // Until the state of a custom state machine is verified, its `Gate` is closed and admits at
+        // most stale reads. The gate may have stopped admitting even those since the server
+        // accepted the waiting queries, so check again.
         if base.shared.closed_gate().is_some_and(|gate| !gate.admits_stale_reads()) {
             for query in base.waiting.drain(..) {
                 answer(query.reply, BUSY);
@@ -132,22 +144,29 @@ impl OnDisk {
         }
 
         // The first query that is ready determines the kind of job.
-        let first_ready = base.waiting.iter().find(|it| queries.is_ready(it, *at))?;
+        let first_ready = base.waiting.iter().find(|query| queries.is_ready(query, *applied))?;
         let is_long = queries.is_long(first_ready);
-        let fits = |it: &mut Query| it.index <= *at && queries.is_long(it) == is_long;
-        let taken = base.waiting.extract_if(.., fits);
-        let taken = taken.take(if is_long { 1 } else { JOB_SIZE as usize });
+        let max_queries = if is_long { 1 } else { JOB_SIZE as usize };
+        let fits_job =
+            |query: &mut Query| query.index <= *applied && queries.is_long(query) == is_long;
+        let taken = base.waiting.extract_if(.., fits_job).take(max_queries);
         queries.in_job = taken.map(|it| (it.query, it.index, Some(it.reply))).collect();
-        let mut all = queries.in_job.iter().map(|(query, ..)| query.clone());
-        if is_long { all.next().map(Job::Detach) } else { Some(Job::Query(all.collect())) }
+
+        let mut payloads = queries.in_job.iter().map(|(query, ..)| query.clone());
+        if is_long {
+            payloads.next().map(Job::Detach)
+        } else {
+            Some(Job::Query(payloads.collect()))
+        }
     }
 
     /// Puts the queries that the last job has not reached back at the front of the queue.
     pub(super) fn requeue_unanswered(&mut self) {
-        let left = self.queries.in_job.drain(..);
-        let left =
-            left.filter_map(|(query, index, reply)| Some(Query { query, index, reply: reply? }));
-        self.base.waiting.splice(..0, left);
+        let unanswered = self.queries.in_job.drain(..);
+        // A query without a reply channel was refused after a probe, and is dropped.
+        let still_wanted = unanswered
+            .filter_map(|(query, index, reply)| Some(Query { query, index, reply: reply? }));
+        self.base.waiting.splice(..0, still_wanted);
     }
 
     /// Runs the current job's long query on a new thread. Where there are no threads, as in a

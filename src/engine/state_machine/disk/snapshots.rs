@@ -1,5 +1,11 @@
-//! Exports an on-disk state machine to a snapshot, and imports a snapshot into it. One chunk is in
-//! flight at a time.
+//! Exports an on-disk state machine to a snapshot, and imports a snapshot into it.
+//!
+//! The server actor stores the snapshots, and the state machine belongs to a *worker* thread. This
+//! module mediates between them, one chunk at a time: it records the server's `SnapshotRequest`s,
+//! turns them into `Job`s when the worker is idle, and sends the results as `SnapshotReply`s.
+//!
+//! `self.at` is the last entry that the state machine has applied. After a restart, that entry can
+//! be ahead of `shared.applied()`, which covers only entries that the server knows to be committed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +31,7 @@ pub(super) struct Snapshots {
 
 /// The progress of a restore from a snapshot.
 enum Restore {
-    /// The server has not yet said which snapshot to restore.
+    /// The state must be replaced, and the server has not yet said which snapshot to restore.
     Awaited,
     /// The server has named the snapshot's last entry and its chunks. The import has not started.
     Requested(Index, Arc<[ChunkId]>),
@@ -33,8 +39,9 @@ enum Restore {
     Importing {
         index: Index,
         chunks: Arc<[ChunkId]>,
-        /// The position of the requested chunk. `job` is set once that chunk arrives.
+        /// The position in `chunks` of the chunk that was requested from the server.
         next: usize,
+        /// The worker's next job. It is set once the server has responded to that request.
         job: Option<Job>,
     },
     /// The worker has received all chunks, and is completing the import.
@@ -46,7 +53,7 @@ impl Snapshots {
         self.restore.is_some()
     }
 
-    /// Whether a restore was requested but has not started.
+    /// Returns whether a restore was requested but has not started, as when the `Gate` forbids it.
     pub(super) fn is_held(&self) -> bool {
         matches!(self.restore, Some(Restore::Requested(..)))
     }
@@ -59,10 +66,11 @@ impl OnDisk {
             SnapshotRequest::Take(_) if snapshots.is_restoring() => {}
             SnapshotRequest::Take(_) => {
                 // The snapshot begins after the entries that are queued now.
-                let last =
-                    self.base.queue.back().map(|it| it.first.0 + it.entries.len() as u64 - 1);
+                let last_batch = self.base.queue.back();
+                let last_queued =
+                    last_batch.map(|batch| batch.first.0 + batch.entries.len() as u64 - 1);
+                snapshots.take_after = Some(Index(last_queued.unwrap_or(0)));
                 // Any outstanding chunk request belongs to an aborted snapshot.
-                snapshots.take_after = Some(Index(last.unwrap_or(0)));
                 snapshots.wants_chunk = false;
             }
             SnapshotRequest::Next => snapshots.wants_chunk = true,
@@ -77,7 +85,8 @@ impl OnDisk {
                 self.stop_for(Restore::Requested(index, chunks));
             }
             SnapshotRequest::Feed(chunk) => {
-                // The chunk may have been requested for an earlier restore.
+                // Accept only the expected chunk, because a chunk that was requested for an earlier
+                // restore may still arrive. `None` marks the end of the snapshot.
                 if let Some(Restore::Importing { index, chunks, next, job }) =
                     &mut snapshots.restore
                     && chunks.get(*next) == chunk.as_ref().map(|(id, _)| id)
@@ -143,6 +152,8 @@ impl OnDisk {
         }
     }
 
+    /// Handles the worker's report that it has imported the snapshot that ends at `index`. The
+    /// restore is complete, unless the server has started another one in the meantime.
     pub(super) fn on_imported(&mut self, index: Index) {
         self.at = index;
         self.uncommitted_bytes = 0;
@@ -157,20 +168,27 @@ impl OnDisk {
         self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
     }
 
-    /// Returns the next step of an export. An export starts once the server knows that the state
-    /// machine's last entry is committed. Until then, no chunks of an earlier export are returned.
+    /// Returns the next step of an export, or `None` if there is nothing to do now.
     pub(super) fn export_job(&mut self) -> Option<Job> {
         let snapshots = &mut self.snapshots;
-        let at = self.at;
-        let Some(after) = snapshots.take_after else {
-            let is_due = !snapshots.is_paused && std::mem::take(&mut snapshots.wants_chunk);
-            return is_due.then_some(Job::NextChunk);
+        let machine_index = self.at;
+
+        // Continue the running export only if no new snapshot has been requested.
+        let Some(take_after) = snapshots.take_after else {
+            if snapshots.is_paused || !snapshots.wants_chunk {
+                return None;
+            }
+            snapshots.wants_chunk = false;
+            return Some(Job::NextChunk);
         };
-        if self.base.shared.applied() < at.max(after) {
+
+        // Start the new export once the entries before the request are applied, and the server
+        // knows that the state machine's last entry is committed.
+        if self.base.shared.applied() < machine_index.max(take_after) {
             return None;
         }
         snapshots.take_after = None;
-        if at == Index(0) {
+        if machine_index == Index(0) {
             // The state machine has nothing to export yet, so the server will abort this snapshot.
             self.begin_export();
             return None;
@@ -178,12 +196,14 @@ impl OnDisk {
         Some(Job::Export)
     }
 
+    /// Tells the server that the export has begun, and which entry it ends with.
     pub(super) fn begin_export(&self) {
         let began = SnapshotReply::Began { index: Some(self.at), in_use: BTreeSet::new() };
         self.base.server.snapshots.do_send(began);
     }
 
-    /// Repeats the request for a chunk after a pause, unless the snapshot has been aborted.
+    /// Handles the worker's report that the next chunk is not ready: asks the worker again after a
+    /// pause, unless a newer snapshot or a restore has superseded the export.
     pub(super) fn ask_again_later(&mut self, ctx: &mut Context) {
         let snapshots = &mut self.snapshots;
         if snapshots.take_after.is_none() && !snapshots.is_restoring() {
@@ -196,6 +216,7 @@ impl OnDisk {
         }
     }
 
+    /// Sends an exported chunk to the server. `None` marks the end of the snapshot.
     pub(super) fn send_chunk(&self, chunk: Option<(ChunkId, Bytes)>) {
         let is_complete = chunk.is_none();
         let chunks = chunk.map(|(id, bytes)| (id, Some(bytes))).into_iter().collect();

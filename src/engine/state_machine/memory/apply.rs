@@ -1,5 +1,13 @@
 //! Applies committed entries to an in-memory state machine in log order, and responds to the
 //! waiting clients.
+//!
+//! The state machine shares a thread with its server, which must keep sending heartbeats. So
+//! entries are applied for at most one *time slice*, and then the actor pauses briefly.
+//!
+//! A command may read part of the state from a snapshot chunk on disk. If that read fails, the
+//! chunk reader stores the chunk's ID in `self.lost`, and no further entry is applied until the
+//! server has tried to repair the chunk. `self.upkeep` holds the hooks of the file store, and is
+//! `None` for a custom state machine.
 
 use std::time::Duration;
 
@@ -90,8 +98,9 @@ impl InMemory {
         let mut done = 0;
         let mut next_check = 1;
         for (index, entry) in (batch.first.0..).map(Index).zip(batch.entries.iter()) {
-            // If the command is not prepared yet, it waits for the next time slice. A lost chunk
-            // suspends the state machine until the repair.
+            // If the command's preparatory work is unfinished, leave the command for the next time
+            // slice. If that work failed to read a chunk, suspend the state machine until the
+            // repair.
             if let Payload::Command(command) = &entry.payload
                 && !self.prepare(index, command)
             {
@@ -116,10 +125,13 @@ impl InMemory {
             }
 
             // Check the time slice. Reading the clock is costly compared to a quick command, so it
-            // is done less often while commands are quick.
+            // is done less often while commands are quick. A command that has read from the disk
+            // may have been slow, so it always causes a check.
             done += 1;
             let has_more = done < count;
-            if slowed_down || (has_more && (done == next_check || self.has_read.take())) {
+            let is_check_due =
+                slowed_down || (has_more && (done == next_check || self.has_read.take()));
+            if is_check_due {
                 let took = self.work_time() - began;
                 if took >= TIME_SLICE {
                     break;
@@ -133,6 +145,8 @@ impl InMemory {
         if let Some(metrics) = self.base.recorder.metrics() {
             metrics.record_applied(done, took);
         }
+
+        // Update everything that depends on the state, and serve the clients that waited for it.
         self.report_size();
         self.run_upkeep(ctx);
         self.base.schedule_alarm(ctx);
@@ -141,11 +155,12 @@ impl InMemory {
 
         // Requeue the rest of the batch, or ask the server for more if it is waiting.
         if done < count {
-            let first = Index(batch.first.0 + done as u64);
-            let entries = batch.entries.slice(done, count);
-            let replies = replies.collect();
-            let report = batch.report;
-            self.base.queue.push_front(Apply { first, entries, replies, report });
+            self.base.queue.push_front(Apply {
+                first: Index(batch.first.0 + done as u64),
+                entries: batch.entries.slice(done, count),
+                replies: replies.collect(),
+                report: batch.report,
+            });
         } else if batch.report {
             self.base.server.applied.do_send(Applied);
         }
@@ -155,9 +170,10 @@ impl InMemory {
 
     /// Adds the duration of a batch to the current time slice, and pauses if the slice is used up.
     fn yield_if_slice_used(&mut self, took: Duration, ctx: &mut Context) {
-        // Add up the time across batches, because the next one often arrives before connections and
-        // timers can run. Very short batches are not counted: even dozens cause no noticeable
-        // delay, whereas a pause would delay clients.
+        // Add up the time across batches, because the next batch often arrives before the runtime
+        // has polled connections and timers. Do not count batches that are shorter than the pause
+        // itself: even dozens of them block the thread only briefly, whereas a pause would delay
+        // clients.
         if took >= YIELD_DELAY {
             self.apply_time += took;
         }
@@ -221,18 +237,21 @@ impl InMemory {
             return Bytes::new();
         }
 
-        // Describe the command before applying it. Afterwards, it would look like a duplicate.
+        // Describe the command before applying it. Afterwards, the client's session would list the
+        // command as executed, and it would be described as a duplicate.
         let description = record_event.then(|| self.base.machine.describe(command));
         let answer = self.base.machine.apply(index, command);
-        // A failed read is not a refusal: the command will be applied again.
-        if let Some(command) = description
+        // Record no event if the command failed to read a chunk. Its response would look like a
+        // refusal, although the command will be applied again after the repair.
+        if let Some(description) = description
             && self.lost.get().is_none()
         {
-            self.base.record_command(index, command, &answer);
+            self.base.record_command(index, description, &answer);
         }
         answer
     }
 
+    /// Publishes the size of the state to the server and to the metrics.
     pub(super) fn report_size(&self) {
         let (items, bytes) = self.base.machine.size();
         let freed =
@@ -243,6 +262,7 @@ impl InMemory {
         }
     }
 
+    /// Reports an applied entry and the resulting state to the sandbox's invariant monitor.
     fn report_applied(&self, index: Index, entry: &Entry, answer: &Bytes) {
         let server = self.base.server.id;
         let request = match entry.payload {
@@ -256,9 +276,9 @@ impl InMemory {
         }
     }
 
-    /// Returns the value that the monitor compares between servers at `index`. Every `DIGEST_EVERY`
-    /// entries, this is the expensive full digest. Otherwise it is the state hash, which may also
-    /// cover client sessions.
+    /// Returns the value that the invariant monitor compares between servers at `index`. Every
+    /// `DIGEST_EVERY` entries, this is the expensive full digest. Otherwise it is the state hash,
+    /// which may also cover client sessions.
     pub(super) fn digest(&self, index: Index) -> Option<[u8; 32]> {
         if index.0.is_multiple_of(DIGEST_EVERY) {
             return Some(self.base.machine.digest());

@@ -1,14 +1,19 @@
-//! Decides what happens to the state when the state machine has failed to read a chunk. The server
-//! then looks for a copy of that chunk (`server/repair/`).
+//! Handles a failed read of a snapshot chunk. An in-memory state machine may leave large data in
+//! its snapshot on disk, and read it on demand. If such a read fails, the chunk is *lost*: the
+//! chunk reader stores its ID in `self.lost`, and this module reports it to the server. The server
+//! then searches for a copy of the chunk (`server/repair/`).
 //!
-//! A custom state machine may be in any state after a failed read, so it is discarded, and restored
-//! once the chunk is repaired. The file store, which is the state machine that has an `Upkeep`, can
-//! continue without a chunk:
+//! A custom state machine may be inconsistent after a failed read. So its state is *discarded*, and
+//! restored from the snapshot once the chunk is repaired.
+//!
+//! The file store can continue without a chunk. The code recognizes it by `self.upkeep`, which only
+//! the file store has. If an entry needed the chunk, the state is *suspended*: it serves nothing,
+//! but is kept in case no copy is found.
 //!
 //! | what needed the chunk | until the search ends | if a copy is found | if not |
 //! |---|---|---|---|
 //! | a query | only that query waits | it is answered | it is refused |
-//! | a snapshot | the snapshot is given up | the next one has it | the next one does without |
+//! | a snapshot | it is abandoned | the next snapshot has the chunk | the next snapshot lacks it |
 //! | an entry | the state is suspended | the state is restored | the state is resumed |
 //!
 //! In the last row, the entry was applied without the lost bytes, so its result may differ from the
@@ -44,13 +49,15 @@ impl InMemory {
         true
     }
 
+    /// Marks the state as unusable until it is restored, and reports the lost chunk to the server.
     pub(super) fn discard_state(&mut self, lost: ChunkId) {
         self.stop_applying();
         self.suspension = None;
         self.base.server.snapshots.do_send(SnapshotReply::Lost(lost));
     }
 
-    /// Stops applying entries, because one of them has needed a chunk that could not be read.
+    /// Stops applying entries, because one of them has needed a chunk that could not be read. The
+    /// file store's state is suspended, and any other state is discarded.
     #[cold]
     pub(super) fn suspend(&mut self, lost: ChunkId, suspension: Suspension) {
         if self.upkeep.is_none() {
@@ -63,7 +70,8 @@ impl InMemory {
 
     fn stop_applying(&mut self) {
         self.lost_at = self.lost_at.max(self.base.shared.applied());
-        // A restore without a restorer blocks all entries and queries.
+        // No entry or query runs while `restoring` is set. The `None` means that no snapshot is
+        // being restored yet.
         self.restoring = Some((Index(0), None));
         self.base.queue.clear();
     }
@@ -78,6 +86,7 @@ impl InMemory {
         }
         self.base.server.snapshots.do_send(SnapshotReply::Resumed);
 
+        // Resume the background work and the queries that the suspension has blocked.
         self.report_size();
         self.release(ctx);
         self.run_upkeep(ctx);
@@ -103,10 +112,11 @@ impl InMemory {
         self.base.server.snapshots.do_send(report(chunk));
     }
 
+    /// Sends the bytes of a lost chunk to the server, if the state machine has them elsewhere.
     fn send_copy_of(&mut self, chunk: ChunkId) {
         let found = self.upkeep.as_ref().and_then(|it| it.find_chunk(&*self.base.machine, chunk));
-        // The search may have failed to read other chunks. Ignore those, since nothing needs them
-        // yet.
+        // `find_chunk` may itself have failed to read other chunks. Clear that failure, since no
+        // entry or query needs those chunks yet.
         self.lost.take();
 
         if let Some(bytes) = found {

@@ -2,6 +2,10 @@
 //!
 //! While the state machine works, the server can send no heartbeat. So entries, queries and
 //! snapshots are all handled in time slices, with a short pause after each.
+//!
+//! This file has the driver's state and timers, and the submodules do the work. The state machine
+//! may leave large data in its snapshot on disk, and read those chunks on demand. A chunk that it
+//! cannot read is *lost*, and the server tries to repair it (`lost_chunks.rs`).
 
 mod apply;
 mod chunk_reader;
@@ -31,7 +35,8 @@ use lost_chunks::Suspension;
 const TIME_SLICE: Duration = Duration::from_millis(20);
 /// How long the state machine pauses after a time slice.
 const YIELD_DELAY: Duration = Duration::from_millis(1);
-/// With an injected delay, this many calls of `work_time` count as one time slice.
+/// While a sandbox slows the state machine down, this many calls of `work_time` count as one time
+/// slice.
 const CLOCK_READS_PER_SLICE: u32 = 8;
 
 /// The driver of an in-memory state machine.
@@ -39,21 +44,21 @@ pub(super) struct InMemory {
     pub(super) base: Base,
     /// The file store's background work. A custom state machine has none.
     upkeep: Option<Box<dyn Upkeep>>,
-    /// When `upkeep` runs next, by the true clock rather than the server's skewed one, and the
-    /// timer.
+    /// The time of the next run of `upkeep`, and the handle of its timer. The time refers to the
+    /// true clock, not to the server's own clock, which fault injection can skew.
     upkeep_timer: Option<(Time, SpawnHandle)>,
-    /// How long queries have taken since they last paused for other work.
+    /// The time spent on queries since their last pause.
     query_time: Duration,
     /// Whether queries are pausing for other work.
     queries_paused: bool,
-    /// How long batches have taken since they last paused for other work.
+    /// The time spent on applying entries since their last pause.
     apply_time: Duration,
     /// The snapshot that is being taken, until it is durable.
     snapshot: Option<Box<dyn StateSnapshot>>,
-    /// How long the snapshot's chunks have taken since they last paused for other work.
+    /// The time spent on producing snapshot chunks since their last pause.
     snapshot_time: Duration,
-    /// Whether `release`, which frees the memory that the last snapshot made redundant, has paused
-    /// with more to do.
+    /// Whether `release` is pausing between two time slices. That function drops from memory the
+    /// data that can be read from the last snapshot.
     releasing: bool,
     /// The time of a snapshot request that waits for `release` to finish.
     snapshot_requested: Option<Time>,
@@ -70,17 +75,18 @@ pub(super) struct InMemory {
     /// restorer is `None` if the state is unusable and no restore is running. Nothing is applied
     /// while this field is set.
     restoring: Option<(Index, Option<Box<dyn StateRestorer>>)>,
-    /// The chunk of that snapshot to feed to the restorer, or to skip, next.
+    /// During a restore, the next chunk of the snapshot. The restorer either receives or skips it.
     next_chunk: Option<ChunkId>,
     /// The chunks after `next_chunk`.
     later_chunks: ChunkWalk,
-    /// If the storage supports chunk lists: the length of a list, and a reader for them.
+    /// The average number of chunk IDs that a list chunk should have, and a reader for list chunks.
+    /// `None` if the storage does not support lists.
     lists: Option<(usize, Box<dyn ChunkReader>)>,
     /// When restoring last paused for other work.
     last_yield: Instant,
     /// Whether the state machine has read from the disk since the clock was last read.
     has_read: Rc<Cell<bool>>,
-    /// The number of `work_time` calls made with an injected delay.
+    /// The number of `work_time` calls made while a sandbox was slowing the state machine down.
     slowed_clock_reads: u32,
 }
 
@@ -131,16 +137,17 @@ impl InMemory {
         self.run_upkeep(ctx);
     }
 
-    /// Runs the maintenance that is due, and schedules the next run unless an earlier one is
-    /// pending.
+    /// Runs the file store's background work that is due, and schedules the next run unless an
+    /// earlier run is already scheduled.
     fn run_upkeep(&mut self, ctx: &mut Context) {
         let Some(upkeep) = &mut self.upkeep else { return };
         if self.base.shared.is_paused() || self.base.shared.has_ended() {
             return;
         }
         let Some(due) = upkeep.run_due(&*self.base.machine) else { return };
-        if let Some((armed, timer)) = self.upkeep_timer {
-            if armed <= due {
+
+        if let Some((scheduled_for, timer)) = self.upkeep_timer {
+            if scheduled_for <= due {
                 return;
             }
             ctx.cancel_future(timer);
@@ -165,8 +172,11 @@ impl InMemory {
         })
     }
 
-    /// Returns the time used to measure time slices. In virtual time, work takes no time and would
-    /// never yield. So with an injected delay, this clock also advances as it is read.
+    /// Returns the current time on the clock that measures time slices.
+    ///
+    /// In virtual time, work takes no time, so a time slice would never end and the code that
+    /// pauses would never run. While a sandbox slows the state machine down, this clock therefore
+    /// jumps ahead by one time slice after every `CLOCK_READS_PER_SLICE` calls.
     fn work_time(&mut self) -> Instant {
         self.slowed_clock_reads += u32::from(self.is_slowed_down());
         match self.slowed_clock_reads / CLOCK_READS_PER_SLICE {
@@ -175,6 +185,7 @@ impl InMemory {
         }
     }
 
+    /// Returns whether a sandbox has injected a delay before each batch of entries.
     fn is_slowed_down(&self) -> bool {
         self.base.apply_delay.is_some_and(|delay| !delay.is_zero())
     }

@@ -1,5 +1,9 @@
 //! Runs queries on an in-memory state machine. Each query comes with the index that the state must
 //! have reached for the read to be consistent, and waits until that entry is applied.
+//!
+//! Queries share a thread with the server, so they pause briefly after each time slice. A query may
+//! also read snapshot chunks from the disk. If a read fails, the query waits while the server tries
+//! to repair the chunk.
 
 use std::time::Duration;
 
@@ -17,6 +21,8 @@ use crate::state_machine::MAX_ANSWER;
 impl InMemory {
     /// Runs a query now if the state is recent enough, and otherwise queues it.
     pub(crate) fn take_query(&mut self, mut query: Query, ctx: &mut Context) {
+        // After a chunk is lost, the state may be restored from an older snapshot. Make the query
+        // wait until the state has caught up again, so that reads never go back in time.
         query.index = query.index.max(self.lost_at);
         let mut applied = query.index <= self.base.shared.applied();
         if is_on(Bug::ReadsUnappliedState) {
@@ -44,6 +50,8 @@ impl InMemory {
         Inspection { applied: self.base.shared.applied(), digest: self.base.machine.digest() }
     }
 
+    /// Returns whether a command would remove anything from the file store's current state. Always
+    /// false for a custom state machine.
     pub(crate) fn would_remove(&self, command: &Bytes) -> bool {
         self.upkeep.as_ref().is_some_and(|upkeep| upkeep.would_remove(&*self.base.machine, command))
     }
@@ -62,7 +70,7 @@ impl InMemory {
     }
 
     /// Runs a query and responds, unless the query needs a chunk that must be repaired first.
-    /// Queries also wait while they are yielding to other work.
+    /// During a restore or a pause between time slices, the query returns to the queue instead.
     fn answer_query(&mut self, query: Query, ctx: &mut Context) {
         if self.restoring.is_some() || self.queries_paused {
             return self.base.waiting.push(Query { index: self.base.shared.applied(), ..query });
@@ -85,13 +93,17 @@ impl InMemory {
         }
     }
 
-    /// Sends a query's response, unless `Upkeep` holds it, as it does for a client awaiting a lock.
+    /// Sends a query's response, unless the file store's `Upkeep` takes over the query to respond
+    /// later. It does so, for example, for a client that waits for a lock.
     fn answer_or_hold(&mut self, query: Query, output: Bytes, ctx: &mut Context) {
         let reply = match &mut self.upkeep {
             Some(upkeep) => upkeep.hold_query(&*self.base.machine, query, &output),
             None => Some(query.reply),
         };
-        let Some(reply) = reply else { return self.run_upkeep(ctx) };
+        let Some(reply) = reply else {
+            // `Upkeep` holds the query, and may have to run earlier to respond in time.
+            return self.run_upkeep(ctx);
+        };
         answer(reply, Ok(Response { index: self.base.shared.applied(), answer: output }));
     }
 

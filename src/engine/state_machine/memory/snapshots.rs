@@ -1,5 +1,14 @@
 //! Takes snapshots of an in-memory state machine, and restores it from them. The server owns the
 //! disk, so the chunks travel between the two actors as messages, a few at a time.
+//!
+//! - To take a snapshot, the server sends `Take`, then `Next` for each batch of chunks, and finally
+//!   `Saved`. The state machine can then *release* the data that the snapshot holds: it drops the
+//!   data from memory, and reads it from the disk on demand.
+//! - To restore a snapshot, the server sends `Restore`. This actor requests each chunk with
+//!   `WantsChunk`, receives it in a `Feed`, and passes it to a *restorer*, which builds the new
+//!   state. The restorer may skip chunks that the state will read on demand.
+//!
+//! Both run in short time slices, because the server shares the thread and must send heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +66,8 @@ impl InMemory {
         }
     }
 
+    /// Returns a summary of the file store's state for the archive. Returns `None` for a custom
+    /// state machine, and during a restore.
     pub(crate) fn summary(&self) -> Option<StateSummary> {
         if self.restoring.is_some() {
             return None;
@@ -64,9 +75,10 @@ impl InMemory {
         self.upkeep.as_ref()?.summary(&*self.base.machine)
     }
 
+    /// Sends the server the next batch of chunks of the snapshot that is being taken.
     fn send_next_chunks(&mut self, ctx: &mut Context) {
         let began = self.work_time();
-        let wall = Instant::now();
+        let collecting_since = Instant::now();
         let Some(snapshot) = &mut self.snapshot else { return };
 
         // Collect chunks until the message is full, the snapshot needs more preparation, or half of
@@ -74,14 +86,18 @@ impl InMemory {
         let mut chunks = Vec::new();
         let mut bytes = 0;
         let mut is_complete = false;
-        while chunks.len() < BATCH_CHUNKS && bytes < BATCH_BYTES && !snapshot.prepare() {
+        while chunks.len() < BATCH_CHUNKS && bytes < BATCH_BYTES {
+            let needs_more_preparation = snapshot.prepare();
+            if needs_more_preparation {
+                break;
+            }
             let Some(chunk) = snapshot.next_chunk() else {
                 is_complete = true;
                 break;
             };
             bytes += chunk.1.as_ref().map_or(0, Bytes::len);
             chunks.push(chunk);
-            if wall.elapsed() >= SNAPSHOT_SLICE / 2 {
+            if collecting_since.elapsed() >= SNAPSHOT_SLICE / 2 {
                 break;
             }
         }
@@ -102,11 +118,14 @@ impl InMemory {
         // Yield to other work once the time slice is used up.
         if self.snapshot_time >= SNAPSHOT_SLICE {
             self.snapshot_time = Duration::ZERO;
-            // Block the mailbox too. A deferred request could take chunks of the next snapshot.
+            // Pause by blocking the mailbox, which keeps the requests in order. If a timer deferred
+            // the next request instead, a new snapshot could begin first, and the deferred request
+            // would take its chunks.
             ctx.wait(wrap_future(sleep(YIELD_DELAY)));
         }
     }
 
+    /// Begins to restore the snapshot that ends with the entry at `index`.
     fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context) {
         self.snapshot = None;
         self.snapshot_requested = None;
@@ -125,36 +144,34 @@ impl InMemory {
         }
     }
 
-    /// Advances to the next chunk to restore. Lists are expanded here, unless the disk has lost
-    /// them.
+    /// Sets `next_chunk` to the next chunk to restore. List chunks are read and replaced by the
+    /// chunks that they refer to. A list that cannot be read becomes `next_chunk` itself, and is
+    /// then requested from the server like any other chunk.
     fn advance_restore(&mut self) {
         self.next_chunk = match &self.lists {
-            Some((_, stored)) => self.later_chunks.next_leaf(&**stored),
+            Some((_, reader)) => self.later_chunks.next_leaf(&**reader),
             None => self.later_chunks.advance(),
         };
     }
 
     /// Asks the server for the next chunk that the restorer cannot skip.
     ///
-    /// This function yields after each time slice. Otherwise the runtime would poll connections and
-    /// timers only when it is idle, or after dozens of chunks, and by then the leader would be
-    /// considered lost.
+    /// This function pauses after each time slice. Without a pause, the runtime polls connections
+    /// and timers only when it is idle or after dozens of chunks. The server would then receive no
+    /// heartbeats for so long that it would consider the leader lost.
     fn request_next_chunk(&mut self, ctx: &mut Context) {
         while self.work_time() - self.last_yield < TIME_SLICE {
-            let Some((index, Some(restoring))) = &mut self.restoring else { return };
+            let Some((index, Some(restorer))) = &mut self.restoring else { return };
             let next = self.next_chunk;
             let skipped = match next {
-                Some(id) if !is_list(&id) => restoring.skip(id),
+                Some(id) if !is_list(&id) => restorer.skip(id),
                 _ => Ok(false),
             };
             match skipped {
                 Ok(true) => self.advance_restore(),
                 Ok(false) => {
-                    return self
-                        .base
-                        .server
-                        .snapshots
-                        .do_send(SnapshotReply::WantsChunk(*index, next));
+                    let request = SnapshotReply::WantsChunk(*index, next);
+                    return self.base.server.snapshots.do_send(request);
                 }
                 Err(reason) => return self.fail_restore(reason),
             }
@@ -166,19 +183,19 @@ impl InMemory {
     /// Handles a chunk that the server has read for the restore. `None` marks the end of the
     /// snapshot.
     fn feed(&mut self, chunk: Option<(ChunkId, Bytes)>, ctx: &mut Context) {
-        let Some((index, Some(restoring))) = &mut self.restoring else { return };
-        // The chunk may have been requested for an earlier restore.
+        let Some((index, Some(restorer))) = &mut self.restoring else { return };
+        // Ignore an unexpected chunk, which was requested for an earlier restore.
         if self.next_chunk != chunk.as_ref().map(|(id, _)| *id) {
             return;
         }
 
         // Feed a chunk to the restorer, or descend into a list, and then request the next chunk.
-        if let Some((id, chunk)) = chunk {
+        if let Some((id, bytes)) = chunk {
             let fed = if is_list(&id) {
-                self.later_chunks.enter(&chunk, 0);
+                self.later_chunks.enter(&bytes, 0);
                 Ok(())
             } else {
-                restoring.feed(id, &chunk)
+                restorer.feed(id, &bytes)
             };
             self.advance_restore();
             if self.discard_if_chunk_lost() {
@@ -193,8 +210,8 @@ impl InMemory {
 
         // `None` marks the end of the snapshot. Replace the old state with the restored one.
         let index = *index;
-        let Some((_, Some(restoring))) = self.restoring.take() else { return };
-        let finished = restoring.finish(index);
+        let Some((_, Some(restorer))) = self.restoring.take() else { return };
+        let finished = restorer.finish(index);
         if self.discard_if_chunk_lost() {
             return;
         }
@@ -231,8 +248,9 @@ impl InMemory {
         }
         self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
 
-        // Resume the work that has waited for the restore. `release` also starts the search for the
-        // blocks that the snapshot lacks.
+        // Resume the work that has waited for the restore. If the file store's snapshot lacks
+        // blocks of file records, `release` also reports them, so that the server searches for
+        // copies.
         self.release(ctx);
         self.base.waiting.append(&mut self.awaiting_repair);
         self.answer_waiting(ctx);
@@ -249,6 +267,8 @@ impl InMemory {
     /// Frees the memory of data that a durable snapshot now holds, in time slices. Then begins the
     /// next snapshot, if one was requested.
     pub(super) fn release(&mut self, ctx: &mut Context) {
+        // The state machine's `release` frees a little, and returns true while it has more to do.
+        // `self.releasing` is set during the pause between two time slices, which ends this loop.
         let began = self.work_time();
         while !self.releasing && self.restoring.is_none() && self.base.machine.release() {
             self.report_failed_read(SnapshotReply::Unreadable);
@@ -264,24 +284,28 @@ impl InMemory {
         if self.releasing || self.restoring.is_some() {
             return;
         }
-        if let Some(now) = self.snapshot_requested.take() {
+
+        // Everything is released, so a requested snapshot can begin.
+        if let Some(requested_at) = self.snapshot_requested.take() {
             let list_length = self.lists.as_ref().map(|(length, _)| *length);
             self.snapshot = restorable_snapshot(&*self.base.machine, list_length);
             self.base.shared.note_snapshot_of(self.summary());
             let index = self.snapshot.as_ref().map(|_| self.base.shared.applied());
-            let in_use = self.base.machine.chunks_in_use(now);
+            let in_use = self.base.machine.chunks_in_use(requested_at);
             self.base.server.snapshots.do_send(SnapshotReply::Began { index, in_use });
         }
     }
 
-    /// Reports a failed restore. Nothing can be applied to a state that is incomplete.
+    /// Reports a failed restore to the server. `restoring` stays set, which blocks all entries and
+    /// queries, because the state is incomplete.
     fn fail_restore(&mut self, reason: String) {
         self.restoring = Some((Index(0), None));
         self.base.server.snapshots.do_send(SnapshotReply::Invalid(reason));
     }
 }
 
-/// Whether other servers would accept this chunk, and this server could start from it.
+/// Returns whether a chunk is within the size limit and has the hash that its ID claims. Otherwise
+/// peers would reject the chunk, and this server could not restart from the snapshot.
 fn is_valid_chunk((id, bytes): &(ChunkId, Option<Bytes>)) -> bool {
     bytes.as_ref().is_none_or(|bytes| bytes.len() <= MAX_CHUNK_BYTES && matches_id(id, bytes))
 }
