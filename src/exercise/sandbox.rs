@@ -1,6 +1,13 @@
 //! Runs a student's program as the servers of a sandbox. `Core` implements the engine's
 //! `StudentCore`: it turns each input of the sandbox into an event for the program, and the
 //! program's answer into a step that the sandbox understands.
+//!
+//! One event together with its answer is an *exchange*. Each server has a *referee*, which checks
+//! every exchange against the Raft paper, and a detected mistake is a *finding*. The servers run in
+//! one of two ways:
+//!
+//! - After `install`, for the interactive laboratory, they continue after most findings.
+//! - In `run` and `trace`, they play one scenario, which ends at the first finding.
 
 use std::cell::RefCell;
 use std::io;
@@ -30,7 +37,8 @@ use crate::translate::{entry_of, message_of, state_of};
 /// one server, and that the cluster tolerates a crash.
 pub(crate) const SERVERS: RangeInclusive<u64> = 3..=9;
 
-/// Sees each exchange of a run, and may end the run with a finding.
+/// A callback that gets the time, the server and the exchange of each step of a run. It can end the
+/// run by returning a finding.
 type Watch = dyn FnMut(Duration, ServerId, &Exchange) -> Option<Finding>;
 
 /// A run that ends at its first finding.
@@ -49,12 +57,14 @@ struct Core {
     shared: Rc<RefCell<Shared>>,
 }
 
-/// What the servers of one sandbox have in common.
+/// The state that all servers of one sandbox share.
 #[derive(Default)]
 struct Shared {
     /// Whether a finding has ended the run, so that no server takes another step.
     is_over: bool,
+    /// Makes the checks that need the states of all servers.
     overview: Overview,
+    /// The clients of the key-value service, and their history.
     clients: Clients,
 }
 
@@ -65,7 +75,9 @@ pub fn install(program: Result<Arc<Program>, String>, mode: Mode) {
     install_for(program, mode, None);
 }
 
+/// Like `install`, but if there is a `run`, the servers report to it and stop at the first finding.
 fn install_for(program: Result<Arc<Program>, String>, mode: Mode, run: Option<Rc<RefCell<Run>>>) {
+    // The `Shared` of the newest sandbox. The outer `RefCell` lets the closure replace it.
     let shared = RefCell::<Rc<RefCell<Shared>>>::default();
     use_student_servers(move |id, all| {
         // A sandbox creates its servers in order, so the first one marks a new sandbox, which needs
@@ -89,7 +101,9 @@ pub fn read_scenario(name: &str, text: &str) -> Result<Scenario, String> {
             SERVERS.end()
         ));
     }
-    // The lines are checked for the kind of servers that this thread has.
+
+    // `check_scenario` validates the lines for the kind of servers that are installed on this
+    // thread. So install student servers of the last stage, with an error in place of a program.
     install(Err(String::new()), Mode { stage: Stage::Kv, is_relaxed: false });
     check_scenario(&scenario, name.as_ref(), None).map_err(|it| it.to_string())?;
     Ok(scenario)
@@ -105,8 +119,10 @@ pub(crate) fn run(
     let run = Rc::new(RefCell::new(Run { watch, finding: None }));
     install_for(Ok(program.clone()), mode, Some(run.clone()));
     let Some(violation) = run_scenario(scenario)?.violation else { return Ok(None) };
-    let own = run.borrow_mut().finding.take().filter(|it| it.at <= violation.at);
-    Ok(Some(own.unwrap_or_else(|| Finding::of_violation(violation))))
+
+    // Prefer the finding that the servers have recorded, unless the sandbox's violation came first.
+    let recorded = run.borrow_mut().finding.take().filter(|finding| finding.at <= violation.at);
+    Ok(Some(recorded.unwrap_or_else(|| Finding::of_violation(violation))))
 }
 
 /// Runs a scenario up to its first finding, and prints each line to and from the program.
@@ -141,46 +157,50 @@ impl StudentCore for Core {
             return Err("the simulated cluster has already stopped".to_owned());
         }
 
-        // Give the event to the student's server. The first finding wins: the referee's, then that
-        // of `observe`, then that of the run's watcher.
+        // Give the event to the student's server. The referee, `observe` and the run's callback may
+        // each report a finding, in that order. Only the first finding is kept.
         let Some(event) = shared.event_of(now, input, server)? else {
             return Ok(shared.empty_step(&server.referee));
         };
         let mut exchange = server.handle(now, &event, &shared.overview.committed);
         let referee = &mut server.referee;
         if let Some(answer) = &exchange.answer {
-            let found = shared.observe(now, &event, answer, referee);
-            exchange.finding = exchange.finding.or(found);
+            let cluster_finding = shared.observe(now, &event, answer, referee);
+            exchange.finding = exchange.finding.or(cluster_finding);
         }
         if let Some(run) = &self.run {
             let run = &mut *run.borrow_mut();
-            let ended = (run.watch)(now, referee.id, &exchange);
-            exchange.finding = exchange.finding.or(ended);
+            let callback_finding = (run.watch)(now, referee.id, &exchange);
+            exchange.finding = exchange.finding.or(callback_finding);
             run.finding.clone_from(&exchange.finding);
         }
 
-        // In a check, any finding ends the run. Otherwise only one that makes each step slow does.
-        shared.is_over =
-            exchange.finding.as_ref().is_some_and(|it| self.run.is_some() || it.is_costly());
+        // A scenario's run ends at any finding. The interactive laboratory stops only at a finding
+        // that would make every further step slow, such as a program that hangs.
+        shared.is_over = match &exchange.finding {
+            Some(finding) => self.run.is_some() || finding.is_costly(),
+            None => false,
+        };
+
         *printed = with_client_traffic(&event, &exchange);
-        let text = exchange.finding.map(|it| it.to_string());
+        let finding_text = exchange.finding.map(|finding| finding.to_string());
         let Some(Answer { state, send, reset_timer, apply, .. }) = exchange.answer else {
-            return Err(text.unwrap_or_default());
+            return Err(finding_text.unwrap_or_default());
         };
 
         // Translate the response into the laboratory's types.
-        let sent = |Outgoing { to, message }| {
+        let translate_message = |Outgoing { to, message }| {
             (
                 to,
                 message_of(&message.message, &event, &referee.state),
                 message.json.to_string().into(),
             )
         };
-        let breach = text.map(|text| Violation { property: Property::Figure2, text });
+        let breach = finding_text.map(|text| Violation { property: Property::Figure2, text });
         let has_new_log = state.log.is_some() || state.snapshot.is_some();
         Ok(StudentStep {
             log: has_new_log.then(|| referee.state.log().iter().map(entry_of).collect()),
-            sent: send.into_iter().map(sent).collect(),
+            sent: send.into_iter().map(translate_message).collect(),
             resets_timer: reset_timer,
             violations: breach.into_iter().chain(shared.overview.apply(referee, &apply)).collect(),
             ..shared.empty_step(referee)
@@ -200,14 +220,16 @@ impl StudentCore for Core {
             return self.shared.borrow().clients.unfinished(command);
         }
         let Referee { id, state, applied, .. } = &self.server.as_ref().ok()?.referee;
-        let mut applied = state.log().iter().take(*applied);
-        let is_done = applied.any(|it| it.command.as_deref() == Some(command));
+        let mut applied_entries = state.log().iter().take(*applied);
+        let is_done = applied_entries.any(|entry| entry.command.as_deref() == Some(command));
         (!is_done).then(|| format!("{id} has not applied the command `{command}`"))
     }
 }
 
 impl Shared {
-    /// Returns the event that a server gets for an input, if any.
+    /// Translates an input of the sandbox into an event for the program. Returns `None` if there is
+    /// nothing to do: a client retries a request that it never made, or a snapshot would cover no
+    /// new entries.
     fn event_of(
         &mut self,
         now: Duration,
@@ -248,23 +270,31 @@ impl Shared {
         answer: &Answer,
         referee: &mut Referee,
     ) -> Option<Finding> {
-        // The referee cannot recognize a leader by a message type that the student has invented.
+        // The referee learns who leads from the standard messages, and would miss a leader that
+        // sends message types of the student's own. So tell it whenever the sender is the leader.
         if let Event::Message { from, .. } = *event
             && self.overview.leads(from, referee.state.current_term)
         {
             referee.leader = (referee.state.role == Role::Follower).then_some(from);
         }
-        let breach = self.overview.observe(referee).err();
-        let found =
-            breach.map(|it| Finding::new(it.rule, now, format!("{} {}", referee.id, it.what)));
 
-        // Record every reply, even after a mistake was found. The first finding wins.
-        let replies = answer.reply.iter();
-        replies.fold(found, |found, reply| found.or(self.clients.receive(now, referee.id, reply)))
+        let breach = self.overview.observe(referee).err();
+        let mut finding = breach.map(|breach| {
+            Finding::new(breach.rule, now, format!("{} {}", referee.id, breach.what))
+        });
+
+        // Record every reply to a client, even after a mistake was found. Keep the first finding.
+        for reply in &answer.reply {
+            let reply_finding = self.clients.receive(now, referee.id, reply);
+            finding = finding.or(reply_finding);
+        }
+        finding
     }
 
-    /// Returns the step of a server that does nothing.
+    /// Returns a step that reports the server's current state, and has no other effect.
     fn empty_step(&self, referee: &Referee) -> StudentStep {
+        // Relaxed mode accepts some safe commits and votes that the sandbox's invariant monitor
+        // would reject. The overview therefore decides which commit and vote the monitor sees.
         let is_relaxed = referee.mode.is_relaxed;
         let last_commit = if is_relaxed { self.overview.monitored_commit } else { usize::MAX };
         let mut state = state_of(referee, last_commit);
@@ -280,10 +310,13 @@ impl Shared {
     }
 }
 
-/// Returns a server's debug output, between the request that it has received and its replies.
+/// Returns a server's debug output for one exchange. A line before it shows any client request that
+/// the server has received, and lines after it show the server's replies to clients.
 fn with_client_traffic(event: &Event, Exchange { printed, answer, .. }: &Exchange) -> String {
-    let request =
-        if let Event::Request(it) = event { format!("(receives {it})\n") } else { String::new() };
+    let request = match event {
+        Event::Request(request) => format!("(receives {request})\n"),
+        _ => String::new(),
+    };
     let replies =
         answer.iter().flat_map(|it| &it.reply).map(|Reply { client, sequence, value }| {
             format!("(replies {value:.200?} to request {sequence} of client {client})\n")

@@ -1,5 +1,9 @@
 //! A [`Server`] is one server of a student's program: its process, what it has saved, and its
 //! referee. The laboratory and `jangada exercise node` give it events.
+//!
+//! For each event, `Server::handle` writes one line of JSON to the process, and reads one line
+//! back, the *answer*. The *referee* checks the answer against the Raft paper. A broken rule is a
+//! `Breach`, which becomes a `Finding`: a report for the student, with the facts that explain it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +23,7 @@ use crate::stage::{Mode, Stage};
 
 /// The maximum number of messages that a finding lists.
 const SHOWN_MESSAGES: usize = 6;
+/// The start of the description of any breach of the JSON protocol.
 const INVALID: &str = "gives an invalid answer";
 
 pub(crate) struct Server {
@@ -31,7 +36,7 @@ pub(crate) struct Server {
     is_saved: bool,
 }
 
-/// One event, with the program's response and the verdict on it.
+/// One event, with the program's response and any mistake that was found in it.
 #[derive(Default)]
 pub(crate) struct Exchange {
     /// The line that the program has read.
@@ -47,6 +52,7 @@ pub(crate) struct Exchange {
     pub(crate) finding: Option<Finding>,
 }
 
+/// One input line of the program: an event, and the current time in milliseconds.
 #[derive(Serialize)]
 struct Timed<'a> {
     #[serde(flatten)]
@@ -61,6 +67,7 @@ impl Server {
         Self { program, process: None, saved: Value::Null, referee, is_saved: true }
     }
 
+    /// Returns the event that starts or restarts the server with what it has saved.
     pub(crate) fn start_event(&self) -> Event {
         let Referee { id, peers, mode, .. } = &self.referee;
         let saved = self.saved.clone();
@@ -73,20 +80,24 @@ impl Server {
     pub(crate) fn handle(&mut self, now: Duration, event: &Event, committed: &[Entry]) -> Exchange {
         let mut exchange = Exchange { input: line_of(now, event), ..Exchange::default() };
         let before = self.referee.state.clone();
-        let starts = matches!(event, Event::Start { .. });
+        let is_start = matches!(event, Event::Start { .. });
 
-        let judged = self.ask(starts, &mut exchange).and_then(|answer| {
-            let after = self.referee.complete(&answer.state, starts, committed)?;
+        // Get the program's answer, and let the referee check it. If the answer is correct, also
+        // check what the program has saved.
+        let step_result = self.ask(is_start, &mut exchange).and_then(|answer| {
+            let after = self.referee.complete(&answer.state, is_start, committed)?;
             if let Some(saved) = &answer.save {
                 self.saved.clone_from(saved);
             }
             self.referee.judge(now, event, exchange.answer.insert(answer), after)
         });
-        let broken = judged.as_ref().err().map(|it| it.rule);
-        let judged = judged.and_then(|()| self.check_disk(now, &before, committed, &mut exchange));
+        let rule_broken_by_step = step_result.as_ref().err().map(|breach| breach.rule);
+        let result =
+            step_result.and_then(|()| self.check_disk(now, &before, committed, &mut exchange));
 
-        let Err(Breach { mut rule, what, design }) = judged else {
-            // A flood is safe, so the relaxed check only drops the excess, as a real network would.
+        let Err(Breach { mut rule, what, design }) = result else {
+            // Flooding the network with messages does not violate safety, so the relaxed check
+            // allows it. Drop the excess messages, as a real network would.
             if self.referee.is_flooding()
                 && matches!(event, Event::Message { .. })
                 && let Some(answer) = &mut exchange.answer
@@ -97,12 +108,13 @@ impl Server {
         };
 
         // A crash at the very first start means that the program is not set up correctly.
-        if starts && now.is_zero() && self.saved.is_null() && rule.name == rules::CRASH.name {
+        let is_first_start = is_start && now.is_zero() && self.saved.is_null();
+        if is_first_start && rule.name == rules::CRASH.name {
             rule = rules::SETUP;
         }
 
         // Describe the breach, with the states before and after the event.
-        let role = if starts { String::new() } else { format!("the {} ", before.role) };
+        let role = if is_start { String::new() } else { format!("the {} ", before.role) };
         let mut finding = Finding::new(rule, now, format!("{role}{} {what}", self.referee.id));
         finding.design = design;
         let facts = &mut finding.facts;
@@ -115,11 +127,12 @@ impl Server {
             self.process = None;
         }
 
-        // Point to the blanks of the skeleton that may hold the mistake. Any failure of
-        // `check_disk` belongs to the blanks about persistence.
+        // Point to the blanks (the sections of the skeleton that the student fills in) that may
+        // hold the mistake. If the step itself broke no rule, then `check_disk` has failed, so the
+        // blanks about persistence are the suspects.
         let roles = (before.role, self.referee.state.role);
-        let blanks =
-            suspects(event, roles, before.snapshot.is_some(), broken.unwrap_or(rules::PERSIST));
+        let suspected_rule = rule_broken_by_step.unwrap_or(rules::PERSIST);
+        let blanks = suspects(event, roles, before.snapshot.is_some(), suspected_rule);
         if let Some(blanks) = blanks
             && self.program.has_blanks()
         {
@@ -130,8 +143,8 @@ impl Server {
     }
 
     /// Before a message is sent, checks that a second process can restore the server's state from
-    /// what it has saved. A crash would reveal a missing save only by luck, because the next save
-    /// hides it.
+    /// what it has saved. Random crashes would rarely reveal a missing save, because the next save
+    /// writes the whole state again.
     fn check_disk(
         &mut self,
         now: Duration,
@@ -140,26 +153,32 @@ impl Server {
         exchange: &mut Exchange,
     ) -> Verdict {
         let Some(Answer { save, send, .. }) = &exchange.answer else { return Ok(()) };
-        self.is_saved &= save.is_none() && before.persistent() == self.referee.state.persistent();
-        // A program that never saves is caught by the stage's situations instead.
-        if self.is_saved
-            || send.is_empty()
-            || self.saved.is_null()
-            || self.referee.mode.stage < Stage::Persistence
-        {
+
+        // A new save, or a change of the persistent state, makes the previous check obsolete.
+        if save.is_some() || before.persistent() != self.referee.state.persistent() {
+            self.is_saved = false;
+        }
+        if self.is_saved || send.is_empty() {
             return Ok(());
         }
 
+        // Skip a program that has never saved. The prepared scenarios of the stage `persistence`
+        // catch that mistake, and the earlier stages do not require saving.
+        if self.saved.is_null() || self.referee.mode.stage < Stage::Persistence {
+            return Ok(());
+        }
+
+        // Start a second process from the saved value, and compare its state with this server's.
         self.is_saved = true;
         let Referee { id, peers, mode, .. } = &self.referee;
         let mut restarted = Self::new(self.program.clone(), *id, peers, *mode);
         let input = line_of(now, &self.start_event());
         let mut trial = Exchange { input, ..Exchange::default() };
-        let starts = true;
-        let started = restarted.ask(starts, &mut trial);
+        let is_start = true;
+        let answer = restarted.ask(is_start, &mut trial);
         exchange.took += trial.took;
 
-        match started.and_then(|answer| self.referee.complete(&answer.state, starts, committed)) {
+        match answer.and_then(|answer| self.referee.complete(&answer.state, is_start, committed)) {
             Ok(restored) => self.referee.check_restored(&restored),
             Err(Breach { rule, what, .. }) => {
                 restarted.process = None;
@@ -170,15 +189,15 @@ impl Server {
     }
 
     /// Sends `exchange.input` to the program, records its output in `exchange`, and parses its
-    /// answer. `starts` is whether the event is `start`.
-    fn ask(&mut self, starts: bool, exchange: &mut Exchange) -> Result<Answer, Breach> {
-        let limit = if starts { START_TIMEOUT } else { ANSWER_TIMEOUT };
+    /// answer. `is_start` says whether the input is the event `start`.
+    fn ask(&mut self, is_start: bool, exchange: &mut Exchange) -> Result<Answer, Breach> {
+        let limit = if is_start { START_TIMEOUT } else { ANSWER_TIMEOUT };
         let mut printed = Vec::new();
-        let mut timeout = limit;
-        let output = self
-            .process(starts)
-            .and_then(|it| it.ask(exchange.input.as_bytes(), &mut printed, &mut timeout));
-        exchange.took = limit - timeout;
+        let mut time_left = limit;
+        let output = self.process(is_start).and_then(|process| {
+            process.ask(exchange.input.as_bytes(), &mut printed, &mut time_left)
+        });
+        exchange.took = limit - time_left;
         exchange.printed = String::from_utf8_lossy(&printed).into_owned();
         let output = output.map_err(|trouble| breach_of(trouble, limit, &exchange.printed))?;
 
@@ -201,11 +220,13 @@ impl Server {
         Ok(answer)
     }
 
-    /// Returns the server's process. A server that `starts` gets a different one, so that it cannot
-    /// pass by keeping its state in memory instead of saving it.
-    fn process(&mut self, starts: bool) -> Result<&mut Process, Trouble> {
-        if starts {
-            self.program.give_back(self.process.replace(self.program.take_process()?));
+    /// Returns the server's process. If `is_start` is set, the server first gets a different
+    /// process, so that a program cannot pass by keeping its state in memory instead of saving it.
+    fn process(&mut self, is_start: bool) -> Result<&mut Process, Trouble> {
+        if is_start {
+            let new_process = self.program.take_process()?;
+            let old_process = self.process.replace(new_process);
+            self.program.give_back(old_process);
         }
         Ok(self.process.as_mut().expect("invariant: a server starts before any other event"))
     }
@@ -218,7 +239,10 @@ fn check_vocabulary(Answer { state, send, .. }: &Answer) -> Verdict {
         PROTOCOL["pre-vote"],
         "{INVALID}: figure 2 has no role `pre-candidate`"
     );
-    for letter in send.iter().map(|it| &it.message) {
+
+    // `Message::Own` is a message that did not parse as one of the paper's. With a standard name,
+    // it is simply malformed. With any other name, the student may have added the type on purpose.
+    for letter in send.iter().map(|outgoing| &outgoing.message) {
         if let Message::Own { name, why, .. } = &letter.message {
             let breach =
                 rules::PROTOCOL.broken(format!("{INVALID}: {why}, in the message {}", letter.json));
@@ -230,6 +254,7 @@ fn check_vocabulary(Answer { state, send, .. }: &Answer) -> Verdict {
     Ok(())
 }
 
+/// Encodes an event as a line of JSON for the program.
 fn line_of(now: Duration, event: &Event) -> String {
     let line = serde_json::to_string(&Timed { event, now: now.as_millis() as u64 });
     line.expect("invariant: events serialize") + "\n"

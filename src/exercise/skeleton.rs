@@ -1,8 +1,10 @@
-//! Writes a student's directory. The skeleton is a solution with some sections (*blanks*) removed,
-//! so the tests of the solution also show that the rest of the skeleton is right.
+//! Writes the *skeleton*: the files with which a student begins the exercise. The skeleton is a
+//! complete solution with some sections (*blanks*) removed for the student to fill in. The tests of
+//! the solution therefore also cover all code in the skeleton.
 //!
-//! A blank begins with the comment `>>> STAGE`. It ends with the comment `<<<`, which is followed
-//! by the line that takes its place.
+//! In a solution, a blank begins with the comment `>>> STAGE`, which names the stage of the
+//! exercise that it belongs to. It ends with the comment `<<< PLACEHOLDER`, where the placeholder
+//! is the line that replaces the blank in the skeleton.
 
 use std::path::Path;
 use std::{fs, io};
@@ -12,6 +14,7 @@ use crate::stage::Stage;
 /// The name and the text of each file.
 type Files = &'static [(&'static str, &'static str)];
 
+/// The files that the skeleton has in every language.
 const COMMON: Files = &[
     ("README.md", include_str!("solutions/README.md")),
     ("PROTOCOL.md", include_str!("solutions/PROTOCOL.md")),
@@ -61,19 +64,21 @@ pub const LANGUAGES: [(&str, Files); 3] = [
 /// Writes the files of a language into a folder that has none of them. The blanks of the stage
 /// `solved`, and of those before it, are filled in.
 pub fn write_skeleton(folder: &Path, files: Files, solved: Option<Stage>) -> io::Result<()> {
-    let all = files.iter().chain(COMMON);
-    if let Some((name, _)) =
-        all.clone().find(|(name, _)| folder.join(name).symlink_metadata().is_ok())
-    {
+    let all_files = files.iter().chain(COMMON);
+    let existing = all_files.clone().find(|(name, _)| folder.join(name).symlink_metadata().is_ok());
+    if let Some((name, _)) = existing {
         return Err(io::Error::other(format!(
             "{name} exists, and is never overwritten: choose another directory"
         )));
     }
-    for (name, text) in all {
+
+    for (name, text) in all_files {
         let path = folder.join(name);
         fs::create_dir_all(path.parent().unwrap_or(folder))?;
         let text = with_blanks(text, solved).replace("{STAGES}", &declaration(solved));
-        fs::write(path, text.replace("{SOURCE}", files[0].0).replace("{SERVICE}", files[2].0))?;
+        let (raft_file, _) = files[0];
+        let (service_file, _) = files[2];
+        fs::write(path, text.replace("{SOURCE}", raft_file).replace("{SERVICE}", service_file))?;
     }
     Ok(())
 }
@@ -95,16 +100,18 @@ fn declaration(solved: Option<Stage>) -> String {
 /// markers.
 fn with_blanks(solution: &str, solved: Option<Stage>) -> String {
     let mut text = String::new();
-    let mut is_blank = false;
+    let mut is_in_blank = false;
     for line in solution.split_inclusive('\n') {
         if let Some((_, stage)) = line.split_once(" >>> ") {
             let stage = Stage::named(stage.trim()).expect("invariant: a blank names its stage");
-            is_blank = solved.is_none_or(|solved| stage > solved);
-        } else if let Some((comment, placeholder)) = line.split_once(" <<< ") {
-            if std::mem::take(&mut is_blank) {
-                text.extend([comment.trim_end_matches(['#', '/']), placeholder]);
+            is_in_blank = solved.is_none_or(|solved| stage > solved);
+        } else if let Some((comment_start, placeholder)) = line.split_once(" <<< ") {
+            if is_in_blank {
+                let indentation = comment_start.trim_end_matches(['#', '/']);
+                text.extend([indentation, placeholder]);
             }
-        } else if !is_blank {
+            is_in_blank = false;
+        } else if !is_in_blank {
             text += line;
         }
     }

@@ -1,5 +1,8 @@
-//! Translates a student's states and messages into the laboratory's types, for its monitor and its
-//! displays.
+//! Translates the states and messages of a student's server into the types of jangada's own Raft,
+//! which the laboratory's invariant monitor and displays work with.
+//!
+//! jangada's messages have fields for extensions that the student's protocol lacks, such as
+//! pre-vote. Those fields get neutral values.
 
 use jangada_engine::internal::StudentState;
 use jangada_raft::{
@@ -21,12 +24,13 @@ pub(crate) fn entry_of(Entry { term, command }: &Entry) -> raft::Entry {
     raft::Entry { term: Term((*term).into()), payload }
 }
 
-/// Converts a state, and hides the commits after `last_commit`.
+/// Converts the state that a server's referee has recorded. The commit index and the applied index
+/// are capped at `last_commit`, which hides later commits from the invariant monitor.
 pub(crate) fn state_of(
     Referee { state, peers, applied, leader, .. }: &Referee,
     last_commit: usize,
 ) -> StudentState {
-    let peer = |id: &ServerId| {
+    let peer_status = |id: &ServerId| {
         let next_index = index((*state.next_index.get(id)?).try_into().unwrap_or(0));
         let match_index = index(*state.match_index.get(id)?);
         Some(PeerStatus { id: *id, next_index, match_index, fetched: None, alive: true })
@@ -44,17 +48,26 @@ pub(crate) fn state_of(
         applied: index(last_commit.min(*applied)),
         snapshot: index(state.base()),
         leader: *leader,
-        peers: peers.iter().filter(|_| state.role == Role::Leader).filter_map(peer).collect(),
+        peers: peers
+            .iter()
+            .filter(|_| state.role == Role::Leader)
+            .filter_map(peer_status)
+            .collect(),
     }
 }
 
-/// Converts a message. The laboratory's refusals have reasons, which follow from the `event` and
-/// from the `state` of the sender.
+/// Converts a message that a server sends while it handles `event`. `state` is the sender's state.
+///
+/// In jangada's Raft, a refusal states its reason, but a student's refusal does not. The reason is
+/// therefore inferred from the event and the state.
 pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raft::Message {
     let position = |term: u32, at| Position::new(Term(term.into()), index(at));
     let term = Term(message.term().into());
     let round = Round(0);
     let pre_vote = false;
+
+    // If `message` is a reply, the event holds the request that it answers. If the event is not a
+    // message, `message` itself serves as a stand-in.
     let request =
         if let Event::Message { message, .. } = event { &message.message } else { message };
 
@@ -72,14 +85,17 @@ pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raf
             };
             raft::RequestVoteReply { term, pre_vote, vote, early: false }.into()
         }
-        Message::AppendEntries(ref it) => {
-            let prev_log = position(it.prev_log_term, it.prev_log_index);
-            let last = index(it.last_index());
-            let leader_commit = index(it.leader_commit);
+        Message::AppendEntries(ref append) => {
+            let prev_log = position(append.prev_log_term, append.prev_log_index);
+            let last = index(append.last_index());
+            let leader_commit = index(append.leader_commit);
             raft::AppendEntries { term, prev_log, last, leader_commit, round }.into()
         }
         Message::AppendEntriesReply(Outcome { success, match_index, .. }) => {
-            let prev = if let Message::AppendEntries(it) = request { it.prev_log_index } else { 0 };
+            let prev = match request {
+                Message::AppendEntries(append) => append.prev_log_index,
+                _ => 0,
+            };
             let outcome = if success {
                 AppendOutcome::Matched(index(match_index))
             } else {
@@ -94,13 +110,18 @@ pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raf
         }
         Message::InstallSnapshotReply(Outcome { match_index, .. }) => {
             let last_included = position(state.term_at(match_index).unwrap_or(0), match_index);
-            let want = None;
-            let have = Fetched::default();
-            let recovering = false;
-            raft::InstallSnapshotReply { term, round, last_included, want, have, recovering }.into()
+            let reply = raft::InstallSnapshotReply {
+                term,
+                round,
+                last_included,
+                want: None,
+                have: Fetched::default(),
+                recovering: false,
+            };
+            reply.into()
         }
-        // The laboratory has no generic message type, so `ReadIndex` stands in. An exercise has no
-        // other use for it.
+        // A message type that the student has invented has no counterpart in jangada's Raft. Show
+        // it as `ReadIndex`, which an exercise does not otherwise use.
         Message::Own { .. } => raft::ReadIndex { term, ticket: Ticket(0), lease: false }.into(),
     }
 }

@@ -1,46 +1,57 @@
 //! The referee's rules for what a student's server must remember when it restarts. The format of
 //! the saved state is up to the student, so a mistake becomes visible only when the server restarts
 //! from that state.
+//!
+//! The *persistent state* is the term, the vote, the log and the snapshot. A server may delay
+//! saving a change until it sends its next message, because only then can another server depend on
+//! the change. `Promises` tracks the states that are therefore acceptable after a restart.
 
 use super::Step;
 use super::rules::{self, Breach, Verdict, require};
 use crate::protocol::{Event, Role, State};
 
-/// The persistent state that other servers may rely on, because this server has sent a message
-/// since it had that state.
+/// What one server must restore after a crash. By sending a message, a server *promises* never to
+/// go back to an earlier persistent state than the one that it has at that moment.
 #[derive(Default)]
 pub(super) struct Promises {
     /// The states with which the server may restart: the one in which it last sent a message, and
-    /// each later one. There are few, because a leader sends at each heartbeat, and any other
-    /// server at each timeout.
+    /// each later one. The list stays short, because each message resets it: a leader sends at each
+    /// heartbeat, and any other server at each timeout.
     states: Vec<State>,
-    /// Describes the first step since the last `save` that changed the persistent state.
+    /// The time and event of the first step that changed the persistent state after the program
+    /// last saved, as text for a hint to the student.
     unsaved: Option<String>,
-    /// Describes the step of the last `save`.
+    /// The time and event of the last step in which the program saved, as text for the same hint.
     saved: Option<String>,
 }
 
 impl Promises {
+    /// Records a step, which is one event and the program's answer to it.
     pub(super) fn take_note(&mut self, Step { now, event, answer, before, after }: &Step<'_>) {
-        let starts = matches!(event, Event::Start { .. });
+        let is_start = matches!(event, Event::Start { .. });
         let has_changed = before.persistent() != after.persistent();
-        if starts || !answer.send.is_empty() {
+
+        // After a start or a sent message, no earlier state is acceptable any more.
+        if is_start || !answer.send.is_empty() {
             self.states.clear();
         }
         if has_changed || self.states.is_empty() {
             self.states.push(State::clone(after));
         }
+
+        // Remember when the program saved or failed to save, for the hint in `loss`.
         let when = || format!("at {:.3} s, after {event}", now.as_secs_f64());
         if answer.save.is_some() {
             self.saved = Some(when());
         }
-        if starts || answer.save.is_some() {
+        if is_start || answer.save.is_some() {
             self.unsaved = None;
         } else if has_changed {
             self.unsaved.get_or_insert_with(when);
         }
     }
 
+    /// Checks that a server starts as a follower, with one of the acceptable persistent states.
     pub(super) fn check_start(&self, Step { event, before, after, .. }: &Step<'_>) -> Verdict {
         require!(after.role == Role::Follower, START, "starts as a {}", after.role);
         let Some(promised) = self.states.first() else {
@@ -55,7 +66,8 @@ impl Promises {
             );
             return Ok(());
         };
-        if self.states.iter().any(|it| it.persistent() == after.persistent()) {
+
+        if self.states.iter().any(|state| state.persistent() == after.persistent()) {
             let commit = after.commit_index;
             require!(
                 commit <= before.commit_index,
@@ -67,13 +79,14 @@ impl Promises {
         Err(self.loss(promised, after, |lost| format!("restarts without the {lost} that it had")))
     }
 
-    /// Explains how the `restored` state differs from the `promised` one. `what` builds the
-    /// sentence from the name of the lost part, such as "vote".
+    /// Returns a breach of the persistence rule that explains how the `restored` state differs from
+    /// the `promised` state. `describe` builds the sentence from the name of the lost part, such as
+    /// "vote".
     pub(super) fn loss(
         &self,
         promised: &State,
         restored: &State,
-        what: fn(&str) -> String,
+        describe: fn(&str) -> String,
     ) -> Breach {
         let lost = if restored.current_term != promised.current_term {
             "term"
@@ -92,6 +105,6 @@ impl Promises {
             ),
             _ => "It has never saved".to_owned(),
         };
-        rules::PERSIST.broken(format!("{}. {hint}", what(lost)))
+        rules::PERSIST.broken(format!("{}. {hint}", describe(lost)))
     }
 }

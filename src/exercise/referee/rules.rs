@@ -1,6 +1,11 @@
 //! Lists all rules that a student's program can break, in the words that the student is shown.
 //! Figures and sections are those of the Raft paper.
+//!
+//! The referee checks each step of a student's server against these rules, usually with the macro
+//! `require!`. By default it demands exactly the behaviour of figure 2. The *relaxed* check also
+//! accepts safe extensions of Raft, such as pre-vote, which this file calls *designs*.
 
+/// A rule, with its short name and the explanation that a student sees after breaking it.
 #[derive(Clone, Copy)]
 pub(crate) struct Rule {
     pub(crate) name: &'static str,
@@ -10,16 +15,18 @@ pub(crate) struct Rule {
 /// A broken rule.
 pub(crate) struct Breach {
     pub(crate) rule: Rule,
-    /// What the server does, as a sentence without its subject.
+    /// What the server does wrong, as a sentence without its subject, such as "starts as a leader".
     pub(crate) what: String,
     /// A safe design beyond figure 2 that would behave the same way, such as pre-vote. The student
     /// is then advised to use the relaxed check.
     pub(crate) design: Option<&'static str>,
 }
 
+/// The result of a check: `Ok`, or the first rule that was broken.
 pub(crate) type Verdict = Result<(), Breach>;
 
 impl Rule {
+    /// Returns a breach of this rule. `what` describes what the server does wrong.
     pub(crate) fn broken(self, what: impl Into<String>) -> Breach {
         Breach { rule: self, what: what.into(), design: None }
     }
@@ -50,6 +57,7 @@ pub(super) const STICKINESS: &str = "leader stickiness";
 pub(super) const OWN_TIMERS: &str = "timers of your own";
 pub(super) const LAZY_COMMIT: &str = "a delayed commit";
 
+/// Declares a `Rule` constant for each entry of the form `CONSTANT "name": "explanation";`.
 macro_rules! rules {
     ($($constant:ident $name:literal: $text:literal;)*) => {
         $(pub(crate) const $constant: Rule = Rule { name: $name, text: $text };)*

@@ -2,7 +2,10 @@
 //! and figure 13 of the Raft paper).
 //!
 //! The referee puts the entries that a snapshot has replaced back in front of the server's log. All
-//! other rules, and the monitor, therefore work with whole logs.
+//! other rules, and the sandbox's invariant monitor, therefore work with whole logs.
+//!
+//! `State::base` is the index of the last entry that a server's snapshot covers, or 0 without a
+//! snapshot. In *relaxed* mode, the referee also accepts safe designs that differ from the paper.
 
 use std::rc::Rc;
 
@@ -24,31 +27,45 @@ pub(crate) fn state_after(entries: &[Entry]) -> String {
 }
 
 impl Referee {
-    /// Adds to a `reported` state what an answer leaves out: the parts that are unchanged, and the
-    /// entries that the snapshot covers. `committed` has the entries that any server has committed.
+    /// Returns a server's full state, given the partial state that its program has `reported`.
+    ///
+    /// A program may omit its log and its snapshot while they are unchanged, and it never reports
+    /// the entries that the snapshot covers. `is_start` says whether the server has just started,
+    /// in which case nothing carries over from its previous state. `committed` has the entries that
+    /// any server has committed.
     pub(crate) fn complete(
         &self,
         reported: &State,
-        starts: bool,
+        is_start: bool,
         committed: &[Entry],
     ) -> Result<State, Breach> {
-        let nothing = State::default();
+        let empty_state = State::default();
         let mut state = reported.clone();
-        let before = if starts { &nothing } else { &self.state };
+        let before = if is_start { &empty_state } else { &self.state };
+
+        // An omitted snapshot is unchanged. A snapshot that covers no entries counts as none.
         state.snapshot = state.snapshot.or(before.snapshot.clone());
-        state.snapshot.take_if(|it| it.last_included_index == 0);
+        state.snapshot.take_if(|snapshot| snapshot.last_included_index == 0);
+
+        // The whole log is the entries that the snapshot covers, followed by the reported entries.
         state.log = match (&reported.log, &state.snapshot) {
             (None, snapshot) if *snapshot == before.snapshot => before.log.clone(),
             (Some(log), None) => Some(log.clone()),
             (log, snapshot) => {
-                let covered = snapshot.as_ref().map(|it| self.covered_by(it, committed));
                 let rest = log.as_deref().unwrap_or(&before.log()[before.base()..]);
-                Some(Rc::from([covered.transpose()?.unwrap_or_default(), rest].concat()))
+                let covered: &[Entry] = match snapshot {
+                    Some(snapshot) => self.covered_by(snapshot, committed)?,
+                    None => &[],
+                };
+                Some(Rc::from([covered, rest].concat()))
             }
         };
-        // A snapshot proves that its entries are committed. It is also safe to forget a commit.
-        let known = if self.mode.is_relaxed { before.commit_index } else { 0 };
-        state.commit_index = state.commit_index.max(state.base()).max(known);
+
+        // A snapshot proves that its entries are committed, so the commit index is at least the
+        // snapshot's last index. Relaxed mode also lets a server lower its commit index, which is
+        // safe. The referee then keeps the earlier, higher value.
+        let earlier_commit = if self.mode.is_relaxed { before.commit_index } else { 0 };
+        state.commit_index = state.commit_index.max(state.base()).max(earlier_commit);
         Ok(state)
     }
 
@@ -88,10 +105,11 @@ impl Referee {
         }
         if let Event::Snapshot { index, .. } = **event {
             let kept = index.saturating_sub(after.base());
-            let allowed = MAX_KEPT_ENTRIES;
+            let max_kept = if self.mode.is_relaxed { MAX_KEPT_ENTRIES } else { 0 };
+            let may_be_delayed_compaction = after.base() > 0 && kept <= MAX_KEPT_ENTRIES;
             require!(
-                kept <= if self.mode.is_relaxed { allowed } else { 0 },
-                COMPACT[(after.base() > 0 && kept <= allowed).then_some("delayed compaction")],
+                kept <= max_kept,
+                COMPACT[may_be_delayed_compaction.then_some("delayed compaction")],
                 "gets a snapshot up to entry {index}, and keeps {kept} of those entries in its log"
             );
         }
@@ -99,7 +117,8 @@ impl Referee {
     }
 }
 
-/// Checks that a snapshot changes only for a reason, and that a leader sends the right one.
+/// Checks that a server's snapshot changes only on a `snapshot` event or an `InstallSnapshot`
+/// message, and that any snapshot that the server sends is its current snapshot.
 pub(super) fn check_change(step: &Step<'_>) -> Verdict {
     let Step { before, after, .. } = step;
     let old = step.before.base();

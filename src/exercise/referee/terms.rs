@@ -1,5 +1,10 @@
 //! The referee's rules for a student's server in any role: each request gets a reply, and the
 //! higher term wins (section 5.1 of the Raft paper).
+//!
+//! Each function checks one `Step`: an event, the program's answer, and the server's states before
+//! and after. `require!` returns a breach of the named rule if its condition is false. The optional
+//! `[design]` after the rule names a safe extension of Raft, such as pre-vote, that would explain
+//! the breach. `Message::agrees` returns `None` for a request, and for a reply whether it says yes.
 
 use jangada_raft::ServerId;
 
@@ -7,8 +12,11 @@ use super::Step;
 use super::rules::{PRE_VOTE, STICKINESS, Verdict, require};
 use crate::protocol::{Event, Message, Role};
 
+/// Checks the replies of a step, any change of term, and the terms of the messages that it sends.
 pub(super) fn check(step: &Step<'_>) -> Verdict {
     check_replies(step)?;
+
+    // Only a message with a higher term, or an election timeout, may change the server's term.
     let old = step.before.current_term;
     let new = step.after.current_term;
     match step.received() {
@@ -43,17 +51,27 @@ fn check_replies(step: &Step<'_>) -> Verdict {
     let request = step.received().filter(|(_, message)| message.agrees().is_none());
     if let Some((from, request)) = request {
         let name = request.name();
-        let replies = step.replies().filter(|(to, it)| *to == from && it.name().starts_with(name));
+        let replies =
+            step.replies().filter(|(to, reply)| *to == from && reply.name().starts_with(name));
         let count = replies.count();
-        let design = match step.before.current_term {
-            term if request.term() < term => Some("ignoring stale requests"),
-            term => (term > 0 && !request.is_from_leader()).then_some(STICKINESS),
+
+        // Two safe designs would explain a missing reply: ignoring requests of earlier terms, and
+        // ignoring `RequestVote` while a leader is alive.
+        let own_term = step.before.current_term;
+        let design = if request.term() < own_term {
+            Some("ignoring stale requests")
+        } else if own_term > 0 && !request.is_from_leader() {
+            Some(STICKINESS)
+        } else {
+            None
         };
         require!(count > 0, REPLY[design], "gets {name} from {from}, and sends it no {name}Reply");
         require!(count == 1, REPLY, "replies {count} times to one {name}");
     }
-    let is_asked_for = step.replies().count() == usize::from(request.is_some());
-    require!(is_asked_for, REPLY, "sends a reply for which nobody has asked");
+
+    let expected_replies = usize::from(request.is_some());
+    let has_no_extra_reply = step.replies().count() == expected_replies;
+    require!(has_no_extra_reply, REPLY, "sends a reply for which nobody has asked");
     Ok(())
 }
 
@@ -66,15 +84,19 @@ fn check_higher(
     let name = message.name();
     let term = message.term();
     let role = after.role;
-    let own = after.current_term;
+    let own_term = after.current_term;
     require!(
-        (role, own) == (Role::Follower, term),
+        (role, own_term) == (Role::Follower, term),
         HIGHER_TERM[(name == "RequestVote").then_some("pre-vote or leader stickiness")],
-        "sees the higher term {term} in {from}'s {name}, and is then a {role} in term {own}"
+        "sees the higher term {term} in {from}'s {name}, and is then a {role} in term {own_term}"
     );
-    // The new term may have no vote yet, or one for the sender of a request: a candidate, or the
-    // leader of that term, which does no harm.
-    let is_allowed = after.voted_for.is_none_or(|vote| vote == from && message.agrees().is_none());
+
+    // The server must not carry its old vote into the new term. An unchanged `voted_for` is
+    // acceptable only if it is empty, or names the sender of a request. That sender is either a
+    // candidate that has just been granted the vote, or the leader of the new term, for which a
+    // vote is harmless.
+    let is_request = message.agrees().is_none();
+    let is_allowed = after.voted_for.is_none_or(|vote| is_request && vote == from);
     require!(
         is_allowed || after.voted_for != before.voted_for,
         NEW_VOTE,
@@ -92,10 +114,13 @@ fn check_stale(step: &Step<'_>, message: &Message) -> Verdict {
         && (before.role, before.commit_index) == (after.role, after.commit_index)
         && (&before.next_index, &before.match_index) == (&after.next_index, &after.match_index);
     let is_refused = is_unchanged && !step.agrees();
-    let own = before.current_term;
-    match message.agrees() {
-        None => require!(is_refused, STALE_REQUEST, "acts on {name} of term {term} in term {own}"),
-        Some(_) => require!(is_refused, STALE_REPLY, "acts on {name} of term {term} in term {own}"),
+
+    let own_term = before.current_term;
+    let is_request = message.agrees().is_none();
+    if is_request {
+        require!(is_refused, STALE_REQUEST, "acts on {name} of term {term} in term {own_term}");
+    } else {
+        require!(is_refused, STALE_REPLY, "acts on {name} of term {term} in term {own_term}");
     }
     Ok(())
 }

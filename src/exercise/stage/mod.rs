@@ -29,24 +29,27 @@ pub enum Stage {
 /// The rules by which a run is judged.
 #[derive(Clone, Copy)]
 pub struct Mode {
-    /// The stage whose rules apply, with those of the stages before it.
+    /// The current stage. Its rules apply, and so do the rules of all earlier stages.
     pub stage: Stage,
-    /// Whether only safety, durability and progress count, and not the steps of figure 2.
+    /// Whether the check requires only safety, durability and progress. Otherwise, each step of a
+    /// server must also follow figure 2 of the Raft paper.
     pub is_relaxed: bool,
 }
 
-/// One run of a stage.
+/// One of the scenarios that the check of a stage runs.
 pub(crate) struct Trial {
     /// Names the situation or the seed.
     pub(crate) origin: String,
     pub(crate) scenario: Scenario,
-    /// The number of final lines that heal the cluster and expect progress. It is `None` for a
-    /// situation, whose earlier lines have expectations too.
+    /// The number of final lines that heal the cluster and expect progress. Shrinking a failed
+    /// scenario keeps these lines. The value is `None` for a situation, because a situation has
+    /// expectations in its earlier lines too.
     pub(crate) closing: Option<usize>,
     /// Whether the trial is run twice, to check that the program is deterministic.
     pub(crate) is_repeated: bool,
 }
 
+/// Expands to the name and the text of each named scenario in the folder `situations`.
 macro_rules! situations {
     ($($name:literal),*) => {
         &[$(($name, include_str!(concat!("situations/", $name, ".jangada")))),*]
@@ -64,7 +67,7 @@ impl Stage {
         Self::Kv,
     ];
 
-    /// The stages of a folder that declares none.
+    /// The stages that apply if a student's `exercise.toml` lists none: all up to `figure-8`.
     pub(crate) const DEFAULT: &[Self] = Self::ALL.split_at(4).0;
 
     /// Returns the stage's name on the command line.
@@ -77,7 +80,7 @@ impl Stage {
         Self::ALL.into_iter().find(|stage| stage.name().eq_ignore_ascii_case(name))
     }
 
-    /// Returns the name and the text of each of its situations.
+    /// Returns the name and the text of each prepared scenario of this stage.
     pub fn situations(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Election => situations![
@@ -148,6 +151,8 @@ impl Mode {
     /// `figure-8`.
     pub fn of_scenario(text: &str, declared: &[Stage]) -> Self {
         let comment = text.lines().next().filter(|line| line.starts_with('#')).unwrap_or_default();
+
+        // A client call is a line that has the word `client` somewhere after the word `request`.
         let is_call = |line: &str| {
             let command = line.split('#').next().unwrap_or_default().to_lowercase();
             command.split_whitespace().skip_while(|it| *it != "request").any(|it| it == "client")
@@ -159,21 +164,26 @@ impl Mode {
         } else {
             Stage::Figure8
         };
-        let stage = comment.split('`').nth(1).and_then(Stage::named).unwrap_or(implied);
+
+        let in_backticks = comment.split('`').nth(1);
+        let stage = in_backticks.and_then(Stage::named).unwrap_or(implied);
         Self { stage, is_relaxed: comment.contains("--relaxed") }
     }
 
+    /// Returns whether the servers run the key-value service.
     pub(crate) fn has_service(self) -> bool {
         self.stage == Stage::Kv
     }
 
-    /// Returns one run of the stage: first the situations, and then the seeds from 1 on.
+    /// Returns the stage's trial with this number, counted from 0. The first trials are the
+    /// situations. All later trials are random scenarios, generated from the seeds 1, 2, and so on.
     pub(crate) fn trial(self, number: u64) -> Trial {
         let situations = self.stage.situations();
         let closing = self.closing();
-        // This is 0 for a situation, so all situations are repeated, and every tenth seed.
+
+        // The seed is 0 for every situation.
         let seed = (number + 1).saturating_sub(situations.len() as u64);
-        let (origin, text, fixed) = match situations.get(number as usize) {
+        let (origin, text, closing_lines) = match situations.get(number as usize) {
             Some((name, text)) => (format!("the situation {name}"), (*text).to_owned(), None),
             None => {
                 (format!("seed {seed}"), generate(self.stage, seed), Some(closing.lines().count()))
@@ -181,14 +191,20 @@ impl Mode {
         };
         let scenario = Scenario::parse((text + &closing).as_bytes());
         let scenario = scenario.expect("invariant: the scenarios of the stages are valid");
-        Trial { origin, scenario, closing: fixed, is_repeated: seed.is_multiple_of(10) }
+
+        // Run all situations and every tenth random scenario twice.
+        let is_repeated = seed.is_multiple_of(10);
+        Trial { origin, scenario, closing: closing_lines, is_repeated }
     }
 
     /// Returns the lines that end all faults, and expect the cluster to work.
     fn closing(self) -> String {
-        // Without the rules of figure 2, equal logs do not show that a command was applied.
-        let probes_from = if self.is_relaxed { Stage::Replication } else { Stage::Snapshots };
-        // Each part applies from its stage on.
+        // `expect progress` checks that a command is applied. Relaxed mode needs that check from an
+        // earlier stage on: it does not enforce figure 2, so equal logs alone do not show that the
+        // servers apply their entries.
+        let progress_stage = if self.is_relaxed { Stage::Replication } else { Stage::Snapshots };
+
+        // Each group of lines is used in the given stage, and in all later stages.
         let parts = [
             (Stage::Persistence, "try recover all\n"),
             (
@@ -196,13 +212,14 @@ impl Mode {
                 "heal\ntimer all run\nresume all\nexpect leader within 10s for 400ms\n",
             ),
             (Stage::Replication, "request leader\nexpect logs equal within 20s for 150ms\n"),
-            (probes_from, "expect progress within 20s\n"),
+            (progress_stage, "expect progress within 20s\n"),
         ];
         parts.into_iter().filter(|(from, _)| *from <= self.stage).map(|(_, lines)| lines).collect()
     }
 }
 
-/// Returns the scenario of a situation as the check runs it.
+/// Returns the text of the named situation as the check runs it, with the closing lines that end
+/// all faults. Returns `None` if no stage has such a situation.
 pub fn situation(name: &str, is_relaxed: bool) -> Option<String> {
     Stage::ALL.into_iter().find_map(|stage| {
         let (_, text) = stage.situations().iter().find(|(known, _)| *known == name)?;

@@ -49,28 +49,38 @@ const FAULTS: [(Stage, &[&str]); 4] = [
     ),
 ];
 
+/// Returns the text of a random scenario. The same stage and seed always give the same text.
 pub(crate) fn generate(stage: Stage, seed: u64) -> String {
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(stage as u64);
     let servers = [3, 3, 3, 4, 5, 5][rng.random_range(0..6)];
-    let all = FAULTS.iter().filter(|(from, _)| *from <= stage).flat_map(|(_, faults)| *faults);
-    // Use about half of the kinds of fault, so that each chosen kind occurs more often.
-    let mut faults: Vec<_> = all.filter(|_| rng.random_bool(0.5)).copied().collect();
+
+    // Use about half of the kinds of fault, so that each chosen kind occurs more often. Repairs and
+    // forced timeouts are always possible.
+    let available =
+        FAULTS.iter().filter(|(from, _)| *from <= stage).flat_map(|(_, faults)| *faults);
+    let mut faults: Vec<_> = available.filter(|_| rng.random_bool(0.5)).copied().collect();
     faults.extend(["heal", "heal\ntry resume all", "try timeout A"]);
     if stage >= Stage::Persistence {
         faults.push("try recover all");
     }
+
+    // Set up the cluster, and start the first election.
     let mut text = format!("servers {servers}\nseed {seed}\n");
     if stage >= Stage::Snapshots {
         text += &format!("snapshots every {}\n", rng.random_range(2..12));
     }
     text += "try timeout 1\n";
+
     for round in 0..rng.random_range(10..30) {
-        let longest = [15, 60, 60, 400][rng.random_range(0..4)];
-        text += &format!("wait {}ms\n", rng.random_range(1..longest));
+        let max_wait_ms = [15, 60, 60, 400][rng.random_range(0..4)];
+        text += &format!("wait {}ms\n", rng.random_range(1..max_wait_ms));
+
+        // Inject a fault, with random server IDs in place of `A` and `B`.
         let [a, b] = [(); 2].map(|()| rng.random_range(1..=servers).to_string());
         let fault = faults.choose(rng).expect("invariant: some faults are always there");
         text += &(fault.replace(" A", &format!(" {a}")).replace(" B", &format!(" {b}")) + "\n");
+
         if stage == Stage::Kv {
             text.extend((1..=3).filter_map(|client| call(rng, client, round)));
         } else if stage >= Stage::Replication && rng.random_bool(0.5) {
@@ -80,8 +90,9 @@ pub(crate) fn generate(stage: Stage, seed: u64) -> String {
     text
 }
 
-/// Returns the line with which a client calls the service in a round, if it does. Every value is
-/// unique, so that a read shows which writes have taken effect.
+/// Returns a random call of the key-value service, as a scenario line, or `None` if the client is
+/// idle in this round. Every written value is unique, so that a read shows which writes have taken
+/// effect.
 fn call(rng: &mut ChaCha8Rng, client: u32, round: i32) -> Option<String> {
     let key = if rng.random_bool(0.8) { "a" } else { "b" };
     let action = match rng.random_range(0..20) {

@@ -19,8 +19,8 @@ pub(crate) fn with_words(checksum: u64, words: &[u64]) -> u64 {
     words.iter().fold(checksum, |checksum, &word| mix(checksum, word))
 }
 
-/// Continues a checksum with one more number. The two are multiplied to 128 bits, and the halves of
-/// the product are combined with XOR.
+/// Continues a checksum with one more number. The checksum and the number are multiplied to 128
+/// bits, and the halves of the product are combined with XOR.
 pub fn mix(checksum: u64, word: u64) -> u64 {
     /// Digits of pi; any odd numbers without a pattern would do.
     const PI: [u64; 2] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345];

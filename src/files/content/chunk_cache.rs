@@ -3,6 +3,14 @@
 //!
 //! Each piece of a file is a chunk of its own. A file's *tail*, the bytes after its last piece, is
 //! stored in a block together with other files.
+//!
+//! Two more terms recur here:
+//!
+//! - A chunk is *lost* if it is corrupted, and the server has failed to repair it. A failed read
+//!   makes the server search for an intact copy, so ordinary reads skip chunks that are known to be
+//!   lost.
+//! - A piece is *reused* if a later write shares it, instead of storing the same bytes again. That
+//!   write then depends on the older stored copy, so the copy must be verified or written anew.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -19,16 +27,16 @@ use super::{Piece, checksum};
 use crate::protocol::limits::CHUNK_BYTES;
 use crate::protocol::metadata::ContentHash;
 
-/// The maximum size of recently read chunks that are kept in memory. Otherwise, a piece would be
-/// read and verified again for each small page of a file, and a block for each small file.
+/// The maximum total size of the recently read chunks that are kept in memory. Without this cache,
+/// a piece would be read and verified again for each small page that a client reads from it, and a
+/// block again for each small file in it.
 const RECENT_BYTES: usize = 4 << 20;
 
 /// How many partly read chunks are remembered. If another part of such a chunk is requested, the
 /// whole chunk is read and cached.
 const RECENT_PARTS: usize = 16;
 
-/// Stores the chunks of the file store's snapshots: those of the latest durable snapshot, and of
-/// the one before.
+/// Stores the chunks of the file store's two latest durable snapshots.
 pub trait ChunkStore {
     /// Returns the bytes of a chunk, verified against its hash.
     ///
@@ -37,8 +45,9 @@ pub trait ChunkStore {
     /// chunk back restores the file store from a snapshot.
     fn chunk(&self, id: &ContentHash) -> Option<Bytes>;
 
-    /// Reads part of a chunk, if that is cheaper than all of it. The bytes need not be verified
-    /// against the hash: if they are wrong or missing, the whole chunk is requested.
+    /// Reads a byte range of a chunk, if that is cheaper than reading the whole chunk. The bytes
+    /// need not be verified against the hash. The file store checks them itself, and requests the
+    /// whole chunk if they are wrong, or if the result is `None`.
     fn chunk_range(&self, _id: &ContentHash, _place: Range<usize>) -> Option<Bytes> {
         None
     }
@@ -52,13 +61,14 @@ pub trait ChunkStore {
 #[derive(Debug)]
 pub(crate) struct DurableBlock {
     pub(crate) id: ContentHash,
+    /// The number of files in the block.
     pub(crate) files: usize,
     /// The highest log index at which one of the block's files was changed.
     pub(crate) last_change: u64,
-    /// The version of the format that it was written in.
+    /// The version of the snapshot format in which the block was written.
     pub(crate) version: u32,
-    /// Whether the block ends at its last file regardless of which files follow, by the rule of
-    /// format versions 3 and 4.
+    /// Whether the block ends at a block boundary, so that a later snapshot would end it at the
+    /// same file, whichever files follow. Only format versions 3 and 4 set this flag.
     pub(crate) is_complete: bool,
 }
 
@@ -66,13 +76,15 @@ pub(crate) struct DurableBlock {
 #[derive(Clone, Default)]
 pub(crate) struct ChunkCache(Option<Rc<ReadThrough>>);
 
+/// The shared state of a `ChunkCache` that has a chunk store.
 struct ReadThrough {
     chunks: Box<dyn ChunkStore>,
     recent: RefCell<Recent>,
+    /// The checksums with which a range of a large piece can be verified on its own.
     sectors: RefCell<Sectors>,
     lost: LostChunks,
-    /// The in-memory pieces that a later write has reused. Their copies in the log have not been
-    /// verified.
+    /// The in-memory pieces that a later write has reused, by address. Their copies in the log have
+    /// not been verified, so the next snapshot writes these pieces anew from memory.
     reused: RefCell<BTreeMap<*const Piece, Weak<Piece>>>,
 }
 
@@ -82,7 +94,8 @@ struct Recent {
     chunks: VecDeque<(ContentHash, Bytes)>,
     /// The total size of `chunks`.
     bytes: usize,
-    /// Other chunks of which a part was read: at most [`RECENT_PARTS`].
+    /// The IDs of uncached chunks of which only a part was read, with the most recent first. There
+    /// are at most [`RECENT_PARTS`].
     parts: VecDeque<ContentHash>,
 }
 
@@ -119,6 +132,7 @@ impl ChunkCache {
         self.0.is_some()
     }
 
+    /// Returns whether a piece is in memory or in the chunk store.
     pub(crate) fn has(&self, piece: &Piece) -> bool {
         piece.bytes().is_some() || self.has_chunk(&piece.hash())
     }
@@ -134,27 +148,35 @@ impl ChunkCache {
         }
         let id = piece.hash();
         let bytes = self.cached(id, || self.read_piece(piece))?;
-        // The length comes from a snapshot, perhaps of another server, which may have been wrong.
+
+        // The piece's length was taken on trust from a snapshot, possibly another server's. If the
+        // chunk has a different length, treat it as lost.
         if bytes.len() == piece.len() { Ok(bytes) } else { Err(LostChunk(id)) }
     }
 
-    /// Returns some of the [bytes](Self::bytes) of a piece.
+    /// Returns the `wanted` range of the [bytes](Self::bytes) of a piece. If possible, it reads
+    /// only the *sectors* (32 KiB sections with their own checksums) that overlap the range.
     pub(crate) fn part(&self, piece: &Piece, wanted: Range<usize>) -> Result<Bytes, LostChunk> {
         // Only a large piece on disk is worth reading in sectors, and only if not all of it is
         // wanted.
-        let has_sectors = piece.len() > CHUNK_BYTES.max(wanted.len()) && piece.bytes().is_none();
-        let Some(ReadThrough { chunks, recent, sectors, .. }) =
-            self.0.as_deref().filter(|_| has_sectors)
-        else {
-            return Ok(self.bytes(piece)?.slice(wanted));
+        let is_large = piece.len() > CHUNK_BYTES;
+        let is_partial_read = wanted.len() < piece.len();
+        let use_sectors = is_large && is_partial_read && piece.bytes().is_none();
+        let ReadThrough { chunks, recent, sectors, .. } = match self.0.as_deref() {
+            Some(inner) if use_sectors => inner,
+            _ => return Ok(self.bytes(piece)?.slice(wanted)),
         };
+
+        // Read only the necessary sectors, unless the whole piece is cached anyway.
         let id = piece.hash();
-        let read = |place| chunks.chunk_range(&id, place);
+        let read = |range| chunks.chunk_range(&id, range);
         if recent.borrow().get(&id).is_none()
             && let Some(part) = sectors.borrow().read(id, piece.len(), &wanted, read)
         {
             return Ok(part);
         }
+
+        // Otherwise get the whole piece, and record the checksums of its sectors for later reads.
         let whole = self.bytes(piece)?;
         sectors.borrow_mut().learn(id, &whole);
         Ok(whole.slice(wanted))
@@ -183,10 +205,12 @@ impl ChunkCache {
         Ok(())
     }
 
-    /// Like [`verify`](Self::verify), but also reads a piece that is stored and still in memory,
-    /// because the snapshot that has stored it is about to evict it.
+    /// Like [`verify`](Self::verify), but also checks the stored copy of a piece that is both in
+    /// memory and in the chunk store. A snapshot has just written such a piece and is about to
+    /// evict it, so the stored copy will soon be the only one.
     pub(crate) fn verify_stored(&self, piece: &Rc<Piece>) -> Result<(), LostChunk> {
-        let is_stored = || self.0.as_ref().is_some_and(|it| it.chunks.has_chunk(&piece.hash()));
+        let is_stored =
+            || self.0.as_ref().is_some_and(|inner| inner.chunks.has_chunk(&piece.hash()));
         if piece.bytes().is_some() && is_stored() {
             self.read_uncached(piece.hash())?;
         }
@@ -195,9 +219,10 @@ impl ChunkCache {
 
     /// Returns the bytes of a piece for a snapshot, if they are in memory.
     ///
-    /// The storage recognizes the bytes of a log entry by their address, and then refers to the log
-    /// without reading it. A reused piece is therefore returned as a copy, which makes the storage
-    /// write it anew.
+    /// If the bytes are a slice of a log entry, the storage layer recognizes them by their address.
+    /// It then only records a reference to the log on disk, which it does not read or verify. A
+    /// reused piece must not rely on that unverified copy. It is therefore returned in a new
+    /// allocation, which makes the storage layer write it anew.
     pub(crate) fn bytes_to_store(&self, piece: &Rc<Piece>) -> Option<Bytes> {
         let bytes = piece.bytes()?;
         let is_reused =
@@ -214,9 +239,9 @@ impl ChunkCache {
         }
     }
 
-    /// Runs `step`, whose result depends on stored bytes. During the step, reads ask the chunk
-    /// store even for chunks that are known to be lost, because another server may have recovered
-    /// them.
+    /// Runs `step`, and lets its reads ask the chunk store even for chunks that are known to be
+    /// lost. Use this when the replicated state depends on the bytes that are read: another server
+    /// may have recovered such a chunk, and would then compute a different result.
     pub(crate) fn insisting<T>(&self, step: impl FnOnce() -> T) -> T {
         let Some(lost) = self.lost().filter(|lost| !lost.is_empty()) else { return step() };
         lost.is_insisting.set(true);
@@ -225,17 +250,18 @@ impl ChunkCache {
         result
     }
 
-    /// Reads a piece, and verifies it by its checksum, which is four times as fast as its hash. If
-    /// the checksum is wrong, the chunk is read again in full, so that the chunk store finds the
-    /// cause.
+    /// Reads a piece, and verifies it by its checksum, which is four times as fast as verifying its
+    /// hash. If that fails, the piece is requested again with `ChunkStore::chunk`, so that the
+    /// chunk store verifies the hash and detects the corruption itself.
     fn read_piece(&self, piece: &Piece) -> Result<Bytes, LostChunk> {
         let id = piece.hash();
-        let read = self.0.as_ref().and_then(|inner| inner.chunks.chunk_range(&id, 0..piece.len()));
-        let sound = read.filter(|bytes| checksum::of(bytes) == piece.checksum());
-        sound.map_or_else(|| self.read_uncached(id), Ok)
+        match self.read_unverified(id, 0..piece.len()) {
+            Some(bytes) if checksum::of(&bytes) == piece.checksum() => Ok(bytes),
+            _ => self.read_uncached(id),
+        }
     }
 
-    /// Returns a chunk that will soon be needed again: from the cache, or else from `read`.
+    /// Returns a chunk from the cache. On a miss, calls `read` and caches its result.
     fn cached(
         &self,
         id: ContentHash,
@@ -256,13 +282,13 @@ impl ChunkCache {
         self.0.as_ref()?.recent.borrow().get(id)
     }
 
-    /// Reads part of a chunk, and decodes it with `read`, which returns `None` if the bytes are
+    /// Reads part of a chunk, and decodes it with `decode`, which returns `None` if the bytes are
     /// wrong. If parts of a chunk are requested repeatedly, the whole chunk is read and cached.
     pub(crate) fn read_range<T>(
         &self,
         id: ContentHash,
-        place: Range<usize>,
-        read: impl Fn(&[u8]) -> Option<T>,
+        range: Range<usize>,
+        decode: impl Fn(&[u8]) -> Option<T>,
     ) -> Result<T, LostChunk> {
         let inner = self.0.as_ref().ok_or(LostChunk(id))?;
 
@@ -270,39 +296,47 @@ impl ChunkCache {
         // intact.
         let should_read_whole =
             !inner.lost.contains(&id) && inner.recent.borrow_mut().should_read_whole(id);
-        let part =
-            if should_read_whole { None } else { inner.chunks.chunk_range(&id, place.clone()) };
-        if let Some(part) = part.and_then(|part| read(&part)) {
-            return Ok(part);
+        if !should_read_whole
+            && let Some(bytes) = inner.chunks.chunk_range(&id, range.clone())
+            && let Some(decoded) = decode(&bytes)
+        {
+            return Ok(decoded);
         }
 
         // Otherwise read the whole chunk. If it is corrupted, the part may still be intact.
         let whole = match self.cached(id, || self.read_uncached(id)) {
             Ok(whole) => whole,
             Err(lost) => {
-                let part = inner.chunks.chunk_range(&id, place);
-                return part.and_then(|part| read(&part)).ok_or(lost);
+                let part = inner.chunks.chunk_range(&id, range);
+                return part.and_then(|bytes| decode(&bytes)).ok_or(lost);
             }
         };
-        let part = whole.get(place).and_then(read);
-        // Continuing without the part would silently truncate the file.
+
+        // The whole chunk has been verified against its hash, so decoding can fail only because of
+        // a bug. Panic in that case, because continuing would silently truncate the file.
+        let part = whole.get(range).and_then(decode);
         Ok(part.expect("invariant: a chunk with the right name has what was found in it before"))
     }
 
     /// Reads part of a chunk, whose bytes the caller must verify.
-    pub(super) fn read_unverified(&self, id: ContentHash, place: Range<usize>) -> Option<Bytes> {
-        self.0.as_ref()?.chunks.chunk_range(&id, place)
+    pub(super) fn read_unverified(&self, id: ContentHash, range: Range<usize>) -> Option<Bytes> {
+        self.0.as_ref()?.chunks.chunk_range(&id, range)
     }
 
-    /// Reads a chunk that will not be needed again.
+    /// Reads a whole, verified chunk from the chunk store, without using or filling the cache.
     pub(crate) fn read_uncached(&self, id: ContentHash) -> Result<Bytes, LostChunk> {
-        // Do not ask for a lost chunk: the failed read would start a repair that has already
-        // failed.
-        let inner = self.0.as_ref().filter(|inner| inner.lost.may_ask_for(id));
-        inner.and_then(|inner| inner.chunks.chunk(&id)).ok_or(LostChunk(id))
+        let inner = self.0.as_ref().ok_or(LostChunk(id))?;
+
+        // Do not ask for a chunk that is known to be lost. The read would fail, and make the server
+        // repeat a repair that has already failed.
+        if !inner.lost.may_ask_for(id) {
+            return Err(LostChunk(id));
+        }
+        inner.chunks.chunk(&id).ok_or(LostChunk(id))
     }
 
-    /// Clears the cache, whose contents were read for a snapshot.
+    /// Clears the cache. This is called when a snapshot has become durable, to drop the chunks that
+    /// were read in order to write that snapshot.
     pub(crate) fn clear(&self) {
         if let Some(inner) = &self.0 {
             inner.recent.take();
@@ -327,6 +361,7 @@ impl Recent {
         false
     }
 
+    /// Caches a chunk, and evicts the oldest chunks until the cache is within its size limit.
     fn add(&mut self, id: ContentHash, bytes: Bytes) {
         self.bytes += bytes.len();
         self.chunks.push_back((id, bytes));
@@ -344,8 +379,8 @@ impl fmt::Debug for ChunkCache {
     }
 }
 
-/// The blocks of a durable snapshot whose files' tails the live store has not yet evicted from
-/// memory.
+/// A queue of blocks that have become durable. The live store has yet to evict the tails of the
+/// files in these blocks from memory.
 pub(crate) type DurableBlocks = Rc<RefCell<VecDeque<DurableBlock>>>;
 
 #[cfg(test)]

@@ -3,15 +3,19 @@
 //! A file's content keeps referring to a lost chunk by its ID, so the content is whole again as
 //! soon as the chunk store has that chunk. Until then, only reads of the lost bytes fail.
 //!
-//! A command must not fail because of lost bytes: it may have been acknowledged before the loss,
-//! and now only be replayed. The command has its usual effect on names and sizes. A hash that
-//! depends on the lost bytes becomes unknown, and a *placeholder* stands for each piece that the
-//! command would have made from them.
+//! A failed read makes the server search for an intact copy of the chunk. If the search fails, the
+//! chunk is added to `LostChunks`, and ordinary reads no longer ask the chunk store for it. Only
+//! reads inside `ChunkCache::insisting` still do, once per log entry.
+//!
+//! A command must not fail because of lost bytes. The server may be replaying a command that was
+//! acknowledged to its client before the loss. So the command has its usual effect on names and
+//! sizes. A hash that depends on the lost bytes becomes unknown. Where the command would have made
+//! a piece from the lost bytes, it makes a *placeholder*: an unreadable piece of the same length.
 //!
 //! A file's *tail* is the bytes after its last piece. A lagging server may still have a tail that
-//! all other servers have lost, and then install their snapshot. It must not use that tail, because
-//! the others may have applied commands without it. It only keeps the bytes, as a *former tail*,
-//! for the operator.
+//! all other servers have lost, and then install their snapshot. The lagging server must not put
+//! its tail back into the file, because the other servers may have applied commands without those
+//! bytes. It only sets the bytes aside, as a *former tail*, for the operator.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,27 +38,31 @@ const MAX_FORMER_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(crate) struct LostChunks {
     ids: RefCell<BTreeSet<ContentHash>>,
-    /// Whether reads ask the chunk store for these chunks anyway.
+    /// Whether reads currently ask the chunk store even for lost chunks. `ChunkCache::insisting`
+    /// sets this flag.
     pub(super) is_insisting: Cell<bool>,
-    /// The lost chunks that were requested in this way since the last entry. The preparation of an
-    /// entry is repeated after each search for a chunk, and must not start another search.
+    /// The lost chunks that were requested under `is_insisting` since the last log entry was
+    /// applied. After each search for a chunk, the server prepares the next entry again. Without
+    /// this set, that second attempt would start the same search again.
     asked_for: RefCell<BTreeSet<ContentHash>>,
-    /// The lost chunks that only a restored snapshot has reported. The server has not yet confirmed
-    /// their loss.
+    /// The subset of `ids` that a restored snapshot has marked as lost, but that this server has
+    /// not yet searched for itself.
     unconfirmed: RefCell<BTreeSet<ContentHash>>,
-    /// Counts the changes: each time that a chunk was lost, or a chunk or a tail was recovered.
+    /// How many times a chunk was lost, or a chunk or a tail was recovered.
     changes: Cell<u64>,
-    /// How many of those changes the latest durable snapshot reflects.
+    /// The value of `changes` that the latest durable snapshot reflects.
     saved_changes: Cell<u64>,
     /// The tails that the state had before a restore, but that the restored snapshot lacks, by file
     /// UUID.
     former_tails: RefCell<BTreeMap<Uuid, Bytes>>,
 }
 
-/// Describes the end of a file that a snapshot cannot contain, because its block is corrupted.
+/// What a snapshot records in place of a file's tail, if the block with that tail is corrupted.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct LostTail {
+    /// The ID of the corrupted block.
     block: ContentHash,
+    /// The offset of the tail in that block.
     start: u32,
     length: u32,
     /// The checksum and the hash of the whole content.
@@ -71,6 +79,7 @@ impl LostChunks {
         self.ids.borrow().contains(id)
     }
 
+    /// Records that the server has failed to repair this chunk.
     pub(crate) fn insert(&self, id: ContentHash) {
         self.unconfirmed.borrow_mut().remove(&id);
         if self.ids.borrow_mut().insert(id) {
@@ -78,12 +87,20 @@ impl LostChunks {
         }
     }
 
-    /// Whether a read may ask the chunk store for this chunk. While `is_insisting` is set, a lost
-    /// chunk may be requested once per entry, and this call records that request.
+    /// Returns whether a read may ask the chunk store for this chunk. That is always allowed unless
+    /// the chunk's loss is confirmed. While `is_insisting` is set, even a lost chunk may be
+    /// requested once per log entry, and this call records that request.
     pub(super) fn may_ask_for(&self, id: ContentHash) -> bool {
-        !self.contains(&id)
-            || self.is_insisting.get() && self.asked_for.borrow_mut().insert(id)
-            || self.unconfirmed.borrow().contains(&id)
+        if !self.contains(&id) {
+            return true;
+        }
+        if self.is_insisting.get() {
+            let is_first_request = self.asked_for.borrow_mut().insert(id);
+            if is_first_request {
+                return true;
+            }
+        }
+        self.unconfirmed.borrow().contains(&id)
     }
 
     /// Marks the boundary between two log entries, after which each lost chunk may be requested
@@ -92,7 +109,8 @@ impl LostChunks {
         self.asked_for.borrow_mut().clear();
     }
 
-    /// Adds a lost chunk that the server may not know about yet.
+    /// Records a chunk that a restored snapshot marks as lost. Unless the server already knows of
+    /// the loss, it stays unconfirmed until the server has searched for the chunk itself.
     pub(crate) fn insert_unconfirmed(&self, id: ContentHash) {
         if !self.contains(&id) {
             self.insert(id);
@@ -112,8 +130,9 @@ impl LostChunks {
         }
     }
 
-    /// Counts a change. This keeps the next snapshot from reusing parts of the previous one (its
-    /// subtrees), which may contain a block that is now outdated.
+    /// Records that something was lost or recovered. The next snapshot then does not reuse whole
+    /// lists of chunks from the previous snapshot, because such a list may refer to a block that
+    /// the change has made outdated.
     pub(crate) fn note_change(&self) {
         self.changes.update(|changes| changes + 1);
     }
@@ -124,10 +143,12 @@ impl LostChunks {
         (changes != self.saved_changes.get()).then_some(changes)
     }
 
+    /// Records that a durable snapshot reflects this number of changes.
     pub(crate) fn mark_saved(&self, changes: u64) {
         self.saved_changes.set(changes);
     }
 
+    /// Sets a file's former tail aside for the operator, unless that would exceed the size limit.
     pub(crate) fn keep_former_tail(&self, file: Uuid, tail: Bytes) {
         let mut tails = self.former_tails.borrow_mut();
         if tails.values().map(Bytes::len).sum::<usize>() + tail.len() <= MAX_FORMER_BYTES {
@@ -141,8 +162,9 @@ impl LostChunks {
 }
 
 impl Piece {
-    /// Returns a piece for lost bytes whose hash is unknown. No chunk has its ID, which depends
-    /// only on `origin`, so that all servers choose the same one.
+    /// Returns a placeholder for `length` lost bytes whose hash is unknown. Its ID matches no real
+    /// chunk. The ID is derived only from `origin`, a checksum and an offset that identify the lost
+    /// bytes, so that all servers choose the same ID.
     pub(super) fn placeholder(origin: [u64; 2], length: usize) -> Self {
         let origin = origin.map(u64::to_le_bytes);
         let id = blake3::derive_key("jangada placeholder", origin.as_flattened());
@@ -170,7 +192,8 @@ impl Content {
         is_tail_lost.then_some(tail_start.max(range.start))
     }
 
-    /// Describes the tail for a snapshot, if it is not in memory.
+    /// Returns the record with which a snapshot would mark this content's tail as lost, or `None`
+    /// if the tail is in memory. This does not check whether the tail really is lost.
     pub(crate) fn lost_tail(&self) -> Option<LostTail> {
         let Tail::OnDisk(tail) = &self.tail else { return None };
         Some(LostTail {
@@ -182,8 +205,8 @@ impl Content {
         })
     }
 
-    /// Returns the bytes of a lost tail, if this content has them, as shown by the checksum. A
-    /// failed read starts no repair.
+    /// Returns this content's tail if it is a copy of the `lost` tail, which the checksums decide.
+    /// A failed read does not make the server start a repair.
     pub(crate) fn copy_of(&self, lost: &LostTail, cache: &ChunkCache) -> Option<Bytes> {
         let bytes = match &self.tail {
             Tail::InMemory(tail) => Bytes::copy_from_slice(&tail.bytes),
@@ -197,7 +220,7 @@ impl Content {
     }
 
     /// Replaces an evicted tail with these bytes, if they match its checksum and hash. Returns
-    /// whether they did.
+    /// whether the tail was replaced.
     pub(crate) fn repair_tail(&mut self, bytes: &[u8]) -> bool {
         let Some(stored) = self.lost_tail() else { return false };
         let mut tail = TailBuffer::default();
@@ -211,9 +234,10 @@ impl Content {
         is_same
     }
 
-    /// Sets the tail of a restored content to one that its snapshot does not contain.
+    /// Restores a tail that the snapshot marks as lost, as a reference into the corrupted block.
     pub(crate) fn restore_lost_tail(&mut self, tail: LostTail) {
-        // No file is as old as this block claims to be, so no snapshot reuses the block.
+        // A snapshot reuses a block only if none of its files has changed after `last_change`.
+        // Every file has changed after index 0, so no snapshot will reuse this block.
         let block = DurableBlock {
             id: tail.block,
             files: 1,

@@ -9,6 +9,11 @@
 //! *hash* is the blake3 hash that clients see. That hash can only be extended at its end, so an
 //! upload that will be appended to a file continues the hash of that file, its *base*. If the base
 //! changes in the meantime, the upload is *rebased*, and its pieces are hashed again.
+//!
+//! A chunk on disk can be *lost*, which means corrupted beyond repair. Reads of its bytes then
+//! fail, but commands still succeed: a hash that depends on the lost bytes becomes *unknown*, and
+//! an unreadable *placeholder* piece stands in for them. Before it gives up, a command asks the
+//! server once more for the chunk, by reading inside `ChunkCache::insisting`.
 
 pub mod checksum;
 pub(crate) mod chunk_cache;
@@ -37,24 +42,25 @@ use crate::protocol::metadata::ContentHash;
 /// The maximum size of the tail, before it becomes a piece.
 pub(crate) const TAIL_BYTES: usize = 64 * 1024;
 
-/// How many bytes one step of rehashing processes at least, unless fewer are left. A step takes a
+/// One step of rehashing stops once it has processed at least this many bytes. A step takes a
 /// few milliseconds. The value is lower in tests, whose uploads are small.
 pub(crate) const HASH_STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 
-/// The checksum of the tail is computed in blocks of this size. An append only processes what
-/// follows the last full block, so small ones do not pay for the whole tail.
+/// The checksum of the tail is computed in blocks of this size. An append only processes the bytes
+/// after the last full block, so a small append does not have to checksum the whole tail again.
 const CHECKSUM_BLOCK_BYTES: usize = 256;
 
 /// Bytes that only grow at the end: frozen pieces, then a tail that collects small appends, so that
 /// a million appends of one byte do not create a million pieces.
 ///
-/// Pieces are hashed when they are frozen, the tail when its hash is needed. An append therefore
-/// costs as much as its data, however large the file is, and small ones are hashed together, which
-/// is 8 times faster than one by one.
+/// A piece is hashed when it is frozen, and the tail only when its hash is needed. The cost of an
+/// append therefore depends on its data, and not on the size of the file. Small appends are hashed
+/// together, which is 8 times faster than hashing them one by one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Content {
-    /// The pieces are allocated separately, because most files are small and have none. Copies
-    /// share them until a piece is added, because large files have many.
+    /// The pieces. They are behind an `Option`, because most files are small and have no pieces.
+    /// They are behind an `Rc`, so that copies of a large file share the long list until a piece is
+    /// added to one copy.
     frozen: Option<Rc<FrozenPieces>>,
     tail: Tail,
 }
@@ -67,10 +73,11 @@ enum Tail {
     OnDisk(StoredTail),
 }
 
+/// A tail that is in memory.
 #[derive(Clone, Debug, Default)]
 struct TailBuffer {
     bytes: Vec<u8>,
-    /// The checksum of its full blocks, in order.
+    /// The running checksum of `bytes`, up to the last multiple of `CHECKSUM_BLOCK_BYTES`.
     checksum: u64,
     /// The cached hash of these bytes alone. It is not cached for a short tail.
     hash: OnceCell<Box<ContentHash>>,
@@ -91,9 +98,9 @@ struct StoredTail {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FrozenPieces {
     pieces: Pieces,
-    /// Their total size, which is the offset of the tail.
+    /// The total size of the pieces, which is the offset of the tail.
     size: u64,
-    /// Their checksum, in order.
+    /// The checksums of all pieces, combined in order.
     checksum: u64,
     /// The hash of the first `hashed` pieces. For an upload that will be appended to a file, it
     /// continues the hash of that file.
@@ -105,22 +112,25 @@ pub(crate) struct FrozenPieces {
 
 /// Immutable bytes with their checksum and hash. All copies of a content share its pieces.
 ///
-/// Once they are a chunk of a durable snapshot, they need not be in memory any more, and are
+/// Once a durable snapshot has the bytes as a chunk, they need not be in memory any more, and are
 /// [evicted](Piece::evict). From then on, they are read through the [`ChunkCache`].
 #[derive(Debug)]
 pub(crate) struct Piece {
     length: usize,
     checksum: u64,
     hash: OnceCell<ContentHash>,
-    /// `None` once they are evicted.
+    /// The bytes, or `None` once the piece is evicted.
     bytes: RefCell<Option<Bytes>>,
 }
 
 impl Piece {
     pub(crate) fn new(bytes: Bytes) -> Self {
-        let length = bytes.len();
-        let checksum = checksum::of(&bytes);
-        Self { length, checksum, hash: OnceCell::new(), bytes: RefCell::new(Some(bytes)) }
+        Self {
+            length: bytes.len(),
+            checksum: checksum::of(&bytes),
+            hash: OnceCell::new(),
+            bytes: RefCell::new(Some(bytes)),
+        }
     }
 
     /// Returns a piece that is not in memory, but in the chunk store.
@@ -136,7 +146,7 @@ impl Piece {
         self.checksum
     }
 
-    /// Returns its bytes, if they are in memory.
+    /// Returns the piece's bytes, if they are in memory.
     pub(crate) fn bytes(&self) -> Option<Bytes> {
         self.bytes.borrow().clone()
     }
@@ -162,8 +172,8 @@ impl Piece {
 }
 
 impl Content {
-    /// Creates empty content that will follow `base` in its current state, and whose hash continues
-    /// that of `base`.
+    /// Creates empty content for an upload that will be appended to `base`. Its hash continues the
+    /// current hash of `base`.
     pub(crate) fn based_on(base: &Self, cache: &ChunkCache) -> Self {
         let mut content = Self::default();
         content.rebase(base, cache);
@@ -180,6 +190,7 @@ impl Content {
         Self::hashed_by(TreeHash::unknown())
     }
 
+    /// Creates empty content whose hash starts from this state.
     fn hashed_by(hash: TreeHash) -> Self {
         let mut content = Self::default();
         content.set_hash_of_pieces(hash);
@@ -191,6 +202,7 @@ impl Content {
         self.frozen.as_deref().map(|frozen| frozen.hash.clone()).unwrap_or_default()
     }
 
+    /// Sets the hash, and marks all pieces as covered by it.
     pub(crate) fn set_hash_of_pieces(&mut self, hash: TreeHash) {
         self.resume_hash(hash, self.pieces().len());
     }
@@ -225,19 +237,24 @@ impl Content {
         let mut offset = range.start;
         let mut pieces = self.pieces_at(offset);
         while offset < range.end {
+            // Take the bytes up to the end of the next piece. After the last piece, the rest of the
+            // range lies in the tail.
             let next = pieces.next();
-            let end = next
-                .as_ref()
-                .map_or(range.end, |it| range.end.min(it.start + it.piece.len() as u64));
+            let end = match &next {
+                Some(placed) => range.end.min(placed.start + placed.piece.len() as u64),
+                None => range.end,
+            };
             let length = (end - offset) as usize;
-            slice.share_piece(match next {
+
+            let piece = match next {
                 Some(whole) if whole.piece.len() == length => whole.piece,
                 _ => Rc::new(match cache.insisting(|| self.read(offset, length, cache)) {
                     // Copy the bytes, because a small slice would keep the whole piece in memory.
                     Ok(bytes) => Piece::new(Bytes::copy_from_slice(&bytes)),
                     Err(_) => Piece::placeholder([self.checksum(), offset], length),
                 }),
-            });
+            };
+            slice.share_piece(piece);
             offset = end;
         }
         slice.set_hash_of_pieces(TreeHash::unknown());
@@ -252,10 +269,15 @@ impl Content {
         frozen.hashed = 0;
     }
 
-    /// Hashes some of the pieces that are not hashed yet. Returns whether there are more.
+    /// Hashes about `HASH_STEP_BYTES` of the pieces that are not hashed yet. Returns whether any
+    /// unhashed pieces remain.
     pub(crate) fn hash_some(&mut self, cache: &ChunkCache) -> bool {
-        let unhashed = self.frozen.as_mut().filter(|frozen| frozen.hashed < frozen.pieces.len());
-        let Some(frozen) = unhashed.map(Rc::make_mut) else { return false };
+        let Some(frozen) = &mut self.frozen else { return false };
+        if frozen.hashed >= frozen.pieces.len() {
+            return false;
+        }
+
+        let frozen = Rc::make_mut(frozen);
         let mut bytes = 0;
         while bytes < HASH_STEP_BYTES
             && let Some(PlacedPiece { piece, .. }) = frozen.pieces.get(frozen.hashed)
@@ -267,8 +289,8 @@ impl Content {
         frozen.hashed < frozen.pieces.len()
     }
 
-    /// Restores a piece from the chunk of a snapshot with this ID, after the other pieces and
-    /// before the tail. Its bytes stay in memory only if there is no chunk store.
+    /// Adds the snapshot chunk `id` as the next piece of a content that is being restored. The
+    /// bytes stay in memory only if there is no chunk store.
     pub(crate) fn restore_piece(&mut self, id: ContentHash, bytes: Bytes, cache: &ChunkCache) {
         let piece = Rc::new(Piece { hash: id.into(), ..Piece::new(bytes) });
         self.frozen_mut().add(Rc::clone(&piece));
@@ -282,9 +304,9 @@ impl Content {
         self.frozen_mut().push(Rc::new(piece));
     }
 
-    /// If the last restored piece has completed a run of pieces, shares that run with an identical
-    /// one that was restored earlier. Otherwise a copy of a large file would hold all its own
-    /// pieces in memory until it is complete.
+    /// If the last restored piece has completed a *run* (a group of 1024 pieces), replaces that run
+    /// with an identical run that was restored earlier. If deduplication waited for the end of the
+    /// file, a copy of a large file would hold all its own pieces in memory until then.
     pub(crate) fn share_last_run(&mut self, shared: &mut Shared) {
         let frozen = self.frozen_mut();
         frozen.pieces.share_last_run(frozen.checksum, shared);
@@ -296,18 +318,22 @@ impl Content {
         if frozen.pieces.len() > 1 {
             Rc::make_mut(frozen).pieces.share_rest(shared);
         }
-        // The same pieces may come with and without a hash.
+
+        // Two contents may have the same pieces but different hashes, for example if one hash is
+        // unknown. Mix the hash's start offset into the lookup key, so that each variant can be
+        // shared.
         let checksum = checksum::mix(frozen.checksum, frozen.hash.offset().unwrap_or(u64::MAX));
-        shared.contents.share(frozen, checksum, |one, other| {
-            (one.hashed, &one.hash) == (other.hashed, &other.hash)
-                && one.pieces.is_copy_of(&other.pieces)
+        shared.contents.share(frozen, checksum, |original, restored| {
+            (original.hashed, &original.hash) == (restored.hashed, &restored.hash)
+                && original.pieces.is_copy_of(&restored.pieces)
         });
     }
 
     /// Sets the hash of all pieces to the one stored in a snapshot. Returns false if all pieces
     /// were read and hashed during the restore, and their hash differs.
     pub(crate) fn restore_tree_hash(&mut self, hash: TreeHash) -> bool {
-        let matches = !self.is_hashed() || !hash.is_known() || self.frozen_mut().hash == hash;
+        let can_compare = self.is_hashed() && hash.is_known();
+        let matches = !can_compare || self.frozen_mut().hash == hash;
         self.set_hash_of_pieces(hash);
         matches
     }
@@ -326,6 +352,7 @@ impl Content {
         if self.pieces().len() == 1 && self.tail_len() == 0 { self.piece(0) } else { None }
     }
 
+    /// Returns whether the hash covers all pieces.
     pub(crate) fn is_hashed(&self) -> bool {
         self.hashed_pieces() == self.pieces().len()
     }
@@ -342,15 +369,17 @@ impl Content {
         self.pieces().from(number).map(|placed| placed.piece)
     }
 
+    /// Returns the run (a group of 1024 pieces) with this number, if that run is complete.
     pub(crate) fn run(&self, number: usize) -> Option<&Rc<Run>> {
         self.pieces().run(number)
     }
 
     /// Returns the number of pieces, their total size, and their checksum.
     pub(crate) fn frozen(&self) -> (u64, u64, u64) {
-        let frozen = self.frozen.as_deref();
-        frozen
-            .map_or((0, 0, 0), |frozen| (frozen.pieces.len() as u64, frozen.size, frozen.checksum))
+        match &self.frozen {
+            Some(frozen) => (frozen.pieces.len() as u64, frozen.size, frozen.checksum),
+            None => (0, 0, 0),
+        }
     }
 
     /// Returns the offset of the tail, which is the total size of the pieces.
@@ -362,7 +391,7 @@ impl Content {
     /// Returns the bytes after the last piece.
     ///
     /// # Errors
-    /// If the chunk store does not have it.
+    /// If the tail was evicted, and cannot be read from the chunk store.
     pub(crate) fn tail(&self, cache: &ChunkCache) -> Result<Cow<'_, [u8]>, LostChunk> {
         match &self.tail {
             Tail::InMemory(tail) => Ok(Cow::Borrowed(&tail.bytes)),
@@ -370,15 +399,17 @@ impl Content {
         }
     }
 
+    /// Reads an evicted tail from its block, and verifies it against the content's checksum.
     fn read_tail(&self, tail: &StoredTail, cache: &ChunkCache) -> Result<TailBuffer, LostChunk> {
         if tail.length == 0 {
             return Ok(TailBuffer::default());
         }
         let start = tail.start as usize;
         cache.read_range(tail.block.id, start..start + tail.length as usize, |bytes| {
-            let mut gathered = TailBuffer::default();
-            gathered.add(bytes);
-            (self.checksum_with(&gathered) == tail.checksum).then_some(gathered)
+            let mut buffer = TailBuffer::default();
+            buffer.add(bytes);
+            let is_intact = self.checksum_with(&buffer) == tail.checksum;
+            is_intact.then_some(buffer)
         })
     }
 
@@ -389,7 +420,7 @@ impl Content {
         }
     }
 
-    /// Returns the block that contains the tail, if that is not in memory.
+    /// Returns the block that contains the evicted tail, or `None` if the tail is in memory.
     pub(crate) fn block(&self) -> Option<&Rc<DurableBlock>> {
         match &self.tail {
             Tail::InMemory(_) => None,
@@ -409,7 +440,7 @@ impl Content {
         self.pieces_from(0).map(|piece| (piece.hash(), 0..piece.len())).chain(tail).collect()
     }
 
-    /// Returns the size of the tail, if it is in memory.
+    /// Returns the size of the tail if it is in memory, and otherwise 0.
     pub(crate) fn tail_in_memory(&self) -> u64 {
         if self.block().is_none() { self.tail_len() as u64 } else { 0 }
     }
@@ -418,35 +449,38 @@ impl Content {
     /// compared.
     pub(crate) fn ends_with(&self, tail: &[u8]) -> bool {
         match &self.tail {
-            Tail::InMemory(here) => here.bytes == tail,
+            Tail::InMemory(buffer) => buffer.bytes == tail,
             // An evicted tail has not changed since an earlier snapshot.
             Tail::OnDisk(stored) => stored.length as usize == tail.len(),
         }
     }
 
-    /// Evicts the tail from memory; a block contains it from `start` on.
+    /// Evicts the tail from memory. `block` must contain the tail at the offset `start`.
     pub(crate) fn evict_tail(&mut self, block: &Rc<DurableBlock>, start: usize) {
-        let start = start as u32;
-        let length = self.tail_len() as u32;
-        let block = Rc::clone(block);
-        let checksum = self.checksum();
-        let hash = self.hash();
-        self.tail = Tail::OnDisk(StoredTail { block, start, length, checksum, hash });
+        self.tail = Tail::OnDisk(StoredTail {
+            block: Rc::clone(block),
+            start: start as u32,
+            length: self.tail_len() as u32,
+            checksum: self.checksum(),
+            hash: self.hash(),
+        });
     }
 
     /// Returns the same content for another file.
     pub(crate) fn for_copy(&self, cache: &ChunkCache) -> Self {
         let mut copy = self.clone();
-        // Load the tail, because its block does not describe the copy, and is not retained for it.
-        // If the tail is lost, both files lack the same block.
+        // Give the copy its own tail in memory. The block of an evicted tail belongs to the
+        // original file, and snapshots do not keep that block for the sake of the copy. Ignore an
+        // error: if the tail is lost, both files refer to the same lost block.
         _ = copy.load_tail(cache);
         copy
     }
 
-    /// Returns a content that replaces `equal`, which has the same bytes as this one. The result
-    /// shares this content's pieces, and reads its tail from `equal`.
-    pub(crate) fn for_duplicate(&self, equal: &Self, cache: &ChunkCache) -> Self {
-        let Ok(bytes) = equal.read(self.tail_start(), self.tail_len(), cache) else {
+    /// Returns a deduplicated replacement for `duplicate`, which has the same bytes as this
+    /// content. The result shares this content's pieces, and copies the bytes of its tail from
+    /// `duplicate`.
+    pub(crate) fn for_duplicate(&self, duplicate: &Self, cache: &ChunkCache) -> Self {
+        let Ok(bytes) = duplicate.read(self.tail_start(), self.tail_len(), cache) else {
             return self.for_copy(cache);
         };
         let mut tail = TailBuffer::default();
@@ -456,7 +490,8 @@ impl Content {
 
     /// Hashes the pieces and loads the tail, so that something can be appended.
     pub(crate) fn prepare_to_append(&mut self, cache: &ChunkCache) {
-        // A restored file that consists of one piece is hashed only now.
+        // A restored file that consists of one piece has no incremental hash yet, because a
+        // snapshot stores only the ID of that piece. So there may be a piece left to hash.
         let loaded = cache.insisting(|| {
             while self.hash_some(cache) {}
             self.load_tail(cache)
@@ -480,6 +515,7 @@ impl Content {
         }
     }
 
+    /// Returns the checksum that this content would have if its pieces were followed by `tail`.
     fn checksum_with(&self, tail: &TailBuffer) -> u64 {
         let (_, size, checksum) = self.frozen();
         tail.checksum_after(size, checksum)
@@ -489,6 +525,7 @@ impl Content {
         self.tail_start() + self.tail_len() as u64
     }
 
+    /// Returns the blake3 hash of the whole content, without reading from disk.
     pub(crate) fn hash(&self) -> ContentHash {
         match (&self.tail, self.only_piece()) {
             (Tail::OnDisk(tail), _) => tail.hash,
@@ -498,6 +535,7 @@ impl Content {
         }
     }
 
+    /// Appends `data`. Short data is copied into the tail, and longer data becomes a piece.
     pub(crate) fn append(&mut self, data: &Bytes) {
         if data.len() < MIN_SHARED_BYTES {
             return self.append_to_tail(data);
@@ -506,7 +544,8 @@ impl Content {
         self.frozen_mut().add(Rc::new(Piece::new(data.clone())));
     }
 
-    /// Appends a piece that is in memory. A large one is not [hashed](Self::hash_some) yet.
+    /// Appends a piece that is in memory. A small piece is copied into the tail. A large piece is
+    /// shared, and must be [hashed](Self::hash_some) later.
     pub(crate) fn append_piece(&mut self, piece: Rc<Piece>) {
         let bytes = piece.bytes().expect("invariant: the caller has it in memory");
         if bytes.len() < MIN_SHARED_BYTES {
@@ -516,8 +555,8 @@ impl Content {
         self.frozen_mut().push(piece);
     }
 
-    /// Appends all of `other`, without copying or reading its pieces. Their hash must
-    /// [continue](Self::based_on) that of this content in its current state.
+    /// Appends all of `other`, without copying or reading its pieces. The hash of `other` must
+    /// [continue](Self::based_on) the current hash of this content.
     pub(crate) fn append_content(&mut self, mut other: Self) {
         let Some(added) = other.frozen.take().filter(|frozen| !frozen.pieces.is_empty()) else {
             return self.append_to_tail(&other.tail_buffer().bytes);
@@ -580,16 +619,25 @@ impl Content {
     /// Returns the best length for a [read](Self::read) at `offset`. That is the rest of a large
     /// piece, which can be returned without copying, or else enough for several small pieces.
     pub(crate) fn page_length(&self, offset: u64) -> u64 {
-        let large = self.pieces_at(offset).next().filter(|it| it.piece.len() > TAIL_BYTES);
-        large.map_or(CHUNK_BYTES as u64, |it| it.start + it.piece.len() as u64 - offset)
+        let first = self.pieces_at(offset).next();
+        match first {
+            Some(placed) if placed.piece.len() > TAIL_BYTES => {
+                placed.start + placed.piece.len() as u64 - offset
+            }
+            _ => CHUNK_BYTES as u64,
+        }
     }
 
     /// Returns whether the chunk store has everything in this range that is not in memory.
     pub(crate) fn is_available(&self, offset: u64, length: usize, cache: &ChunkCache) -> bool {
         let end = offset.saturating_add(length as u64).min(self.size());
-        let mut wanted = self.pieces_at(offset).take_while(|placed| placed.start < end);
-        let has_tail = || self.block().is_none_or(|block| cache.has_chunk(&block.id));
-        wanted.all(|placed| cache.has(&placed.piece)) && (end <= self.tail_start() || has_tail())
+        let mut pieces = self.pieces_at(offset).take_while(|placed| placed.start < end);
+        if !pieces.all(|placed| cache.has(&placed.piece)) {
+            return false;
+        }
+
+        let needs_tail = end > self.tail_start();
+        !needs_tail || self.block().is_none_or(|block| cache.has_chunk(&block.id))
     }
 
     fn pieces(&self) -> &Pieces {
@@ -641,7 +689,8 @@ impl Content {
     }
 }
 
-/// Returns the checksum of a content whose pieces have this size and checksum.
+/// Returns the checksum of a whole content, given the total `size` and the `checksum` of its
+/// pieces, and the bytes of its `tail`.
 pub(crate) fn checksum_of_parts(size: u64, checksum: u64, tail: &[u8]) -> u64 {
     let mut buffer = TailBuffer::default();
     buffer.add(tail);
@@ -657,7 +706,8 @@ impl TailBuffer {
         checksum::of_words(&[checksum, size + self.bytes.len() as u64, self.checksum, rest])
     }
 
-    /// Returns the hash of its bytes, which every read and every listing of a small file needs.
+    /// Returns the hash of the tail alone. The hash is cached, because every read and every listing
+    /// of a small file needs it.
     fn hash(&self) -> ContentHash {
         /// The hash of fewer bytes is not worth the memory to cache it.
         const MIN_BYTES: usize = 512;
@@ -668,12 +718,13 @@ impl TailBuffer {
         }
     }
 
+    /// Appends `data`, and extends the running checksum by each block that becomes full.
     fn add(&mut self, data: &[u8]) {
         self.hash.take();
-        let full = self.bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES;
+        let checksummed_len = self.bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES;
         self.bytes.extend_from_slice(data);
-        for part in self.bytes[full..].chunks_exact(CHECKSUM_BLOCK_BYTES) {
-            self.checksum = checksum::mix(self.checksum, checksum::of(part));
+        for block in self.bytes[checksummed_len..].chunks_exact(CHECKSUM_BLOCK_BYTES) {
+            self.checksum = checksum::mix(self.checksum, checksum::of(block));
         }
     }
 }
@@ -696,6 +747,7 @@ impl FrozenPieces {
         self.push(piece);
     }
 
+    /// Adds a piece without hashing it.
     fn push(&mut self, piece: Rc<Piece>) {
         let start = self.size;
         self.size += piece.len() as u64;

@@ -1,6 +1,9 @@
-//! The list of pieces that make up a file's content. It is cheap to copy, keep and drop, because a
-//! 1 TiB file has four million pieces. The pieces are grouped into immutable *runs* of fixed
-//! length, which copies of the list share.
+//! The list of pieces that make up a file's content.
+//!
+//! A 1 TiB file has four million pieces, so the list must be cheap to copy, keep and drop. The
+//! pieces are therefore grouped into immutable *runs* of fixed length, which copies of the list
+//! share. Once all pieces of a run are *evicted*, which means that their bytes are only on disk,
+//! the run switches to a compact form.
 
 use std::cell::{Cell, RefCell};
 use std::mem;
@@ -36,8 +39,9 @@ pub(crate) struct Run {
     /// The offset after its last piece.
     end: u64,
     pieces: RefCell<RunPieces>,
-    /// The reference to this run's chunks in the latest durable snapshot, if that snapshot has
-    /// lists.
+    /// A reference to this run's chunks in the latest durable snapshot, which lets the next
+    /// snapshot reuse them without visiting each piece. It is set only by snapshot formats that
+    /// group chunks into lists.
     pub(crate) subtree: Cell<Option<Subtree>>,
 }
 
@@ -49,6 +53,7 @@ enum RunPieces {
     Stored(Box<[StoredPiece]>),
 }
 
+/// An evicted piece in compact form. Its length follows from the start of the next piece.
 #[derive(Debug, PartialEq, Eq)]
 struct StoredPiece {
     start: u64,
@@ -96,20 +101,25 @@ impl Pieces {
     /// Returns the number of the piece that contains `offset`, or the number of pieces if none
     /// does.
     pub(crate) fn number_at(&self, offset: u64) -> usize {
-        let runs = self.runs.partition_point(|run| run.end <= offset);
-        let before = |pieces: &[PlacedPiece]| pieces.partition_point(|it| it.end() <= offset);
-        let rest = match self.runs.get(runs).map(|run| run.pieces.borrow()).as_deref() {
-            None => before(&self.last),
-            Some(RunPieces::Shared(pieces)) => before(pieces),
-            Some(RunPieces::Stored(pieces)) => pieces.partition_point(|it| it.start <= offset) - 1,
-        };
-        runs * RUN_PIECES + rest
+        // Find the run that contains the offset, and then the piece within that run. An offset
+        // beyond all runs is looked up in `last`.
+        let run_number = self.runs.partition_point(|run| run.end <= offset);
+        let count_before = |pieces: &[PlacedPiece]| pieces.partition_point(|it| it.end() <= offset);
+        let number_in_run =
+            match self.runs.get(run_number).map(|run| run.pieces.borrow()).as_deref() {
+                None => count_before(&self.last),
+                Some(RunPieces::Shared(pieces)) => count_before(pieces),
+                Some(RunPieces::Stored(pieces)) => {
+                    pieces.partition_point(|it| it.start <= offset) - 1
+                }
+            };
+        run_number * RUN_PIECES + number_in_run
     }
 
     pub(crate) fn push(&mut self, placed: PlacedPiece) {
         let end = placed.end();
         if self.last.is_empty() && self.runs.is_empty() {
-            // Most files that have a piece have only one.
+            // Most files with pieces have just one piece, so do not let the `Vec` reserve more.
             self.last.reserve_exact(1);
         }
         self.last.push(placed);
@@ -122,7 +132,8 @@ impl Pieces {
     }
 
     /// If the last piece has completed a run, replaces that run with an identical one from
-    /// `shared`. `checksum` is the checksum of all pieces so far.
+    /// `shared`, which holds what the current restore has built so far. `checksum` is the checksum
+    /// of all pieces in this list, and serves as the lookup key.
     pub(crate) fn share_last_run(&mut self, checksum: u64, shared: &mut Shared) {
         if self.last.is_empty()
             && let Some(run) = self.runs.last_mut()
@@ -140,11 +151,11 @@ impl Pieces {
         }
     }
 
-    /// Returns whether both have the same pieces, and share their runs.
+    /// Returns whether this list and `other` have the same pieces, and share all runs in memory.
     pub(crate) fn is_copy_of(&self, other: &Self) -> bool {
         self.len() == other.len()
-            && self.runs.iter().zip(&other.runs).all(|(one, other)| Rc::ptr_eq(one, other))
-            && self.last.iter().zip(&other.last).all(|(one, other)| one.is_same(other))
+            && self.runs.iter().zip(&other.runs).all(|(left, right)| Rc::ptr_eq(left, right))
+            && self.last.iter().zip(&other.last).all(|(left, right)| left.is_same(right))
     }
 }
 

@@ -39,8 +39,8 @@ impl Sectors {
         }
     }
 
-    /// Returns the `wanted` bytes of a piece of this `length`, from the sectors that `read` fetches.
-    /// Returns `None` if their checksums are unknown, or do not match.
+    /// Returns the `wanted` bytes of a piece of this `length`, from the sectors that `read`
+    /// fetches. Returns `None` if their checksums are unknown, or do not match.
     pub(super) fn read(
         &self,
         id: ContentHash,
@@ -51,10 +51,11 @@ impl Sectors {
         let sectors = wanted.start / SECTOR_BYTES..wanted.end.div_ceil(SECTOR_BYTES);
         let start = sectors.start * SECTOR_BYTES;
         let end = length.min(sectors.end * SECTOR_BYTES);
+
         let expected = self.checksums.get(&id)?.get(sectors)?;
         let bytes = read(start..end).filter(|bytes| bytes.len() == end - start)?;
-        let is_sound = bytes.chunks(SECTOR_BYTES).map(checksum::of).eq(expected.iter().copied());
-        is_sound.then(|| bytes.slice(wanted.start - start..wanted.end - start))
+        let is_intact = bytes.chunks(SECTOR_BYTES).map(checksum::of).eq(expected.iter().copied());
+        is_intact.then(|| bytes.slice(wanted.start - start..wanted.end - start))
     }
 }
 

@@ -14,9 +14,11 @@ use super::{FrozenPieces, Piece};
 /// pieces, and single pieces.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
+    /// The complete piece lists of files and uploads.
     pub(crate) contents: Originals<FrozenPieces>,
+    /// The *runs*: fixed-length groups of pieces, into which a long list is divided.
     pub(crate) runs: Originals<Run>,
-    /// The pieces that are in no run.
+    /// The pieces at the end of a list, which do not fill a run.
     pub(crate) pieces: Originals<Piece>,
 }
 

@@ -1,6 +1,12 @@
-//! A [`Subtree`] is the ID under which a snapshot has stored a sequence of chunks. The live store
-//! keeps it beside unchanged data, so that the next snapshot can refer to that data without
-//! visiting it.
+//! Lets a snapshot reuse unchanged parts of the previous snapshot.
+//!
+//! A snapshot is a tree, whose inner nodes are lists that refer to other chunks. A [`Subtree`]
+//! identifies one node of that tree, and so a sequence of chunks. The live store keeps the
+//! `Subtree` beside the data that it describes. While that data is unchanged, the next snapshot can
+//! refer to it without visiting it.
+//!
+//! A snapshot also ends with a checksum over the hashes of all its pieces. `PieceHashes` makes it
+//! possible to compute that checksum without visiting the pieces of a reused subtree.
 
 use crate::protocol::metadata::ContentHash;
 
@@ -13,8 +19,11 @@ pub(crate) struct Subtree {
     pub(crate) pieces: PieceHashes,
 }
 
-/// The checksum of the hashes of consecutive pieces. From snapshot format 5 on, it is a polynomial
-/// in `BASE`, so that the checksums of two sequences can be combined without visiting their pieces.
+/// The checksum of the hashes of consecutive pieces.
+///
+/// From snapshot format 5 on, it is a polynomial in `BASE`. For example, three pieces whose hashes
+/// have the checksums `a`, `b` and `c` give `a * BASE^2 + b * BASE + c`, modulo 2^64. The checksums
+/// of two sequences can therefore be combined without visiting their pieces.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PieceHashes {
     pub(crate) checksum: u64,
@@ -31,7 +40,8 @@ impl PieceHashes {
         self.count = self.count.wrapping_add(more.count);
     }
 
-    /// Returns the checksum of the pieces that were appended since this value was `before`.
+    /// Given an earlier value `before` of this checksum, returns the checksum of only the pieces
+    /// that were appended since then.
     pub(crate) fn since(self, before: Self) -> Self {
         let count = self.count.wrapping_sub(before.count);
         Self { checksum: self.checksum.wrapping_sub(before.shifted(count)), count }

@@ -1,13 +1,17 @@
 //! The blake3 hash of bytes that grow at the end, kept for every file that has pieces.
 //!
 //! blake3 hashes chunks of 1 KiB, and joins the results pairwise, level by level (section 2.1 of
-//! its paper). To continue a hash, only the hashes of complete subtrees are needed, one for each
-//! bit that is set in the number of chunks, and the chunk that is not full. That is a few hundred
-//! bytes, whereas the crate's own hasher reserves 2 KiB for the largest possible input.
+//! its paper). To continue a hash, only two things are needed: the hashes of the complete subtrees,
+//! and the bytes of the last, incomplete chunk. There is one subtree for each bit that is set in
+//! the number of chunks. For example, 13 chunks form subtrees of 8, 4 and 1 chunks. This state is a
+//! few hundred bytes, whereas `blake3::Hasher` reserves 2 KiB for the largest possible input.
 //!
 //! A chunk's hash depends on its offset, but not on what comes before it. So the parts of a file
 //! can be hashed separately, and their hashes joined, if their offsets are known and are multiples
 //! of the chunk size.
+//!
+//! A hash can also be *unknown*, for example because some of the bytes could not be read. An
+//! unknown hash stays unknown whatever is added to it.
 //!
 //! In this file, *chunk* and *subtree* are blake3's terms, and have nothing to do with snapshots.
 
@@ -23,8 +27,9 @@ use crate::protocol::metadata::ContentHash;
 
 /// The value of `start` that marks an unknown hash.
 const UNKNOWN: u64 = u64::MAX;
-/// The offsets at which a part can be hashed separately. A part cannot start at the second chunk,
-/// because the first chunk is only hashed together with what follows it.
+/// The byte offsets at which a part can be hashed separately. A part cannot start at the second
+/// chunk: the hash before it would consist of a single chunk, which `TreeHash` keeps unhashed, so
+/// there would be no subtree to join the part to.
 const OFFSETS: RangeInclusive<u64> = 2 * CHUNK_LEN as u64..=1 << 62;
 
 /// An incremental hash. Equal bytes give equal values, however they were split between updates.
@@ -33,11 +38,12 @@ pub(crate) struct TreeHash {
     /// The hashes of the complete subtrees, in order. The last two are joined only when more data
     /// follows, because the join at the root is computed differently.
     subtrees: Vec<ChainingValue>,
-    /// The number of the first chunk: 0, except in a part. [`UNKNOWN`] if nothing is hashed.
+    /// The number of the first chunk: 0, except in a part. [`UNKNOWN`] marks an unknown hash.
     start: u64,
     /// The number of the first chunk after the complete subtrees.
     chunks: u64,
-    /// The bytes after the complete subtrees: less than a chunk, or the only chunk.
+    /// The unhashed bytes after the complete subtrees. They are less than a chunk, unless the whole
+    /// input is exactly one chunk.
     rest: Vec<u8>,
 }
 
@@ -59,17 +65,17 @@ impl TreeHash {
         self.start != UNKNOWN
     }
 
-    /// Returns the offset at which it begins, if it is known.
+    /// Returns the byte offset at which the hashed data begins, or `None` if the hash is unknown.
     pub(crate) fn offset(&self) -> Option<u64> {
         self.is_known().then(|| self.start * CHUNK_LEN as u64)
     }
 
-    /// Returns how many bytes were hashed; 0 if it is unknown.
+    /// Returns how many bytes were hashed, or 0 if the hash is unknown.
     pub(crate) fn size(&self) -> u64 {
         self.chunks.saturating_sub(self.start) * CHUNK_LEN as u64 + self.rest.len() as u64
     }
 
-    /// Adds the hash of a part that begins where this one ends.
+    /// Adds the hash of a part that begins at the offset where the data of this hash ends.
     pub(crate) fn append(&mut self, part: &Self) {
         if !self.is_known() {
             return;
@@ -83,6 +89,7 @@ impl TreeHash {
         self.update(&part.rest);
     }
 
+    /// Adds `data` to the hash.
     pub(crate) fn update(&mut self, mut data: &[u8]) {
         if !self.is_known() {
             return;
@@ -94,8 +101,8 @@ impl TreeHash {
             let (front, behind) = data.split_at(data.len().min(CHUNK_LEN - self.rest.len()));
             self.rest.extend_from_slice(front);
             data = behind;
-            let is_only_one = self.chunks == 0 && data.is_empty();
-            if self.rest.len() < CHUNK_LEN || is_only_one {
+            let is_only_chunk = self.chunks == 0 && data.is_empty();
+            if self.rest.len() < CHUNK_LEN || is_only_chunk {
                 return;
             }
             let chunk = std::mem::take(&mut self.rest);
@@ -104,13 +111,16 @@ impl TreeHash {
 
         // Hash the complete chunks, in the largest subtrees that their offsets allow.
         while data.len() >= CHUNK_LEN {
-            let longest = match max_subtree_len(self.chunks * CHUNK_LEN as u64) {
-                Some(longest) => longest.min(1 << data.len().ilog2()),
+            // `max_subtree_len` returns `None` at offset 0, which allows a subtree of any length.
+            let subtree_len = match max_subtree_len(self.chunks * CHUNK_LEN as u64) {
+                // Take the largest power of two that both the offset and the data allow.
+                Some(max_len) => max_len.min(1 << data.len().ilog2()),
+                // The whole input is a single chunk, which stays unhashed.
                 None if data.len() == CHUNK_LEN => break,
                 // The first subtree must not cover the whole input, or it would be the root.
                 None => left_subtree_len(data.len() as u64),
             };
-            let (subtree, behind) = data.split_at(longest as usize);
+            let (subtree, behind) = data.split_at(subtree_len as usize);
             self.push(subtree);
             data = behind;
         }
@@ -122,7 +132,8 @@ impl TreeHash {
         }
     }
 
-    /// Encodes the hash. The size follows from the number of bytes that were hashed.
+    /// Encodes the hash as its subtrees, followed by the unhashed bytes. The encoding has no length
+    /// fields, because a decoder can derive them from the number of bytes that were hashed.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         [self.subtrees.as_flattened(), &self.rest].concat()
     }
@@ -134,19 +145,22 @@ impl TreeHash {
 
     /// Decodes the stored hash of a part that has `size` bytes and begins at this offset.
     pub(crate) fn part_from_bytes(offset: u64, size: u64, bytes: &[u8]) -> Option<Self> {
+        // Work out how many chunks are hashed, and how many bytes are not. An input of at most one
+        // chunk is not hashed at all.
         let start = Self::at(offset).start;
         let end = size.checked_add(start * CHUNK_LEN as u64)?;
         let chunks = if end <= CHUNK_LEN as u64 { 0 } else { end / CHUNK_LEN as u64 };
-        let rest = (end - chunks * CHUNK_LEN as u64) as usize;
-        let (subtrees, behind) = bytes.split_at_checked(bytes.len().checked_sub(rest)?)?;
-        let (subtrees, odd) = subtrees.as_chunks();
-        let is_complete = odd.is_empty() && subtrees.len() == subtree_count(start, chunks, rest);
-        is_complete.then(|| Self {
-            subtrees: subtrees.to_vec(),
-            start,
-            chunks,
-            rest: behind.to_vec(),
-        })
+        let rest_len = (end - chunks * CHUNK_LEN as u64) as usize;
+
+        // The encoding ends with the unhashed bytes. Everything before them must be exactly the
+        // expected number of subtree hashes.
+        let subtrees_len = bytes.len().checked_sub(rest_len)?;
+        let (subtree_bytes, rest) = bytes.split_at_checked(subtrees_len)?;
+        let (subtrees, leftover) = subtree_bytes.as_chunks();
+        if !leftover.is_empty() || subtrees.len() != subtree_count(start, chunks, rest_len) {
+            return None;
+        }
+        Some(Self { subtrees: subtrees.to_vec(), start, chunks, rest: rest.to_vec() })
     }
 
     /// Returns the blake3 hash of the bytes. For a part that does not start at 0, the result is
@@ -161,10 +175,13 @@ impl TreeHash {
                 return hasher.finalize().into();
             }
         }
+
         let rest = std::mem::take(&mut self.rest);
         if self.subtrees.is_empty() {
             return blake3::hash(&rest).into();
         }
+
+        // Add the last chunk, and join subtrees until only the two children of the root are left.
         if !rest.is_empty() {
             self.push(&rest);
         }
@@ -177,13 +194,16 @@ impl TreeHash {
         }
     }
 
-    /// Adds a subtree, or the last chunk, which may be short.
+    /// Hashes `bytes`, which are a complete subtree or the possibly short last chunk, and adds the
+    /// result.
     fn push(&mut self, bytes: &[u8]) {
         let mut hasher = Hasher::new();
         hasher.set_input_offset(self.chunks * CHUNK_LEN as u64).update(bytes);
         self.push_subtree(hasher.finalize_non_root(), (bytes.len() / CHUNK_LEN) as u64);
     }
 
+    /// Adds the hash of a subtree of `chunks` chunks. Joins that were postponed are done first,
+    /// since none of them can be the root once more data follows.
     fn push_subtree(&mut self, subtree: ChainingValue, chunks: u64) {
         while self.subtrees.len() > subtree_sizes(self.start, self.chunks).count() {
             self.join();
@@ -192,6 +212,7 @@ impl TreeHash {
         self.chunks += chunks;
     }
 
+    /// Replaces the last two subtrees with their parent.
     fn join(&mut self) {
         if let (Some(right), Some(left)) = (self.subtrees.pop(), self.subtrees.pop()) {
             self.subtrees.push(merge_subtrees_non_root(&left, &right, Mode::Hash));

@@ -30,7 +30,7 @@ pub struct AccessKey {
     /// A check value of the root key from which the secret is derived. It lets a server notice that
     /// its own root key is a different one.
     pub check: [u8; 32],
-    /// When it was added. The store sets this.
+    /// When the key was added. The store sets this field.
     pub created: Option<Timestamp>,
 }
 
@@ -40,7 +40,7 @@ pub struct AccessKey {
 pub enum Access {
     /// Read and list files.
     Read,
-    /// Write and delete them.
+    /// Write and delete files.
     Write,
     /// Create and delete the bucket, and change its settings.
     Admin,
@@ -61,6 +61,7 @@ impl AccessKey {
         self.grants.get(bucket).max(self.grants.get("*")).copied()
     }
 
+    /// Checks that the ID, the label and the grants are well-formed and within their limits.
     pub(crate) fn check_fields(&self) -> Result<(), Refusal> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
         if !(1..=MAX_TEXT).contains(&self.id.len()) || !self.id.bytes().all(is_allowed) {
@@ -72,7 +73,9 @@ impl AccessKey {
         }
         check_text("the label", &self.label, MAX_TEXT)?;
         check_count("grants of a key", self.grants.len(), MAX_GRANTS)?;
-        let mut buckets = self.grants.keys();
-        buckets.try_for_each(|it| check_text("the bucket", it, FileName::MAX_BUCKET_BYTES))
+        for bucket in self.grants.keys() {
+            check_text("the bucket", bucket, FileName::MAX_BUCKET_BYTES)?;
+        }
+        Ok(())
     }
 }

@@ -28,7 +28,7 @@ pub struct Attributes {
     pub mode: Option<u32>,
     /// Its media type, such as `text/plain`.
     pub content_type: Option<String>,
-    /// Other HTTP headers that it is served with, by their names in lower case.
+    /// Other HTTP headers that the file is served with, keyed by their lower-case names.
     pub headers: BTreeMap<String, String>,
     /// User metadata, by names in lower case: at most [`MAX_METADATA`] bytes.
     pub metadata: BTreeMap<String, String>,
@@ -63,7 +63,7 @@ pub struct Written {
     pub modified: Option<Timestamp>,
     /// Its [entity tag](FileDetails::etag).
     pub etag: String,
-    /// The file that had the name before, and was deleted.
+    /// The uuid of the file that had the name before and was deleted by this write, if any.
     pub replaced: Option<Uuid>,
 }
 
@@ -72,43 +72,56 @@ impl Attributes {
     /// content.
     ///
     /// # Errors
-    /// If they are too large, or could not be HTTP headers.
+    /// If the attributes are too large, or are not valid as HTTP headers.
     pub fn check(&self) -> Result<(), Refusal> {
         let size = |map: &BTreeMap<String, String>| -> usize {
             map.iter().map(|(name, value)| name.len() + value.len()).sum()
         };
+
+        // The user's metadata has its own size limit.
         let bytes = size(&self.metadata) as u64;
         let limit = MAX_METADATA as u64;
         if bytes > limit {
             return Err(Refusal::MetadataTooLarge { bytes, limit });
         }
-        let texts = || [&self.content_type, &self.etag, &self.checksum].into_iter().flatten();
-        let bytes = size(&self.headers) + texts().map(String::len).sum::<usize>();
+
+        // All other text attributes share one size limit.
+        let text_fields = || [&self.content_type, &self.etag, &self.checksum].into_iter().flatten();
+        let bytes = size(&self.headers) + text_fields().map(String::len).sum::<usize>();
         if bytes > MAX_HEADERS {
             let reason = format!("the headers have {bytes} bytes, the limit is {MAX_HEADERS}");
             return Err(Refusal::BadValue { reason });
         }
+
         if let Some(mode) = self.mode.filter(|mode| *mode > MODE_BITS) {
             let reason = format!("{mode:o} is not a mode: the highest is {MODE_BITS:o}");
             return Err(Refusal::BadValue { reason });
         }
-        let named = || self.headers.iter().chain(&self.metadata);
-        if let Some((name, _)) = named().find(|(name, _)| !is_header_name(name)) {
+
+        // Every name and every value must be valid in an HTTP header.
+        let entries = || self.headers.iter().chain(&self.metadata);
+        if let Some((name, _)) = entries().find(|(name, _)| !is_header_name(name)) {
             let reason = format!("`{}` is not the name of a header in lower case", printable(name));
             return Err(Refusal::BadValue { reason });
         }
-        let mut values = texts().chain(named().map(|(_, value)| value));
+        let mut values = text_fields().chain(entries().map(|(_, value)| value));
         values.try_for_each(|value| check_text("the attribute", value, MAX_HEADERS))
     }
 }
 
-/// Whether a browser opens content of this type in its media player, and never as a web page.
+/// Returns whether a browser opens content of this type in its media player, and never as a web
+/// page.
 pub fn is_playable(content_type: &str) -> bool {
+    // The essence is the type without its parameters, such as `video/mp4`.
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    // Browsers use the last type of a comma-separated list. A quoted comma, as in `codecs="a, b"`,
-    // does not make a list.
+
+    // Browsers use the last type of a comma-separated list, so `audio/ogg; a=b, text/html` is a web
+    // page. A quoted comma, as in `codecs="a, b"`, does not make a list.
     let is_list = content_type.split('"').step_by(2).any(|unquoted| unquoted.contains(','));
     let is_media = ["audio/", "video/", "application/ogg"].iter().any(|it| essence.starts_with(it));
+
+    // A browser may render an XML type as a page. A backslash could escape a quote, and so hide a
+    // list from the check above.
     is_media && !essence.contains("xml") && !is_list && !content_type.contains('\\')
 }
 
@@ -121,11 +134,13 @@ impl FileDetails {
     }
 }
 
+/// Returns the `given` entity tag, or else builds a tag from the file's uuid and revision.
 pub(crate) fn etag(given: Option<String>, uuid: Uuid, revision: u64) -> String {
     given.unwrap_or_else(|| format!("{}-{revision}", uuid.simple()))
 }
 
-/// Returns whether this is a token (RFC 9110, section 5.6.2) without capitals.
+/// Returns whether `name` is a valid HTTP header name in lower case (a `token` in RFC 9110, section
+/// 5.6.2).
 fn is_header_name(name: &str) -> bool {
     let is_allowed = |byte: u8| {
         byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"!#$%&'*+-.^_`|~".contains(&byte)

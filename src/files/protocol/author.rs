@@ -31,7 +31,7 @@ pub enum Via {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Attribution {
-    /// The index of the entry.
+    /// The log index of the entry.
     pub index: u64,
     /// The time at which the leader logged the entry.
     pub time: Timestamp,
@@ -48,12 +48,14 @@ pub struct Attribution {
     pub act: Option<String>,
 }
 
-/// An author, as stored in a log entry.
+/// The client that made a change, as stored in a log entry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Author<'a> {
     pub(crate) via: Via,
+    /// The name of the client's token or certificate, or the ID of its access key.
     pub(crate) name: &'a str,
     pub(crate) address: Option<IpAddr>,
+    /// A token that must still be valid when the entry is applied.
     pub(crate) token: Option<TokenId>,
 }
 

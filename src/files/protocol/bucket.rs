@@ -15,8 +15,10 @@ use super::name::{FileName, printable};
 use super::refusal::Refusal;
 use super::tags::{MAX_BUCKET_TAGS, check_tags};
 
-/// The value in `s3_wording` which records that an S3 document that new buckets have by default was
-/// deleted. It is the only value that is kept once a bucket has no other settings.
+/// A marker value in `BucketSettings::s3_wording`. In S3, a new bucket has some configuration
+/// documents by default, such as its ownership controls. This value records that a client has
+/// deleted such a document. It is the only wording that is kept once a bucket has no other
+/// settings.
 pub const DELETED: &str = "deleted";
 /// The maximum number of items in each list of a bucket's settings.
 const MAX_RULES: usize = 100;
@@ -26,8 +28,8 @@ const MAX_ID: usize = 255;
 /// Defines `BucketSettings`, and `BucketChange`, which has the same fields but each optional.
 macro_rules! settings {
     ($($(#[doc = $doc:literal])+ $name:ident: $kind:ident $(<$($item:ident),+>)?,)+) => {
-        /// The settings of a bucket. By default, nothing is public, nothing expires, and there is no
-        /// quota. A prefix does not have the name of the bucket, and the empty one selects all.
+        /// The settings of a bucket. By default, nothing is public, nothing expires, and there is
+        /// no quota. A prefix does not have the name of the bucket, and the empty one selects all.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
         #[serde(default)]
@@ -61,12 +63,17 @@ macro_rules! settings {
                     s3_wording: BTreeMap::new(),
                 };
                 let has_settings = settings != Self::default();
+
+                // `s3_wording` holds how S3 clients have phrased each setting. An empty text in the
+                // change removes a wording. A bucket without settings keeps only `DELETED` markers.
                 settings.s3_wording = self.s3_wording;
                 settings.s3_wording.extend(change.s3_wording);
                 settings.s3_wording.retain(|_, text| {
                     (has_settings && !text.is_empty()) || text == DELETED
                 });
-                settings.check().map(|()| settings)
+
+                settings.check()?;
+                Ok(settings)
             }
         }
 
@@ -79,7 +86,7 @@ macro_rules! settings {
     };
 }
 
-// The order of the fields is a stored format.
+// Do not reorder these fields: the log and snapshots encode them by position.
 settings! {
     /// The prefixes below which everybody may read files, at the S3 port.
     public_read: Vec<String>,
@@ -119,7 +126,7 @@ impl Bucket {
     /// above its quota still accepts changes that add nothing.
     ///
     /// # Errors
-    /// [`Refusal::QuotaExceeded`] if it does not.
+    /// [`Refusal::QuotaExceeded`] if the growth would exceed the quota.
     pub fn check_growth(&self, bytes: u64) -> Result<(), Refusal> {
         self.settings.check_quota(&self.name, self.bytes, bytes)
     }
@@ -142,6 +149,7 @@ impl BucketSettings {
         lists_by_acl || self.public_list.iter().any(|public| prefix.starts_with(public))
     }
 
+    /// Checks that a bucket that has `used` bytes may grow by `bytes`. A quota of 0 means no limit.
     pub(crate) fn check_quota(&self, bucket: &str, used: u64, bytes: u64) -> Result<(), Refusal> {
         let quota = self.quota;
         if quota > 0 && bytes > quota.saturating_sub(used) {
@@ -157,9 +165,9 @@ impl BucketSettings {
             let reason = format!("a bucket has at most {MAX_RULES} rules or prefixes of each kind");
             return Err(Refusal::BadValue { reason });
         }
-        for prefix in
-            public_read.iter().chain(public_list).chain(expiry.iter().map(|it| &it.prefix))
-        {
+
+        let expiry_prefixes = expiry.iter().map(|rule| &rule.prefix);
+        for prefix in public_read.iter().chain(public_list).chain(expiry_prefixes) {
             check_text("the prefix", prefix, FileName::MAX_BYTES)?;
         }
         check_rules("CORS", cors.iter().map(|rule| (&rule.id, rule.check())))?;
@@ -189,15 +197,21 @@ fn check_rules<'a>(
     rules: impl Iterator<Item = (&'a String, Result<(), String>)>,
 ) -> Result<(), Refusal> {
     let mut ids = BTreeSet::new();
-    for (place, (id, checked)) in (1..).zip(rules) {
+    for (number, (id, result)) in (1..).zip(rules) {
         check_text("the ID", id, MAX_ID)?;
-        let fault = match checked {
-            Ok(()) if id.is_empty() || ids.insert(id) => continue,
-            Ok(()) => format!("another one has the ID `{}`", printable(id)),
+        let fault = match result {
+            Ok(()) => {
+                // IDs are optional, so any number of rules may have an empty ID.
+                let is_duplicate = !id.is_empty() && !ids.insert(id);
+                if !is_duplicate {
+                    continue;
+                }
+                format!("another one has the ID `{}`", printable(id))
+            }
             Err(fault) => fault,
         };
         return Err(Refusal::BadValue {
-            reason: format!("{kind} rule {place} is not valid: {fault}"),
+            reason: format!("{kind} rule {number} is not valid: {fault}"),
         });
     }
     Ok(())

@@ -8,17 +8,17 @@ use super::limits::Limits;
 /// How much a store may hold.
 ///
 /// Below the feature level [`ATTRIBUTES`](crate::FeatureLevel::ATTRIBUTES), the store's [`Limits`]
-/// decide that. When the store reaches that level, the limits that still have their default values
-/// rise to the defaults of this type. From then on, a [command](crate::Command::SetCapacity) can
-/// change them.
+/// apply instead. When the store reaches that level, the limits that still have their default
+/// values rise to the defaults of this type. From then on, a [command](crate::Command::SetCapacity)
+/// can change them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Capacity {
-    /// Bytes of one file. Default 1 TiB.
+    /// The maximum size of one file, in bytes. Default 1 TiB.
     pub file_bytes: u64,
-    /// Bytes of all files, uploads and parts. Default 16 TiB.
+    /// The maximum total size of all files, uploads and parts, in bytes. Default 16 TiB.
     pub store_bytes: u64,
-    /// The number of files. Default ten million.
+    /// The maximum number of files. Default ten million.
     pub files: u64,
 }
 
@@ -30,7 +30,8 @@ pub struct Usage {
     pub capacity: Capacity,
     /// How many files there are.
     pub files: u64,
-    /// Bytes of all files, uploads and parts. A copy counts in full.
+    /// The total size of all files, uploads and parts, in bytes. A copy counts in full, although it
+    /// shares its content with the original.
     pub bytes: u64,
 }
 
@@ -54,11 +55,11 @@ impl Limits {
 
     /// Raises each limit that still has its default value to the default of [`Capacity`].
     pub(crate) fn raise_defaults(&mut self) {
-        let own = self.capacity();
+        let current = self.capacity();
         let old_default = Self::default().capacity();
         let new_default = Capacity::default();
         let raised = |field: fn(Capacity) -> u64| {
-            if field(own) == field(old_default) { field(new_default) } else { field(own) }
+            if field(current) == field(old_default) { field(new_default) } else { field(current) }
         };
         self.set_capacity(Capacity {
             file_bytes: raised(|it| it.file_bytes),

@@ -9,7 +9,7 @@ use super::name::FileName;
 /// A change of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The log index of the entry that made it. A batch makes several changes.
+    /// The log index of the entry that made the change. All changes of a batch have the same index.
     pub index: u64,
     /// The file.
     pub uuid: Uuid,
@@ -17,7 +17,7 @@ pub struct Change {
     pub name: FileName,
     /// The file's revision after the change. For a deletion, its last revision.
     pub revision: u64,
-    /// What happened to it.
+    /// What happened to the file.
     pub kind: ChangeKind,
 }
 
@@ -25,30 +25,30 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChangeKind {
-    /// It was created.
+    /// The file was created.
     Created {
         /// Its size in bytes.
         size: u64,
         /// The file that had the name before, deleted by this change.
         replaced: Option<Uuid>,
     },
-    /// It has grown.
+    /// Bytes were appended to the file.
     Appended {
         /// Bytes added.
         added: u64,
         /// Its size now, in bytes.
         size: u64,
     },
-    /// It was renamed.
+    /// The file was renamed.
     Renamed {
         /// The name it had.
         from: FileName,
     },
-    /// It was deleted.
+    /// The file was deleted.
     Deleted {
         /// The size it had, in bytes.
         size: u64,
     },
-    /// It was given other attributes.
+    /// The file's attributes were changed.
     AttributesSet,
 }

@@ -33,40 +33,42 @@ pub enum Condition {
         name: String,
     },
     /// An access key has a right; otherwise refused with [`Refusal::NoSuchAccessKey`] or
-    /// [`Refusal::NotGranted`]. So a revoked key fails at once, through any server.
+    /// [`Refusal::NotGranted`]. The store checks this when it applies the command, so a revoked key
+    /// fails at once, even through a server that has not yet learned of the revocation.
     Granted {
         /// The ID of the key.
         key: String,
         /// The bucket, which need not exist.
         bucket: String,
-        /// What the key must be allowed there.
+        /// The right that the key must have in that bucket.
         access: Access,
     },
 }
 
 /// A test of a file. If it fails, the command is refused with [`Refusal::ConditionFailed`], or with
-/// [`Refusal::NoSuchFile`] if there is none. New variants are only ever added at the end.
+/// [`Refusal::NoSuchFile`] if the file does not exist. New variants are only ever added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Test {
-    /// It exists.
+    /// The file exists.
     Exists,
-    /// It does not exist.
+    /// The file does not exist.
     Absent,
-    /// Its [entity tag](crate::FileDetails::etag) is one of these.
+    /// The file's [entity tag](crate::FileDetails::etag) is one of these.
     EtagIn(Vec<String>),
-    /// Its entity tag is none of these, or it does not exist.
+    /// The file's entity tag is none of these, or the file does not exist.
     EtagNotIn(Vec<String>),
-    /// It was modified after this time, compared in whole seconds, or it has no modification time.
-    ModifiedSince(Timestamp),
-    /// It was not modified after this time, compared in whole seconds, or it has no modification
+    /// The file was modified after this time, compared in whole seconds, or it has no modification
     /// time.
+    ModifiedSince(Timestamp),
+    /// The file was not modified after this time, compared in whole seconds, or it has no
+    /// modification time.
     UnmodifiedSince(Timestamp),
-    /// It has this many bytes; otherwise refused with [`Refusal::WrongSize`]. This test makes an
-    /// append happen at a given offset, and so at most once.
+    /// The file has this many bytes; otherwise refused with [`Refusal::WrongSize`]. This test makes
+    /// an append happen at a given offset, and so at most once.
     Size(u64),
-    /// It has this uuid and this revision. Unlike the entity tag, the version differs after every
-    /// change. This needs feature level 4.
+    /// The file has this uuid and this revision. Unlike the entity tag, the version differs after
+    /// every change. This needs feature level 4.
     Version(Uuid, u64),
 }
 
@@ -93,6 +95,7 @@ pub enum Removal {
 }
 
 impl Test {
+    /// Returns the feature level that this test needs.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
             Self::Version(..) => FeatureLevel::BUCKET_SETTINGS,
@@ -102,6 +105,7 @@ impl Test {
 }
 
 impl Condition {
+    /// Returns the feature level that this condition needs.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
             Self::File { test, .. } => test.level(),

@@ -12,7 +12,7 @@ use super::command::Command;
 use super::multipart::Multipart;
 use super::name::FileName;
 
-/// A file that a server cannot read in full, and has found no intact copy of.
+/// A file that a server cannot read in full, and for which it has found no intact copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CorruptedFile {
@@ -22,12 +22,14 @@ pub struct CorruptedFile {
     pub uuid: Uuid,
     /// The offset of the first byte that cannot be read.
     pub offset: u64,
-    /// The end of the file, or all of a small file, if the server still had those bytes before it
-    /// installed a snapshot that lacks them.
+    /// The lost bytes at the end of the file, if this server has rescued them. That happens when
+    /// the server still had the bytes, and then installed a snapshot that lacks them. For a small
+    /// file, they are the whole content.
     pub former_end: Option<Bytes>,
 }
 
-/// A file whose *tail* a server cannot read: all of a small file, or the appended end of a large one.
+/// A file whose *tail* a server cannot read: all of a small file, or the appended end of a large
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UnreadableTail {
@@ -42,11 +44,11 @@ pub struct UnreadableTail {
 /// Stored bytes that become part of what a command writes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Dependency<'a> {
-    /// The file that has them.
+    /// The file that has the bytes.
     pub file: &'a str,
-    /// Their offsets. The range may end beyond the file.
+    /// The offsets of the bytes in that file. The range may end beyond the file.
     pub range: Range<u64>,
-    /// Whether they are copied. Otherwise something is appended to them.
+    /// True if the command copies the bytes, and false if it appends to them.
     pub is_copied: bool,
 }
 

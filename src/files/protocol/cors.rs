@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 
 use super::name::printable;
 
+/// The HTTP methods that a rule can allow.
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
-/// Lets pages of some origins send requests to a bucket, and read the responses. It grants no right:
-/// such a request still needs a signature, unless it reads what is public.
+/// Lets pages of some origins send requests to a bucket, and read the responses. It grants no
+/// right: such a request still needs a signature, unless it reads what is public.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -29,8 +30,8 @@ pub struct CorsRule {
 }
 
 impl CorsRule {
-    /// Returns a rule that allows these origins every method and header, and shows them the ETag,
-    /// which a multipart upload needs.
+    /// Returns a rule that lets pages of these origins use every method and header. It also lets
+    /// them read the `ETag` header, which a page needs to complete a multipart upload.
     pub fn for_origins(origins: Vec<String>) -> Self {
         Self {
             id: String::new(),
@@ -51,7 +52,7 @@ impl CorsRule {
             && headers.iter().all(|header| is_among(&self.headers, header))
     }
 
-    /// Says what is wrong with the rule.
+    /// Validates the rule. The error describes the first problem.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.origins.is_empty() || self.methods.is_empty() {
             return Err("it needs an origin and a method".to_owned());
@@ -59,6 +60,8 @@ impl CorsRule {
         if let Some(method) = self.methods.iter().find(|it| !METHODS.contains(&it.as_str())) {
             return Err(format!("`{}` is none of {}", printable(method), METHODS.join(", ")));
         }
+
+        // Each origin and each header must be a single word, and not a comma-separated list.
         let is_word = |text: &str| {
             !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
         };

@@ -1,10 +1,14 @@
 //! Refusals that are decided before a command reaches the store, and that the store must still
 //! remember for retries.
 //!
-//! A server refuses content that is too large before it is sent, and a command above the feature
-//! level is refused before its session is looked up. Such a refusal must not contradict an earlier
-//! attempt, and no later attempt may contradict it. So the client sends a *stand-in* in place of
-//! the command, with the same key or serial number. Whichever of the two is logged first decides
+//! Some refusals bypass the store's deduplication of retries. A server refuses content that is too
+//! large before the content is sent. A command above the feature level is refused before its
+//! session is looked up. But all attempts of one request must get the same response. It would be
+//! wrong to report a refusal if an earlier attempt has succeeded, or if a later attempt still
+//! could.
+//!
+//! So the client sends a *stand-in*: a command that changes nothing, with the same idempotency key
+//! or serial number as the refused command. Whichever of the two commands is logged first decides
 //! the response to both.
 //!
 //! The stand-in appends to a file that cannot exist, and the name of that file encodes the refusal.
@@ -18,21 +22,22 @@ use super::name::FileName;
 use super::refusal::Refusal;
 
 /// The prefix of a stand-in's file name. No real file name begins with a `/`. Like the rest of the
-/// name, this prefix is a stored format.
+/// name, this prefix is stored in logs and snapshots, so it must never change.
 const PREFIX: &str = "/declined:";
-/// If a refusal is too long for a name, its code and its detail are truncated to these lengths in
-/// bytes.
+/// If a refusal is too long to fit into a file name, its code is truncated to this many bytes.
 const MAX_CODE: usize = 64;
+/// If a refusal is too long to fit into a file name, its text is truncated to this many bytes.
 const MAX_DETAIL: usize = 400;
 
-/// Whether this command is a stand-in.
+/// Returns whether this command is a stand-in.
 pub(super) fn is_stand_in(command: &Command) -> bool {
     let Command::Append { file } = command else { return false };
     file.strip_prefix('/').is_some_and(|name| name.starts_with(PREFIX))
 }
 
 impl Refusal {
-    /// Returns the refusal that a stand-in stood for, if this is the answer to one.
+    /// If this is the `NoSuchFile` with which the store answers a stand-in, returns the refusal
+    /// that its file name encodes. Returns any other refusal unchanged.
     pub(crate) fn resolve_stand_in(self) -> Self {
         match &self {
             Self::NoSuchFile { file } => Self::from_name(file).unwrap_or(self),
@@ -47,6 +52,7 @@ impl Refusal {
         PREFIX.chars().chain(bytes.into_iter().map(char::from)).collect()
     }
 
+    /// Reverses `to_name`. Returns `None` if the name does not encode a refusal.
     fn from_name(name: &str) -> Option<Self> {
         let bytes = name.strip_prefix(PREFIX)?.chars().map(|char| u8::try_from(char).ok());
         postcard::from_bytes(&bytes.collect::<Option<Vec<_>>>()?).ok()
@@ -62,12 +68,13 @@ pub impl Refusal {
     fn stand_in(&self) -> Command {
         let mut name = self.to_name();
         if name.len() > FileName::MAX_BYTES {
-            let cut = |text: &str, most| text[..text.floor_char_boundary(most)].to_owned();
+            let truncate = |text: &str, limit| text[..text.floor_char_boundary(limit)].to_owned();
             let code = match self {
-                Self::Declined { code, .. } => cut(code, MAX_CODE),
+                Self::Declined { code, .. } => truncate(code, MAX_CODE),
                 _ => String::new(),
             };
-            name = Self::Declined { code, detail: cut(&self.to_string(), MAX_DETAIL) }.to_name();
+            let detail = truncate(&self.to_string(), MAX_DETAIL);
+            name = Self::Declined { code, detail }.to_name();
         }
         // A leading `/` makes a file reference match only an exact name.
         Command::Append { file: format!("/{name}") }

@@ -1,18 +1,21 @@
 //! An envelope precedes a request in its log entry, and holds the fields that the client cannot be
-//! trusted to set.
+//! trusted to set: the time, the author and the scope. The whole content of an entry is its
+//! *payload*: an optional envelope, then an operation, then any data. There are three kinds of
+//! envelope, which differ in their first byte.
 //!
 //! | feature level | bytes |
 //! |---|---|
 //! | 3 | 127, and the leader's time as 8 bytes of nanoseconds |
 //! | 4 | 126, that time, one byte of length, and an [`Author`] in postcard |
-//! | 5 | 125, that time, that length and author (or 0), and a [`Scope`] in postcard |
+//! | 5 | 125, that time, the author's length (0 if none), the author, and a [`Scope`] in postcard |
 //!
 //! Only a client with a *scope*, which limits it to certain name prefixes, uses the last kind. That
 //! envelope precedes all of the client's operations, not only its requests.
 //!
 //! An envelope [raises the store's feature level](super::operation::raise_level) to the level in
-//! the table. Otherwise a leader that has not yet applied all entries could not know whether it may
-//! use the envelope.
+//! the table, so an envelope is valid whatever the store's level was before. If envelopes required
+//! that level instead, a leader that has not yet applied all entries could not know whether it may
+//! use them.
 
 use bytes::Bytes;
 
@@ -22,11 +25,16 @@ use super::operation::{is_chunk, is_request};
 use super::scope::Scope;
 use super::timestamp::Timestamp;
 
-/// The first byte of each kind of envelope. No operation begins with one of these.
+// The first byte of each kind of envelope. No operation begins with one of these bytes.
+/// Marks an envelope with only a time.
 const TIMED: u8 = 127;
+/// Marks an envelope with a time and an author.
 const ATTRIBUTED: u8 = 126;
+/// Marks an envelope with a time, an optional author, and a scope.
 const SCOPED: u8 = 125;
-/// The offset at which the time ends.
+
+/// The offset in an envelope at which the time ends. If an author follows, its length is the byte
+/// at this offset.
 const TIME_END: usize = 1 + size_of::<i64>();
 
 /// The parsed envelope of a payload. All fields are empty if the payload has no envelope.
@@ -41,6 +49,7 @@ pub(crate) struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
+    /// Parses the envelope at the start of a payload. A malformed envelope counts as no envelope.
     #[inline]
     pub(crate) fn of(payload: &'a [u8]) -> Self {
         let (nanos, author, rest) = match payload.split_first_chunk::<TIME_END>() {
@@ -55,6 +64,8 @@ impl<'a> Envelope<'a> {
             }
             _ => return Self::default(),
         };
+
+        // An envelope without a scope is valid only in front of a client's request.
         if !is_request(rest) {
             return Self::default();
         }
@@ -83,6 +94,7 @@ impl<'a> Envelope<'a> {
     /// Returns the feature level to which this envelope raises the store, or `None` if there is no
     /// envelope.
     pub(crate) fn level(&self) -> Option<FeatureLevel> {
+        // Every kind of envelope has a time, so `time` shows whether there is an envelope.
         self.time.map(|_| match (self.scope, self.author) {
             (Some(_), _) => FeatureLevel::SCOPES,
             (None, Some(_)) => FeatureLevel::BUCKET_SETTINGS,
@@ -92,8 +104,8 @@ impl<'a> Envelope<'a> {
 }
 
 impl Scope<'_> {
-    /// Adds this scope to a payload, in place of any other. The payload keeps its author, and the
-    /// leader fills in the time.
+    /// Adds this scope to a payload, in place of any other scope. The payload keeps its author, and
+    /// the leader fills in the time.
     pub fn confine_command(self, payload: &[u8]) -> Bytes {
         let Envelope { author, end, .. } = Envelope::of(payload);
         let author = author.unwrap_or_default();
@@ -106,8 +118,10 @@ impl Scope<'_> {
 }
 
 impl Author<'_> {
-    /// Returns the bytes to put before a request of this author. The leader fills in the time.
+    /// Returns the envelope to put before a request of this author, in any buffer type `T`. The
+    /// time is zero until the leader fills it in.
     pub fn envelope<T: for<'b> From<&'b [u8]>>(&self) -> T {
+        // The buffer is large enough, because `Author::new` truncates the name to 128 bytes.
         let mut bytes = [0; 256];
         let author = postcard::to_slice(self, &mut bytes[TIME_END + 1..]);
         let length = author.expect("invariant: the name has been cut").len();
@@ -116,12 +130,13 @@ impl Author<'_> {
         bytes[..=TIME_END + length].into()
     }
 
-    /// Attributes a client's payload to this author, and discards any author that the payload
-    /// claims.
+    /// Puts this author's envelope on a client's request, in place of any envelope that the client
+    /// has supplied. Other operations, and large chunks of uploads, are returned unchanged.
     pub fn attribute(&self, payload: Bytes) -> Bytes {
         match &payload[Envelope::of(&payload).end..] {
-            // An overlong varint could disguise a request as another operation, so such a payload
-            // is replaced with an empty, invalid one.
+            // An operation begins with its variant number, a varint that needs only one byte. With
+            // an overlong encoding, such as `0x82 0x00` for 2, a request would not be recognized
+            // below, and would get no author. Replace such a payload with an empty, invalid one.
             [0x80..=0xff, ..] => Bytes::new(),
             request if is_request(request) && !is_chunk(&payload) => {
                 [&self.envelope::<Vec<u8>>(), request].concat().into()
@@ -131,14 +146,18 @@ impl Author<'_> {
     }
 }
 
-/// Adds the leader's time to a request, before it is logged. Any other payload is returned
-/// unchanged. So is a chunk of an upload, which needs no time and should not be copied.
+/// Adds the leader's time to a payload, before it is logged.
+///
+/// If the payload has an envelope with an author or a scope, the time is written into it. A request
+/// without an envelope gets a new envelope, unless it is a large chunk of an upload, which needs no
+/// time and should not be copied. Any other payload is returned unchanged.
 pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
     let nanos = now.nanos().to_le_bytes();
-    if matches!(
+    let has_author_or_scope = matches!(
         Envelope::of(&payload),
         Envelope { author: Some(_), .. } | Envelope { scope: Some(_), .. }
-    ) {
+    );
+    if has_author_or_scope {
         let mut rewritten = Vec::from(payload);
         rewritten[1..TIME_END].copy_from_slice(&nanos);
         return rewritten.into();
@@ -158,7 +177,8 @@ pub fn without_author(payload: Bytes) -> Bytes {
     }
 }
 
-/// Returns a payload without its envelope if that has a scope, for recognizing its operation.
+/// Skips an envelope that has a scope, so that the caller can recognize the operation by its first
+/// byte. Any other payload is returned unchanged.
 pub fn without_scope(payload: &[u8]) -> &[u8] {
     match payload.first() {
         Some(&SCOPED) => &payload[Envelope::of(payload).end..],

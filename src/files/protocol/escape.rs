@@ -21,7 +21,7 @@ pub fn escape_control(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Whether a terminal obeys this character instead of showing it.
+/// Returns whether a terminal interprets this character as an instruction, instead of showing it.
 pub fn is_control(character: char) -> bool {
     // `char::is_control` does not include line separators and bidirectional text marks.
     matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') || character.is_control()

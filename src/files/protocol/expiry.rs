@@ -9,8 +9,8 @@ use super::timestamp::Timestamp;
 /// The length of a day, in seconds.
 const DAY: i64 = 24 * 60 * 60;
 
-/// Selects files of a bucket, and says when they are deleted. As at Amazon, a number of days ends at
-/// the midnight (UTC) that follows them. Locks, and the record of the bucket, never expire so.
+/// Selects files of a bucket, and says when they are deleted. As at Amazon, a number of days ends
+/// at the midnight (UTC) that follows them. Locks, and the record of the bucket, never expire so.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -47,7 +47,8 @@ impl ExpiryRule {
         modified: Option<Timestamp>,
         tags: &Tags,
     ) -> Option<Timestamp> {
-        self.expiry_if_tagged(name, size, modified).filter(|_| self.selects_tags(tags))
+        let expiry = self.expiry_if_tagged(name, size, modified)?;
+        self.selects_tags(tags).then_some(expiry)
     }
 
     /// Like `expiry_of`, but assumes that the file has the tags that the rule selects.
@@ -69,6 +70,7 @@ impl ExpiryRule {
         }
     }
 
+    /// Returns whether a file's `tags` include all tags that this rule requires.
     pub(crate) fn selects_tags(&self, tags: &Tags) -> bool {
         self.tags.iter().all(|(key, value)| tags.get(key) == Some(value))
     }
@@ -83,12 +85,15 @@ impl ExpiryRule {
         self.selects_name(name).then_some(expiry)
     }
 
+    /// Returns whether the rule is enabled, and its prefix matches a name of the form `bucket/key`.
+    /// The name with an empty key is never selected, because that file represents the bucket
+    /// itself.
     fn selects_name(&self, name: &str) -> bool {
         let (_, key) = name.split_once('/').unwrap_or_default();
         !self.disabled && !key.is_empty() && key.starts_with(&self.prefix)
     }
 
-    /// Says what is wrong with the rule.
+    /// Validates the rule. The error describes the first problem.
     pub(super) fn check(&self) -> Result<(), String> {
         check_tags(&self.tags, MAX_TAGS).map_err(|refusal| refusal.to_string())?;
         let selects_by_content =

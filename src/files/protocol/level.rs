@@ -3,7 +3,7 @@
 //!
 //! To add a level, give it a constant here, and make it [`FeatureLevel::NEWEST`]. If it adds state,
 //! give it a [snapshot format](FeatureLevel::snapshot_format), too. Below the new level, the state,
-//! its hash and its snapshots must stay what they are, byte for byte.
+//! its hash and its snapshots must remain byte for byte the same as in earlier releases.
 
 use std::fmt;
 
@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::refusal::Refusal;
 
-/// What all servers of a cluster understand. It is part of the replicated state, and only rises.
+/// Identifies the set of features that all servers of a cluster understand. The level is part of
+/// the replicated state, and only rises.
 ///
 /// An entry that needs a higher level changes nothing, just as on an older server that cannot
 /// decode it. So old and new servers have the same state until the level is raised.
@@ -37,12 +38,12 @@ impl FeatureLevel {
     /// The highest level that this version understands.
     pub const NEWEST: Self = Self::RECOVERY;
 
-    /// Returns the level with this number, which may be one of a later version.
+    /// Returns the level with this number. The number may be one that only a later release knows.
     pub const fn new(number: u32) -> Self {
         Self(number)
     }
 
-    /// Returns its number.
+    /// Returns the level's number.
     pub const fn get(self) -> u32 {
         self.0
     }

@@ -37,8 +37,8 @@ pub const MAX_VERSIONS: usize = 16;
 /// highest one in its [keys](crate::IdempotencyKey).
 pub const KEY_WINDOW: u64 = 128;
 
-/// The shortest time to live of a [lock](crate::Command::Acquire). A holder could not renew a
-/// shorter one across an election.
+/// The shortest time to live of a [lock](crate::Command::Acquire). With a shorter time, a lock
+/// could expire during a leader election, while its holder cannot renew it.
 pub const MIN_TTL: Duration = Duration::from_secs(1);
 
 /// The longest time to live of a [lock](crate::Command::Acquire).
@@ -90,44 +90,48 @@ pub const MAX_EXPIRED: usize = MAX_FOLDER;
 pub const MAX_AGES: usize = 1024;
 
 /// The limits of the store. They must be equal on all servers, because a refusal is part of the
-/// replicated history. The first three only hold until the store has a
+/// replicated history. `file_bytes`, `store_bytes` and `files` apply only until the store has a
 /// [`Capacity`](crate::Capacity).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of one file or one staged upload. Default 1 GiB.
+    /// The maximum size of one file or one staged upload, in bytes. Default 1 GiB.
     pub file_bytes: u64,
-    /// Bytes of all files and all staged uploads together. Default 64 GiB.
+    /// The maximum total size of all files and staged uploads, in bytes. Default 64 GiB.
     pub store_bytes: u64,
-    /// Files. Default 1,000,000.
+    /// The maximum number of files. Default 1,000,000.
     pub files: usize,
-    /// Staged uploads not yet used or discarded, over all sessions. Default 1024.
+    /// The maximum number of staged uploads that are not yet used or discarded, over all sessions.
+    /// Default 1024.
     pub uploads: usize,
-    /// Chunks of one upload that are waiting for an earlier one. Default 256, so that the chunk
-    /// that closes a gap never causes much to be hashed at once.
+    /// The maximum number of chunks of one upload that have arrived out of order, and wait for an
+    /// earlier chunk. When the missing chunk arrives, the waiting chunks are hashed all at once, so
+    /// this limit bounds that work. Default 256.
     pub chunks_ahead: usize,
-    /// Bytes of all uploads that are waiting for an earlier chunk. Every server keeps them in
-    /// memory until that arrives. Default 1 GiB.
+    /// The maximum total size of the chunks that wait for an earlier chunk, over all uploads. Every
+    /// server keeps these chunks in memory until the missing chunk arrives. Default 1 GiB.
     pub ahead_bytes: u64,
     /// The share of `ahead_bytes` that one session may use, so that a client whose uploads are
     /// stuck does not block other clients. Default 256 MiB, which is as much as one upload can use.
     pub session_ahead_bytes: u64,
-    /// Sessions; opening one more expires the least recently used. Default 4096.
+    /// The maximum number of sessions. Opening one more expires the least recently used session.
+    /// Default 4096.
     pub sessions: usize,
-    /// Clients that use [keys](crate::IdempotencyKey), each with its latest answers; one more
-    /// replaces the least recently used. Clients that [make only one
-    /// request](crate::IdempotencyKey::ONE_SHOT) are counted separately, with the same limit.
-    /// Default 16,384, some 5 MiB if each makes one request.
+    /// The maximum number of clients with [idempotency keys](crate::IdempotencyKey) whose latest
+    /// answers are stored. One more client replaces the least recently used. Clients that [make
+    /// only one request](crate::IdempotencyKey::ONE_SHOT) are counted separately, with the same
+    /// limit. Default 16,384, some 5 MiB if each makes one request.
     pub keyed_clients: usize,
-    /// Answers stored for one session because the client has not acknowledged them. Most have less
-    /// than 100 bytes, none more than 16 KiB for each command. Default 256.
+    /// The maximum number of answers that are stored for one session, because the client has not
+    /// acknowledged them. Most answers are smaller than 100 bytes, and none exceeds 16 KiB per
+    /// command. Default 256.
     pub unacknowledged: usize,
-    /// Bytes of the answers stored for all sessions. Each answer counts 128 extra bytes for its
-    /// memory overhead. Beyond this limit, the session with the most bytes expires, unless it is
-    /// the one in use. Default 64 MiB, which is more than one session can have.
+    /// The maximum total size of the answers stored for all sessions. Each answer counts 128 extra
+    /// bytes for its memory overhead. Beyond this limit, the session with the most bytes expires,
+    /// unless it is the one in use. Default 64 MiB, which is more than one session can have.
     pub answer_bytes: u64,
-    /// Bytes of the answers stored for clients that use keys, counted like `answer_bytes`. Clients
-    /// that make only one request have a separate budget of the same size. Beyond this limit, the
-    /// least recently used clients are forgotten. Default 32 MiB.
+    /// The maximum total size of the answers stored for clients with idempotency keys, counted like
+    /// `answer_bytes`. Clients that make only one request have a separate budget of the same size.
+    /// Beyond this limit, the least recently used clients are forgotten. Default 32 MiB.
     pub keyed_bytes: u64,
 }
 
@@ -155,10 +159,11 @@ impl Default for Limits {
 /// them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryLimits {
-    /// Changes; the oldest are forgotten first. Default 65,536, some 10 MiB.
+    /// The maximum number of remembered changes. The oldest are forgotten first. Default 65,536,
+    /// which takes about 10 MiB.
     pub changes: usize,
-    /// Bytes of files that were deleted or replaced; the oldest are forgotten first. Default
-    /// 256 MiB.
+    /// The maximum total size of the deleted or replaced files that are kept. The oldest are
+    /// forgotten first. Default 256 MiB.
     pub bytes: u64,
     /// The share of `bytes` that cannot be evicted from memory. That is the tail of each removed
     /// file, unless a snapshot already had it. A tail is up to 64 KiB at the end of a file, and so
@@ -172,7 +177,7 @@ impl Default for HistoryLimits {
     }
 }
 
-/// Checks that there are no more than `limit` of something.
+/// Checks that `count` is at most `limit`. `what` names the counted items in the refusal.
 pub(crate) fn check_count(what: &str, count: usize, limit: usize) -> Result<(), Refusal> {
     if count > limit {
         return Err(Refusal::TooMany { what: what.to_owned(), limit: limit as u64 });
@@ -191,23 +196,24 @@ pub struct ByteSize(pub u64);
 
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (unit, bytes) = match self.0 {
+        let (unit, unit_bytes) = match self.0 {
             0..1024 => return write!(f, "{} B", self.0),
             bytes if bytes < 1 << 20 => ("KiB", 1 << 10),
             bytes if bytes < 1 << 30 => ("MiB", 1 << 20),
             bytes if bytes < 1 << 40 => ("GiB", 1 << 30),
             _ => ("TiB", 1_u64 << 40),
         };
-        if self.0.is_multiple_of(bytes) {
-            write!(f, "{} {unit}", self.0 / bytes)
+        if self.0.is_multiple_of(unit_bytes) {
+            write!(f, "{} {unit}", self.0 / unit_bytes)
         } else {
-            write!(f, "{:.1} {unit}", self.0 as f64 / bytes as f64)
+            write!(f, "{:.1} {unit}", self.0 as f64 / unit_bytes as f64)
         }
     }
 }
 
-/// Data of at least this many bytes is kept as a slice of the log entry that contained it. Less is
-/// copied, because a short slice would keep a whole entry, or a whole network frame, in memory.
+/// Data of at least this many bytes is kept as a slice of the log entry that contained it. Shorter
+/// data is copied, because a short slice would keep a whole entry, or a whole network frame, in
+/// memory.
 pub(crate) const MIN_SHARED_BYTES: usize = 16 * 1024;
 
 #[cfg(test)]

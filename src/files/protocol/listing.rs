@@ -23,9 +23,9 @@ pub struct Selection {
     /// Names that contain this text after the prefix are grouped into folders. A folder's name ends
     /// with the first occurrence of the delimiter.
     pub delimiter: Option<String>,
-    /// Only names and folders after this text.
+    /// If set, only names and folders that sort after this text are listed.
     pub after: Option<String>,
-    /// At most this many names and folders together, and at most [`MAX_LISTING`].
+    /// The maximum number of names and folders together. It is capped at [`MAX_LISTING`].
     pub limit: u64,
 }
 
@@ -37,7 +37,7 @@ pub struct Listing {
     pub files: Vec<FileDetails>,
     /// The folders, by name.
     pub folders: Vec<Folder>,
-    /// The text after which to continue, if there is more.
+    /// The value of `Selection::after` for the next page, or `None` if this is the last page.
     pub next: Option<String>,
 }
 
@@ -47,8 +47,8 @@ pub struct Listing {
 pub struct Folder {
     /// The full name of the folder, which ends with the delimiter.
     pub prefix: String,
-    /// The modification time of the first file in the folder. If the folder is a bucket that has a
-    /// record (a file named like the folder), that file is the first.
+    /// The modification time of the folder's first file, in the order of names. If the folder is a
+    /// bucket with a *record* (the file whose name is exactly `prefix`), this is the record's time.
     pub modified: Option<Timestamp>,
 }
 
@@ -60,7 +60,8 @@ pub enum Span {
     From(u64),
     /// This many bytes at the end of the file.
     Last(u64),
-    /// The bytes of a part, counted from 1. A file that was not joined from parts has one.
+    /// The bytes of a part, counted from 1. A file that did not come from a multipart upload counts
+    /// as a single part.
     Part(u32),
 }
 
@@ -70,9 +71,9 @@ pub enum Span {
 pub struct Excerpt {
     /// The file.
     pub file: FileDetails,
-    /// The offsets of the whole span, as far as the file has them.
+    /// The offsets of the whole requested span, clamped to the size of the file.
     pub span: Range<u64>,
-    /// The bytes with which it begins.
+    /// The first bytes of the span.
     pub bytes: Bytes,
 }
 
@@ -85,15 +86,15 @@ impl Selection {
     /// Returns the folder under which `name` is listed, if any. `name` must begin with the prefix.
     pub(crate) fn folder_of<'a>(&self, name: &'a str) -> Option<&'a str> {
         let delimiter = self.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?;
-        let place = name[self.prefix.len()..].find(delimiter)?;
-        Some(&name[..self.prefix.len() + place + delimiter.len()])
+        let delimiter_start = self.prefix.len() + name[self.prefix.len()..].find(delimiter)?;
+        Some(&name[..delimiter_start + delimiter.len()])
     }
 }
 
 /// The methods of [`Folder`] that are for the other crates, and not for programs.
 #[ext(FolderExt)]
 pub impl Folder {
-    /// Returns the folder with this prefix whose first file is this one.
+    /// Returns a folder that takes its modification time from its `first` file.
     fn new(prefix: String, first: &FileDetails) -> Self {
         Self { prefix, modified: first.attributes.modified }
     }

@@ -13,8 +13,9 @@ use uuid::Uuid;
 /// A fencing token, which proves that a lock is held. It consists of the log index at which the
 /// lock was acquired, and the cluster's uuid. As text, it is `INDEX@CLUSTER`.
 ///
-/// Of two holders in one cluster, the later one has the higher [index](Self::index), so another
-/// system can refuse the earlier one. A token is not a secret.
+/// Within one cluster, each new holder of a lock gets a higher [index](Self::index). An external
+/// system can therefore refuse a former holder, by refusing any index below the highest that it has
+/// seen. A token is not a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockToken {
     cluster: Uuid,
@@ -88,11 +89,11 @@ impl<'de> Deserialize<'de> for LockToken {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LockInfo {
-    /// The file.
+    /// The uuid of the lock's file.
     pub uuid: Uuid,
     /// The token with which the holder renews and releases the lock, and fences its commands.
     pub token: LockToken,
-    /// How long it lives after each renewal.
+    /// How long the lock lives after each renewal.
     pub ttl: Duration,
     /// The log index of its last renewal, or of its creation.
     pub renewed: u64,

@@ -51,9 +51,10 @@ pub fn sample_of(payload: &Bytes) -> Sample {
         Ok((Operation::OpenSession | Operation::RaiseLevel { opens_session: true, .. }, _)) => {
             Sample::OpensSession
         }
-        Ok((operation, _)) => {
-            operation.request().map_or(Sample::Other, |it| Sample::Request { session: it.session })
-        }
+        Ok((operation, _)) => match operation.request() {
+            Some(request) => Sample::Request { session: request.session },
+            None => Sample::Other,
+        },
         Err(_) => Sample::Invalid,
     }
 }

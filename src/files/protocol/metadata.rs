@@ -19,7 +19,8 @@ pub struct FileInfo {
     pub size: u64,
     /// The hash of its content, if that is [known](ContentHash::is_known).
     pub hash: ContentHash,
-    /// How often it was created, appended to, renamed or given attributes: 1 when new.
+    /// A counter that is 1 for a new file, and grows with each append, rename or change of
+    /// attributes.
     pub revision: u64,
     /// The log index of its last change.
     pub index: u64,

@@ -7,12 +7,12 @@ use uuid::Uuid;
 use super::attributes::Attributes;
 use super::timestamp::Timestamp;
 
-/// Identifies a multipart upload. Every request must give both fields, so a client that may access
-/// certain names can access their uploads, and no others.
+/// Identifies a multipart upload. Every request must give the name as well as the ID. Access
+/// control can then go by the name: a client can reach only the uploads whose names it may access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Multipart {
-    /// The name of the file that it will become.
+    /// The name of the file that the upload will become.
     pub name: String,
     /// The uuid of that file.
     pub id: Uuid,
@@ -30,7 +30,7 @@ pub struct MultipartInfo {
     pub began: Option<Timestamp>,
     /// How many parts it has.
     pub parts: u32,
-    /// Their total size.
+    /// The total size of its parts, in bytes.
     pub bytes: u64,
 }
 
@@ -40,13 +40,15 @@ pub struct MultipartInfo {
 pub struct MultipartListing {
     /// The uploads, by name and then by ID.
     pub uploads: Vec<MultipartInfo>,
-    /// The common prefixes of the other uploads' names, up to the delimiter.
+    /// The folders of those uploads whose names contain the delimiter after the prefix. Such
+    /// uploads are not listed in `uploads`.
     pub folders: Vec<String>,
-    /// Whether there are more.
+    /// Whether another page follows.
     pub more: bool,
 }
 
-/// What a client says about a part. The store verifies none of it.
+/// The number, ETag and checksum that a client gives a part. The store does not verify them against
+/// the part's content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PartLabel {
@@ -79,17 +81,17 @@ pub struct PartListing {
     pub upload: MultipartInfo,
     /// The parts, by number.
     pub parts: Vec<PartInfo>,
-    /// Whether there are more.
+    /// Whether another page follows.
     pub more: bool,
 }
 
-/// What a file remembers of a part that it was joined from.
+/// The information that a file keeps about each part of the multipart upload that created it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JoinedPart {
     /// Its size in bytes.
     pub size: u64,
-    /// The checksum that it came with.
+    /// The checksum that the client gave for the part.
     pub checksum: Option<String>,
 }
 

@@ -10,8 +10,10 @@ use thiserror::Error;
 
 /// A file's name: a canonical relative path such as `notes/today.txt`.
 ///
-/// UTF-8, at most 1024 bytes, segments separated by single `/`, none of them empty, `.` or `..`,
-/// no control characters. Names are compared byte by byte; cloning one is cheap. Some commands also
+/// A name is at most 1024 bytes of UTF-8, without control characters. It consists of segments
+/// separated by `/`, and no segment may be empty, `.` or `..`.
+///
+/// Names are compared byte by byte, and are cheap to clone. Some commands also
 /// take [extended](Self::extended) names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FileName(SmolStr);
@@ -100,7 +102,7 @@ impl FileName {
         Ok(Self(text.into()))
     }
 
-    /// The name as text.
+    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -148,7 +150,7 @@ pub(crate) fn truncated_name(text: &str) -> String {
     text[..end].to_owned()
 }
 
-/// Prepares text from outside for a one-line message: escapes it, and cuts it after 80 characters.
+/// Prepares untrusted text for a one-line message: escapes it, and cuts it after 80 characters.
 pub(crate) fn printable(text: &str) -> String {
     const SHOWN: usize = 80;
     let mut shown: String = text.chars().take(SHOWN).flat_map(char::escape_debug).collect();

@@ -1,5 +1,6 @@
-//! Limits the nesting depth of recursive values. They are decoded recursively, so a few kilobytes
-//! of untrusted input could otherwise overflow the stack.
+//! Limits the nesting depth of recursive values, such as a command inside a condition or a batch.
+//! They are decoded recursively, so a few kilobytes of untrusted input could otherwise overflow the
+//! stack.
 
 use std::cell::Cell;
 use std::thread::LocalKey;
@@ -7,14 +8,16 @@ use std::thread::LocalKey;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
+/// The maximum number of levels of nesting.
 pub(crate) const MAX_DEPTH: usize = 3;
 
 thread_local! {
-    /// The depth of the value that is being decoded; deserializers cannot carry it.
+    /// The nesting depth of the value that is being decoded. It is a thread-local variable, because
+    /// serde cannot pass state to a `deserialize_with` function.
     static DEPTH: Cell<usize> = const { Cell::new(0) };
-    /// The depth of lock conditions (`Command::IfLock`). They are counted separately, so that one
-    /// can wrap any command, however deeply nested.
-    static FENCES: Cell<usize> = const { Cell::new(0) };
+    /// The nesting depth of lock conditions (`Command::IfLock`). They are counted separately, so
+    /// that an `IfLock` can wrap even a command that already has the maximum depth.
+    static LOCK_DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 
 /// A guard that counts one level of nesting until it is dropped.
@@ -46,12 +49,12 @@ where
     T::deserialize(deserializer)
 }
 
-/// Decodes a command that depends on a lock.
+/// Decodes the command inside a `Command::IfLock`; for `#[serde(deserialize_with)]`.
 pub(crate) fn deserialize_fenced<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,
 {
-    let _level = Level::enter::<D::Error>(&FENCES)?;
+    let _level = Level::enter::<D::Error>(&LOCK_DEPTH)?;
     T::deserialize(deserializer)
 }

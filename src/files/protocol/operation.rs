@@ -1,9 +1,18 @@
 //! Encodes and decodes the payloads of the store's log entries.
 //!
-//! A payload is a postcard header, the [`Operation`], followed by raw content. Most operations are
-//! requests of clients; the others manage sessions, the lifetime of locks and uploads, and the
-//! feature level. The store can look nothing up outside the log, so the leader writes its time and
-//! the uuid of its cluster into a payload before it logs it.
+//! A payload has up to three parts:
+//!
+//! 1. An optional *envelope*, with the leader's time, the author, and the client's *scope* (the
+//!    name prefixes that the client is limited to).
+//! 2. The *header*, which is an [`Operation`] encoded by postcard. Its first byte is the number of
+//!    the variant, so many operations can be recognized without decoding them.
+//! 3. The *data*, which is raw file content.
+//!
+//! Most operations are requests of clients; the others manage sessions, the lifetime of locks and
+//! uploads, and the feature level. The store can look nothing up outside the log, so the leader
+//! writes its time and the uuid of its cluster into a payload before it logs it.
+//!
+//! "Answered with `X`" below names the variant of `Answer` that an operation returns.
 
 use std::collections::BTreeSet;
 
@@ -33,16 +42,21 @@ type ClusterId = [u8; 16];
 /// The first bytes of the operations whose next field is a [`ClusterId`]: `WithCluster` and
 /// `Renew`.
 const WITH_CLUSTER: [u8; 2] = [4, RENEW];
-/// The first bytes of the operations that servers recognise without decoding them.
+
+// The first bytes of the operations that servers recognize without decoding them. Each value is the
+// position of the variant in `Operation`.
 const RENEW: u8 = 5;
 const EXPIRE: u8 = 6;
 const AGES: u8 = 7;
 const RAISE_LEVEL: u8 = 8;
+
 /// The first bytes of `Request`, `Keyed` and `WithCluster`.
 const REQUESTS: [u8; 3] = [2, 3, 4];
 
 /// Everything that a log entry can be: the header of its payload. New variants are only ever added
 /// at the end.
+///
+/// `R` is `Request` for decoding. For encoding, it is `&Request`, or `()` if there is no request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Operation<R = Request> {
     OpenSession,
@@ -50,13 +64,16 @@ pub(crate) enum Operation<R = Request> {
         session: u64,
     },
     Request(R),
+    /// A request with an idempotency key.
     Keyed(IdempotencyKey, R),
-    /// A request that needs more than the first feature level.
+    /// A request that needs more than the first feature level. It may concern locks, so it carries
+    /// the cluster's uuid, which is part of every lock token.
     WithCluster {
         cluster: ClusterId,
         key: Option<IdempotencyKey>,
         request: R,
     },
+    /// Renews a lock.
     Renew {
         cluster: ClusterId,
         token: LockToken,
@@ -69,6 +86,7 @@ pub(crate) enum Operation<R = Request> {
         level: FeatureLevel,
         opens_session: bool,
     },
+    /// Drops some of the multipart uploads that count as abandoned at this time.
     ExpireMultiparts {
         now: Timestamp,
     },
@@ -105,8 +123,10 @@ pub fn renew(token: LockToken) -> Bytes {
     Operation::<()>::Renew { cluster: ClusterId::default(), token }.encode(&[])
 }
 
-/// Returns the payload that deletes these locks, at most [`MAX_EXPIRED`], each given by its file
-/// and the index of its last renewal; answered with `Expired`.
+/// Returns the payload that deletes expired locks; answered with `Expired`.
+///
+/// `due` has at most [`MAX_EXPIRED`] locks, each given by its file's uuid and the log index of its
+/// last renewal. A lock that has been renewed again since then is kept.
 pub fn expire_locks(due: Vec<(Uuid, u64)>) -> Bytes {
     Operation::<()>::Expire(due).encode(&[])
 }
@@ -117,14 +137,16 @@ pub fn expire_multiparts(now: Timestamp) -> Bytes {
     Operation::<()>::ExpireMultiparts { now }.encode(&[])
 }
 
-/// Returns the payload that deletes those of these files and multipart uploads, at most
-/// [`MAX_DELETIONS`], that have expired at this time; answered with `Expired`.
+/// Returns the payload that applies the expiry rules of buckets; answered with `Expired`.
+///
+/// `due` lists at most [`MAX_DELETIONS`] files and multipart uploads. The store deletes each of
+/// them only if it has expired by the time `now`.
 pub fn expire_by_rules(now: Timestamp, due: Vec<Uuid>) -> Bytes {
     Operation::<()>::ExpireByRules { now, due }.encode(&[])
 }
 
-/// Returns the payload that restores the tail of a file on all servers; answered with `Verified`.
-/// The servers ignore the bytes if they are not that file's tail.
+/// Returns the payload that restores the lost tail (the last bytes) of a file on all servers;
+/// answered with `Verified`. The servers ignore the bytes if they are not that file's tail.
 pub fn repair_tail(file: Uuid, tail: &[u8]) -> Bytes {
     Operation::<()>::RepairTail { file }.encode(tail)
 }
@@ -134,8 +156,8 @@ pub(super) fn is_request(bytes: &[u8]) -> bool {
     bytes.first().is_some_and(|first| REQUESTS.contains(first))
 }
 
-/// Returns whether a payload stages a large chunk of an upload. Small payloads are not worth
-/// decoding, and count as no chunk.
+/// Returns whether a payload stages a large chunk of an upload, which callers avoid copying. For a
+/// small payload, the result is always false: it is cheap to copy, and so not worth decoding.
 pub(super) fn is_chunk(payload: &Bytes) -> bool {
     if payload.len() <= 2 * MAX_HEADER {
         return false;
@@ -165,12 +187,12 @@ pub fn report_ages(ages: Vec<(u64, u64)>) -> Bytes {
     Operation::<()>::Ages(ages).encode(&[])
 }
 
-/// Returns whether a payload is one of [`report_ages`].
+/// Returns whether a payload was made by [`report_ages`].
 pub fn reports_ages(payload: &[u8]) -> bool {
     payload.first() == Some(&AGES)
 }
 
-/// Returns whether a payload is one of [`renew`].
+/// Returns whether a payload was made by [`renew`].
 pub fn renews(payload: &[u8]) -> bool {
     without_scope(payload).first() == Some(&RENEW)
 }
@@ -192,14 +214,15 @@ pub fn open_session_at(level: FeatureLevel) -> Bytes {
     Operation::<()>::RaiseLevel { level, opens_session: true }.encode(&[])
 }
 
-/// Returns the level of a payload of [`raise_level`] or [`open_session_at`], or that of its
-/// envelope.
+/// Returns the feature level to which a payload raises the store, if any. A payload raises the
+/// level if it has an envelope, or if it was made by [`raise_level`] or [`open_session_at`].
 pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
     if let Some(level) = Envelope::of(payload).level() {
         return Some(level);
     }
-    // Decode only what may be a `RaiseLevel`. Ignore the highest bit, which an overlong varint
-    // sets.
+
+    // Decode the payload only if its first byte may mean `RaiseLevel`. Ignore the highest bit of
+    // that byte, because postcard also accepts a variant number that is padded to several bytes.
     let first = *payload.first()?;
     if first & 0x7f != RAISE_LEVEL {
         return None;
@@ -217,12 +240,13 @@ pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
 /// uuid, but must apply the old cluster's entries exactly as the old cluster did.
 pub fn with_cluster(payload: Bytes, cluster: Uuid) -> Bytes {
     let start = Envelope::of(&payload).end;
-    if payload.len() <= start + size_of::<ClusterId>()
-        || !WITH_CLUSTER.contains(&payload[start])
-        || is_chunk(&payload)
-    {
+    let is_long_enough = payload.len() > start + size_of::<ClusterId>();
+    let has_cluster_field = is_long_enough && WITH_CLUSTER.contains(&payload[start]);
+    if !has_cluster_field || is_chunk(&payload) {
         return payload;
     }
+
+    // The uuid directly follows the operation's first byte.
     let mut rewritten = Vec::from(payload);
     rewritten[start..][1..=size_of::<ClusterId>()].copy_from_slice(cluster.as_bytes());
     rewritten.into()
@@ -262,8 +286,8 @@ pub(crate) fn describe(payload: &Bytes) -> String {
 /// Returns whether a full disk should still accept a payload. Accepts any bytes.
 ///
 /// That holds for a payload that frees space, such as deleting a file or dropping an upload. It
-/// also holds for opening or closing a session, which a client needs for that, and for renewing or
-/// expiring locks.
+/// also holds for opening or closing a session, which a client needs in order to delete anything,
+/// and for renewing or expiring locks.
 pub fn makes_room(payload: &Bytes) -> bool {
     Operation::decode(payload).is_ok_and(|(operation, _)| match operation {
         Operation::Ages(_)
@@ -284,11 +308,15 @@ impl Request {
         self.operation(Some(key)).encode(data)
     }
 
+    /// Wraps the request in the simplest kind of operation that can carry it.
     fn operation(&self, key: Option<IdempotencyKey>) -> Operation<&Self> {
         if self.command.level() > FeatureLevel::FIRST {
             return Operation::WithCluster { cluster: ClusterId::default(), key, request: self };
         }
-        key.map_or(Operation::Request(self), |key| Operation::Keyed(key, self))
+        match key {
+            Some(key) => Operation::Keyed(key, self),
+            None => Operation::Request(self),
+        }
     }
 }
 
@@ -296,10 +324,13 @@ impl<R: Serialize> Operation<R> {
     fn encode(&self, data: &[u8]) -> Bytes {
         /// A size that is enough for most headers.
         const TYPICAL_HEADER: usize = 128;
+
+        // Try to encode the header on the stack, so that the payload is allocated only once.
         let mut buffer = [0; TYPICAL_HEADER];
         if let Ok(header) = postcard::to_slice(self, &mut buffer) {
             return [header, data].concat().into();
         }
+
         let mut payload =
             postcard::to_extend(self, Vec::with_capacity(2 * TYPICAL_HEADER + data.len()))
                 .expect("invariant: a vector grows, and operations serialize");
@@ -310,16 +341,21 @@ impl<R: Serialize> Operation<R> {
 }
 
 impl Operation {
-    /// Decodes a payload; the data is a slice of it.
+    /// Decodes and validates a payload. Returns the operation, and its data as a slice of the
+    /// payload.
     pub(crate) fn decode(payload: &Bytes) -> Result<(Self, Bytes), Refusal> {
         let Envelope { end: start, scope, .. } = Envelope::of(payload);
-        let bytes = payload.len() - start;
-        let malformed = || Refusal::Malformed { bytes: bytes as u64 };
-        let front = &payload[start..][..bytes.min(MAX_LONG_HEADER)];
+        let length = payload.len() - start;
+        let malformed = || Refusal::Malformed { bytes: length as u64 };
+
+        // Decode the header. No header may be longer than `MAX_LONG_HEADER`.
+        let front = &payload[start..][..length.min(MAX_LONG_HEADER)];
         let (mut operation, rest) =
             postcard::take_from_bytes::<Self>(front).map_err(|_| malformed())?;
-        let header = front.len() - rest.len();
-        let is_short = header <= MAX_HEADER * operation.commands().min(MAX_BATCH);
+        let header_len = front.len() - rest.len();
+
+        // Operations of feature levels 1 and 2 have a lower limit, which applies per command.
+        let is_short = header_len <= MAX_HEADER * operation.commands().min(MAX_BATCH);
         let is_too_long = !is_short && operation.level() < FeatureLevel::ATTRIBUTES;
         if is_too_long || !operation.is_well_formed() {
             return Err(malformed());
@@ -328,7 +364,8 @@ impl Operation {
             operation.confine(scope)?;
         }
 
-        let data = payload.slice(start + header..);
+        // The rest of the payload is the data, which only some operations may have.
+        let data = payload.slice(start + header_len..);
         if data.len() > MAX_DATA {
             let bytes = data.len() as u64;
             let limit = MAX_DATA as u64;
@@ -381,6 +418,8 @@ impl Operation {
         }
     }
 
+    /// Returns whether the operation's lists are within their limits, and a command above the first
+    /// feature level is wrapped in `WithCluster`.
     fn is_well_formed(&self) -> bool {
         match self {
             Self::Request(request) | Self::Keyed(_, request) => {
