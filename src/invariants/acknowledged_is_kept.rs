@@ -1,5 +1,6 @@
 //! The monitor checks that an acknowledged command is committed, and remains on the disks of a
-//! majority forever (section 8: the leader responds once the command is committed and applied).
+//! majority forever. Section 8 of the Raft paper lets the leader respond only once the command is
+//! committed and applied.
 
 use jangada_raft::{Index, ServerId};
 
@@ -14,7 +15,8 @@ pub(super) struct AcknowledgedIsKept {
 }
 
 impl AcknowledgedIsKept {
-    /// Checks an acknowledgement to a client.
+    /// Checks that the entry at `index`, which `server` has just acknowledged to a client, is
+    /// committed and is on the disks of a majority.
     pub(super) fn answered(&mut self, cluster: &Cluster, server: ServerId, index: Index) -> Check {
         let committed = cluster.commit_index();
         Property::AcknowledgedIsKept.holds(index <= committed, || {
@@ -27,22 +29,28 @@ impl AcknowledgedIsKept {
         Ok(())
     }
 
-    /// Checks the property after a change of a log, or of the voters. A server that is down counts
-    /// with the entries that its disk had: if the disk is corrupted, the server must not start from
-    /// it.
+    /// Checks that a majority of the voters still has the last acknowledged entry, and all entries
+    /// before it. The monitor calls this after a log or the set of voters has changed.
     ///
-    /// Majorities are those of the latest committed configuration. If that is a joint one, its old
-    /// voters must have the entries up to it. Later entries may be committed by the new voters
-    /// alone, as soon as their own configuration is in the leader's log (section 6).
+    /// A server that is down counts as having the entries that its disk last had. If its disk has
+    /// been corrupted since, the server must refuse to start from it.
+    ///
+    /// The voters come from the latest committed configuration. A joint configuration has old and
+    /// new voters. A majority of the new voters must always have the entry. A majority of the old
+    /// voters must have it only if it is not after the joint configuration's own entry. That is
+    /// because the new voters alone may commit later entries, as soon as the final configuration is
+    /// in the leader's log (section 6 of the Raft paper).
     pub(super) fn check(&self, cluster: &Cluster) -> Check {
         let index = self.last;
         let (configured_at, configuration) = &cluster.configuration;
-        // The new voters come first. The old voters matter only up to the configuration's own
-        // entry.
+
+        // `voter_sets` yields the new voters, and then the old voters of a joint configuration.
         let set_count = if index <= *configured_at { 2 } else { 1 };
         let sets = voter_sets(configuration).take(set_count);
         let shortfall = cluster.shortfall(sets, index, cluster.committed(index));
         let Some(Shortfall { keepers, voters }) = shortfall else { return Ok(()) };
+
+        // Too few voters have the entry, so report a violation.
         Property::AcknowledgedIsKept.holds(false, || {
             format!(
                 "entry {index}, which was acknowledged to a client, is on {keepers} of {voters} \

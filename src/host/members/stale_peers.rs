@@ -1,8 +1,9 @@
 //! Forgets servers that were removed from the cluster and are unreachable.
 //!
-//! `net/peers` learns addresses from connections, but the log says who is a member. Without this, a
-//! server would try for ever to reach one that was removed and has stopped, and could meet another
-//! process at its address.
+//! The network layer (`Peers`) learns addresses from connections, but only the Raft log says which
+//! servers are members. The task in this module compares the two once a second. Without it, a
+//! server would try for ever to reach a removed server that has stopped, and could connect to an
+//! unrelated process that has taken over the address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,16 +23,20 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Forgets servers that are neither members nor reachable. Runs until it is dropped.
+/// Forgets servers that are neither members nor reachable, and warns about members whose address is
+/// unknown. Runs until it is dropped.
 pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
     let mut absent_since = BTreeMap::new();
     let mut unknown_since = BTreeMap::new();
+    // The servers about which a warning was logged. This server's own ID stands for the warning
+    // that it knows no other server.
     let mut warned = BTreeSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let members = handle.cluster_view().members;
         if members.is_empty() {
-            // This server does not know the members yet.
+            // This server does not know the members yet. Warn once if it has no peer from which it
+            // could learn them.
             if peers.known().is_empty() && warned.insert(handle.id()) {
                 // Finding: down
                 log::warn!(
@@ -46,8 +51,8 @@ pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
         // Forget the servers that have been neither members nor connected for some time.
         let now = Instant::now();
         let known = peers.known();
-        let removed = known.iter().filter(|id| !members.contains(id) && !peers.is_connected(**id));
-        for id in expired(&mut absent_since, FORGET_AFTER, removed.copied(), now) {
+        let absent = known.iter().filter(|id| !members.contains(id) && !peers.is_connected(**id));
+        for id in expired(&mut absent_since, FORGET_AFTER, absent.copied(), now) {
             peers.remove(id);
             log::info!(peer:% = id; "forgot the address of a peer that is not a member and cannot \
                                      be reached");

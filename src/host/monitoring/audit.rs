@@ -1,10 +1,16 @@
 //! Writes the audit log, which has one line of JSON for each change and each administrative
 //! request.
 //!
-//! Changes are taken from this server's own [`ChangeFeed`], so every server logs all of
-//! them, and no write waits for the file. If the feed discards changes before they are written,
-//! a line of the kind `gap` says so. The *position*, which is the log index up to which changes
-//! have been written, is kept in the data directory.
+//! Lines are collected in a queue, which a background task appends to the file. They have two
+//! sources:
+//!
+//! - The HTTP workers add a line for each administrative request.
+//! - The task polls this server's own [`ChangeFeed`] for changes to the state machine. So every
+//!   server logs all changes, and no client's write waits for the audit log.
+//!
+//! If the feed discards changes before they are written, or requests have to be left out, a line of
+//! the kind `gap` says so. The *position* is the Raft log index up to which changes have been
+//! written. It is kept in the data directory, so that a restarted server continues from there.
 
 use std::fmt::Write;
 use std::mem;
@@ -24,14 +30,16 @@ use tokio::time::Instant;
 use crate::config::{ConfigError, ConfigErrorExt};
 use crate::environment::Environment;
 
+/// The pause between two updates of the file.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A write that takes longer is reported to `doctor`.
+/// If a write to the file takes longer than this, `jangada doctor` reports that it hangs.
 const LONGEST_WRITE: Duration = Duration::from_secs(5);
-/// The most bytes of changes that may be queued. The lines of requests may fill the queue to twice
-/// this size.
+/// No more changes are fetched while the queue holds this many bytes. The lines of requests, which
+/// cannot be fetched later, may fill the queue to twice this size.
 const MAX_WAITING: usize = 8 << 20;
-/// The file in the data directory that stores the position, and the header before that index.
+/// The file in the data directory that stores the position.
 const POSITION_FILE: &str = "audited";
+/// The first line of that file. The second line is the position.
 const POSITION_FORMAT: &str = "format 1\n";
 
 /// The history of a state machine's changes.
@@ -66,16 +74,20 @@ struct Queue {
     lines: String,
     /// The log index up to which changes have been written or queued.
     position: u64,
-    /// The number of requests that got no line since the last `gap` line about requests.
+    /// The number of requests that were left out of the audit log, and that no `gap` line has
+    /// reported yet.
     lost_requests: u64,
     /// Why the last write failed, if it did.
     error: Option<String>,
+    /// When the write that is in progress began.
     writing_since: Option<Instant>,
     /// Whether there are lines, lost requests or a new position to write.
     is_dirty: bool,
 }
 
 impl AuditLog {
+    /// Checks that the audit log at `path` can be written, and reads the saved position from the
+    /// data directory `data`.
     pub(crate) fn open(
         environment: &Environment,
         path: &Path,
@@ -86,32 +98,37 @@ impl AuditLog {
         files.append(path, "").map_err(|error| {
             ConfigError::in_file(path, format!("`audit-log` cannot be written: {error}"))
         })?;
+
+        // Without a valid saved position, start at the beginning of the history.
         let position = files
             .read_text(&position_path, 64)
             .ok()
             .and_then(|text| text.strip_prefix(POSITION_FORMAT)?.trim().parse().ok())
             .unwrap_or(0);
-        let queue = Arc::new(Mutex::new(Queue { position, ..Queue::default() }));
-        let saved = Arc::new(Mutex::new(position));
+
         Ok(Self {
             environment: environment.clone(),
             path: path.to_owned(),
             position_path,
-            queue,
-            saved,
+            queue: Arc::new(Mutex::new(Queue { position, ..Queue::default() })),
+            saved: Arc::new(Mutex::new(position)),
         })
     }
 
+    /// Returns the current time, formatted for a line of the audit log.
     pub(crate) fn now(&self) -> String {
         format_time(Timestamp::from_nanos(self.environment.now().as_nanos() as i64))
     }
 
-    /// Says why the file cannot be written, if it cannot.
+    /// Returns a message for the operator if the last write to the file failed, or the current
+    /// write hangs.
     pub(crate) fn error(&self) -> Option<String> {
         let queue = lock(&self.queue);
-        let hangs = queue.writing_since.is_some_and(|it| it.elapsed() >= LONGEST_WRITE);
-        let hanging = || format!("a write to the audit log {} hangs", self.path.display());
-        queue.error.clone().or(hangs.then(hanging))
+        let hangs = queue.writing_since.is_some_and(|start| start.elapsed() >= LONGEST_WRITE);
+        if queue.error.is_none() && hangs {
+            return Some(format!("a write to the audit log {} hangs", self.path.display()));
+        }
+        queue.error.clone()
     }
 
     /// Queues the line of a request, or counts the request as lost if the queue is full.
@@ -124,7 +141,8 @@ impl AuditLog {
         }
     }
 
-    /// Counts a request that gets no line.
+    /// Counts a request that the caller leaves out of the audit log, because too many requests were
+    /// refused in a short time. A later `gap` line reports the count.
     pub(crate) fn drop_request(&self) {
         let queue = &mut lock(&self.queue);
         queue.lost_requests += 1;
@@ -141,11 +159,15 @@ impl AuditLog {
 
     /// Fetches the pending changes, as far as the queue has room, and writes the queue to the file.
     pub(crate) async fn catch_up(&self, changes: Option<&dyn ChangeFeed>) {
-        while let Some(changes) = changes
-            && lock(&self.queue).lines.len() < MAX_WAITING
-            && self.fetch_page(changes).await
-        {}
-        if mem::take(&mut lock(&self.queue).is_dirty) {
+        if let Some(changes) = changes {
+            let mut has_more = true;
+            while has_more && lock(&self.queue).lines.len() < MAX_WAITING {
+                has_more = self.fetch_page(changes).await;
+            }
+        }
+
+        let was_dirty = mem::take(&mut lock(&self.queue).is_dirty);
+        if was_dirty {
             let this = self.clone();
             lock(&self.queue).writing_since = Some(Instant::now());
             self.environment.threads.run_blocking(Box::new(move || this.write())).await;
@@ -153,7 +175,7 @@ impl AuditLog {
         }
     }
 
-    /// Takes the next changes from the feed. Returns whether there are more.
+    /// Queues the next page of changes from the feed. Returns whether the feed has more changes.
     async fn fetch_page(&self, changes: &dyn ChangeFeed) -> bool {
         let position = lock(&self.queue).position;
         let Some(ChangePage { lines, next, has_more }) = changes.after(position).await else {
@@ -193,7 +215,8 @@ impl AuditLog {
         {
             let error = format!("the audit log {} cannot be written: {error}", self.path.display());
             let queue = &mut lock(&self.queue);
-            if queue.error.replace(error.clone()).is_none() {
+            let previous_error = queue.error.replace(error.clone());
+            if previous_error.is_none() {
                 // Finding: setup
                 log::error!("{error}");
             }
@@ -202,13 +225,11 @@ impl AuditLog {
         }
 
         // Save the position. If this fails, the next start only repeats some lines.
-        if position != *saved
-            && files
-                .locate(&self.position_path)
-                .replace(&format!("{POSITION_FORMAT}{position}\n"))
-                .is_ok()
-        {
-            *saved = position;
+        if position != *saved {
+            let text = format!("{POSITION_FORMAT}{position}\n");
+            if files.locate(&self.position_path).replace(&text).is_ok() {
+                *saved = position;
+            }
         }
 
         // Remove the written lines from the queue, and record any requests that were lost.
@@ -227,8 +248,9 @@ impl Queue {
         self.push_json(&serde_json::to_string(line).expect("invariant: all keys are text"));
     }
 
-    /// Queues a line of JSON. It escapes more characters than JSON requires, so that no name can
-    /// send control sequences to a terminal, or appear to end the line.
+    /// Queues a line of JSON, and escapes more control characters in it than JSON requires.
+    /// Otherwise a crafted file name could send control sequences to the terminal that displays the
+    /// audit log, or appear to end the line.
     fn push_json(&mut self, line: &str) {
         for character in line.chars() {
             if is_control(character) {

@@ -13,6 +13,7 @@ const SYNC_MINUTES: usize = 10;
 /// With fewer fsyncs than this in that period, no mean is reported.
 const MIN_SYNCS: u64 = 10;
 
+/// The state of the disk at one moment.
 #[derive(Clone, Copy)]
 pub(super) struct Measurement {
     pub(super) at: Instant,
@@ -28,23 +29,30 @@ pub(super) struct DiskTrend(VecDeque<Measurement>);
 impl DiskTrend {
     /// Stores the measurement if the last one is a minute old, and returns the disk's current
     /// health.
-    pub(super) fn update(&mut self, now: Measurement) -> DiskHealth {
-        if self.0.front().is_none_or(|last| now.at - last.at >= Duration::from_secs(60)) {
+    pub(super) fn update(&mut self, current: Measurement) -> DiskHealth {
+        if self.0.front().is_none_or(|last| current.at - last.at >= Duration::from_secs(60)) {
             self.0.truncate(KEPT_MINUTES);
-            self.0.push_front(now);
+            self.0.push_front(current);
         }
 
+        // Compute the mean fsync latency of the last `SYNC_MINUTES`, or since the start if the
+        // server has not run for that long.
         let (earlier_count, earlier_seconds) =
             self.0.get(SYNC_MINUTES).map_or((0, 0.0), |it| it.syncs);
-        let (total_count, total_seconds) = now.syncs;
+        let (total_count, total_seconds) = current.syncs;
         let count = total_count - earlier_count;
         let seconds = total_seconds - earlier_seconds;
         let sync_ms = (count >= MIN_SYNCS).then(|| (1000.0 * seconds / count as f64) as u64);
-        DiskHealth { free_bytes: now.free_bytes, full_in_hours: self.hours_until_full(), sync_ms }
+
+        DiskHealth {
+            free_bytes: current.free_bytes,
+            full_in_hours: self.hours_until_full(),
+            sync_ms,
+        }
     }
 
-    /// Predicts when the disk is full; `None` with less than two hours of measurements, or if the
-    /// free space is not shrinking steadily.
+    /// Predicts in how many hours the disk will be full. Returns `None` with less than two hours of
+    /// measurements, or if the free space is not shrinking steadily.
     ///
     /// It splits the measurements into two halves, and extrapolates from the half in which less
     /// space was used, because a single large upload is not a trend.
@@ -60,6 +68,9 @@ impl DiskTrend {
         let used_in_first_half = free_at_start.saturating_sub(free_in_middle);
         let used_in_second_half = free_in_middle.saturating_sub(free_now);
         let used = used_in_first_half.min(used_in_second_half);
+
+        // The disk fills at `60 * used / half_minutes` bytes per hour. Divide the free space by
+        // that rate, which gives `None` if the rate is 0.
         free_now.saturating_mul(half_minutes as u64).checked_div(60 * used)
     }
 }

@@ -1,6 +1,8 @@
-//! Metrics and health checks must respond even when the actors do not. So a task samples the state
-//! of the server five times a second, and they read the latest sample. The task also logs when the
-//! disk is full or the leader is missing.
+//! Samples the state of the server for the metrics and the health checks.
+//!
+//! The HTTP endpoints for metrics and health must respond even when the actors are stuck. So a task
+//! samples the state five times a second, and the endpoints only read the latest sample. The task
+//! also logs when the disk is full or the leader is missing.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -17,7 +19,7 @@ use tokio::time::Instant;
 
 use super::disk_trend::{DiskTrend, Measurement};
 
-/// The latest sample, shared between the server's thread and those that read it.
+/// The latest sample, shared between the task that takes samples and the threads that read them.
 #[derive(Clone, Default)]
 pub(crate) struct HealthMonitor(Arc<Mutex<Option<HealthSample>>>);
 
@@ -25,6 +27,7 @@ pub(crate) struct HealthMonitor(Arc<Mutex<Option<HealthSample>>>);
 #[derive(Clone)]
 pub(crate) struct HealthSample {
     pub(crate) at: Instant,
+    /// What the actors reported, such as the Raft status and the applied index.
     pub(crate) seen: Observation,
     pub(crate) sizes: DiskUsage,
     pub(crate) disk: DiskHealth,
@@ -41,7 +44,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const STARTUP_INTERVAL: Duration = Duration::from_millis(2);
 
 impl HealthMonitor {
-    /// The latest sample; `None` before the first.
+    /// Returns a copy of the latest sample, or `None` if no sample has been taken yet.
     pub(crate) fn latest(&self) -> Option<HealthSample> {
         lock(&self.0).clone()
     }
@@ -51,7 +54,8 @@ impl HealthMonitor {
         lock(&self.0).as_ref().map(read)
     }
 
-    /// Takes samples until the server has ended, and calls `on_sample` after each.
+    /// Takes samples until the server has ended, and calls `on_sample` after each. While
+    /// `is_starting` returns true, the samples are only `STARTUP_INTERVAL` apart.
     pub(crate) async fn run(
         self,
         handle: ReplicaHandle,
@@ -63,8 +67,8 @@ impl HealthMonitor {
     ) {
         let mut ticker = tokio::time::interval(INTERVAL);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut disk_full = Notice::disk_full();
-        let mut no_leader = Notice::no_leader();
+        let mut disk_full_notice = Notice::disk_full();
+        let mut no_leader_notice = Notice::no_leader();
         let mut trend = DiskTrend::default();
         let syncs = directory.metrics().sync_seconds;
         let mut leaderless_since = None;
@@ -76,11 +80,12 @@ impl HealthMonitor {
             // Log when the disk fills up or the leader is missing, and when that ends.
             let sizes = directory.sizes();
             let full = directory.is_full();
-            if let Some(full) = disk_full.update(full, Instant::now()) {
-                log_disk_full(full, directory.path());
+            if let Some(has_begun) = disk_full_notice.update(full, Instant::now()) {
+                log_disk_full(has_begun, directory.path());
             }
-            if let Some(lacking) = no_leader.update(lacks_leader(&seen.raft), Instant::now()) {
-                log_no_leader(lacking, &seen.raft, peers);
+            let is_leaderless = lacks_leader(&seen.raft);
+            if let Some(has_begun) = no_leader_notice.update(is_leaderless, Instant::now()) {
+                log_no_leader(has_begun, &seen.raft, peers);
             }
 
             // Publish the sample.
@@ -108,9 +113,9 @@ struct Notice {
     /// How long the problem must be gone before its end is logged.
     end_delay: Duration,
     /// Whether the latest log line reported the problem, rather than its end.
-    logged: bool,
-    /// Since when the actual state has differed from `logged`.
-    since: Option<Instant>,
+    is_reported: bool,
+    /// Since when the actual state has differed from `is_reported`.
+    differs_since: Option<Instant>,
 }
 
 /// How long the disk must have free space before the recovery is logged. This keeps a nearly full
@@ -125,32 +130,41 @@ impl Notice {
         Self {
             begin_delay: Duration::ZERO,
             end_delay: DISK_RECOVERY_TIME,
-            logged: false,
-            since: None,
+            is_reported: false,
+            differs_since: None,
         }
     }
 
     fn no_leader() -> Self {
-        Self { begin_delay: NO_LEADER_DELAY, end_delay: Duration::ZERO, logged: false, since: None }
+        Self {
+            begin_delay: NO_LEADER_DELAY,
+            end_delay: Duration::ZERO,
+            is_reported: false,
+            differs_since: None,
+        }
     }
 
-    /// Takes whether the problem exists now. Returns `Some(true)` if its beginning should be
+    /// Records whether the problem exists now. Returns `Some(true)` if its beginning should be
     /// logged, `Some(false)` if its end should be, and otherwise `None`.
-    fn update(&mut self, problem: bool, now: Instant) -> Option<bool> {
-        if problem == self.logged {
-            self.since = None;
+    fn update(&mut self, has_problem: bool, now: Instant) -> Option<bool> {
+        if has_problem == self.is_reported {
+            self.differs_since = None;
             return None;
         }
-        let delay = if problem { self.begin_delay } else { self.end_delay };
-        if now - *self.since.get_or_insert(now) < delay {
+
+        let delay = if has_problem { self.begin_delay } else { self.end_delay };
+        let differs_since = *self.differs_since.get_or_insert(now);
+        if now - differs_since < delay {
             return None;
         }
-        self.logged = problem;
-        self.since = None;
-        Some(problem)
+
+        self.is_reported = has_problem;
+        self.differs_since = None;
+        Some(has_problem)
     }
 }
 
+/// Logs that the disk of the data directory has become full, or else that it has space again.
 fn log_disk_full(full: bool, data: &Path) {
     let data = data.display();
     if full {
@@ -166,16 +180,19 @@ fn log_disk_full(full: bool, data: &Path) {
     }
 }
 
-/// Whether a server knows no leader, although it is a member, or knows no members yet.
+/// Returns whether a server should know a leader, but knows none. A server should know a leader if
+/// it is a member, or if it is joining and does not know the members yet.
 fn lacks_leader(raft: &Status) -> bool {
-    let known = &raft.configuration;
-    raft.leader.is_none() && (known.is_member(raft.id) || known.members().is_empty())
+    let configuration = &raft.configuration;
+    raft.leader.is_none()
+        && (configuration.is_member(raft.id) || configuration.members().is_empty())
 }
 
-fn log_no_leader(lacking: bool, raft: &Status, peers: &Peers) {
+/// Logs that the leader is missing, with the likely causes, or else that there is a leader again.
+fn log_no_leader(is_leaderless: bool, raft: &Status, peers: &Peers) {
     let server = raft.id;
     let is_connected = |id: ServerId| id == server || peers.is_connected(id);
-    if lacking {
+    if is_leaderless {
         // Finding: no_leader
         log::warn!(
             server = server.0;
@@ -203,8 +220,9 @@ fn explain_no_leader(
         );
     }
     if voters.reached_by_quorum(is_connected) {
-        // A server that was down when it was removed is not notified. One that lost its disk does
-        // not vote.
+        // The network is not the problem, so name two other causes. A server that was down when it
+        // was removed is never notified of its removal. And a server that has lost its disk does
+        // not vote, even though it is connected.
         format!(
             "this server is connected to a majority of {voters}. It may have been removed from \
              the cluster while it was down: check with `jangada member list`. Or a majority has \

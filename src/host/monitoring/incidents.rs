@@ -1,5 +1,7 @@
-//! Remembers the recent events for which `alerts.yml` has an alert, so that `jangada doctor` can
-//! report them without Prometheus.
+//! Remembers a server's recent elections, chunk repairs and S3 errors, in memory.
+//!
+//! The Prometheus rules in `alerts.yml` have an alert for each of these. This history lets
+//! `jangada doctor` report the same problems without Prometheus.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -12,6 +14,7 @@ use jangada_raft::RoleKind;
 use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
+/// Only this many of the latest elections are remembered.
 const MAX_ELECTIONS: usize = 100;
 /// The counts of S3 requests and errors cover about this many of the latest minutes.
 const S3_MINUTES: usize = 5;
@@ -24,10 +27,11 @@ pub(crate) struct Incidents(Arc<Mutex<History>>);
 struct History {
     /// When the server has started its latest elections, the latest first.
     elections: VecDeque<Instant>,
+    /// When the server last repaired data that its disk had lost.
     repaired_at: Option<Instant>,
-    /// The totals of S3 requests and of their errors, once a minute, the latest first.
+    /// The S3 counters as `[requests, server errors]`, sampled once a minute, the latest first.
     s3: VecDeque<(Instant, [u64; 2])>,
-    /// The latest of those totals.
+    /// The current S3 counters, as `[requests, server errors]`.
     s3_now: [u64; 2],
 }
 
@@ -50,7 +54,8 @@ impl Incidents {
         incidents
     }
 
-    /// Records a repair that no event reports, because it preceded the start of the actors.
+    /// Records a repair that happened during startup. `watch` does not see such a repair, because
+    /// the actors, which emit the events, were not running yet.
     pub(crate) fn note_repair(&self) {
         lock(&self.0).repaired_at = Some(Instant::now());
     }
@@ -60,7 +65,8 @@ impl Incidents {
         lock(&self.0).repaired_at = None;
     }
 
-    /// Records the total number of S3 requests, and of those that ended with a server error.
+    /// Records the current S3 counters. `totals` is `[requests, server errors]`, both counted since
+    /// the server started.
     pub(crate) fn note_s3(&self, totals: [u64; 2]) {
         let History { s3, s3_now, .. } = &mut *lock(&self.0);
         if s3.front().is_none_or(|(at, _)| at.elapsed() >= MINUTE) {

@@ -19,8 +19,8 @@ use crate::config::LogFormat;
 
 /// Begins to log what `filter` selects: a level, or one for each module, as in `RUST_LOG`.
 ///
-/// Logging never blocks. If standard error is not read, up to 1 MiB of lines waits, and further lines
-/// are dropped. `log::logger().flush()` waits up to a second for the queue.
+/// Logging never blocks. If standard error is not read, up to 1 MiB of lines waits, and further
+/// lines are dropped. `log::logger().flush()` waits up to a second for the queue.
 pub fn start_logging(filter: &str, format: LogFormat) {
     // If the program has set another logger already, that one stays.
     if log::set_logger(&ReloadableLogger).is_ok() {
@@ -35,7 +35,8 @@ pub(crate) fn set_filter(filter: &str, format: LogFormat) {
         return;
     }
     replace(builder(filter, format).build());
-    // Log this whatever the new filter selects.
+
+    // Announce the change through a temporary logger, because the new filter may suppress `info`.
     builder("info", format).build().log(
         &Record::builder()
             .level(Level::Info)
@@ -78,6 +79,7 @@ impl Write for Stderr {
 /// The current logger behind [`ReloadableLogger`].
 static LOGGER: Mutex<Option<Arc<Logger>>> = Mutex::new(None);
 
+/// Makes `logger` the current logger.
 fn replace(logger: Logger) {
     log::set_max_level(logger.filter());
     *lock(&LOGGER) = Some(Arc::new(logger));
@@ -103,20 +105,24 @@ impl Log for ReloadableLogger {
     }
 
     fn flush(&self) {
-        for output in STDERR.iter() {
+        if let Some(output) = &*STDERR {
             output.flush();
         }
     }
 }
 
+/// Configures a logger that writes to the queue in front of standard error.
 fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
-    // actix-http logs each malformed request as an error, so anyone could fill the disk that way.
+    // Silence actix-http by default. It logs each malformed request as an error, so anyone could
+    // fill the disk by sending such requests.
     builder.filter_module("actix_http", LevelFilter::Off).parse_filters(filter);
+
     let has_colors = io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty())
         && std::env::var_os("TERM").is_some_and(|it| it != "dumb");
     builder.write_style(if has_colors { WriteStyle::Always } else { WriteStyle::Never });
+
     builder.target(Target::Pipe(Box::new(Stderr)));
     builder.format(match format {
         LogFormat::Text => text,
@@ -125,6 +131,7 @@ fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
     builder
 }
 
+/// Formats a record as a line of text: the time, the level, the message and the key-value pairs.
 fn text(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {
     let style = out.default_level_style(record.level());
     let time = out.timestamp_millis();
@@ -137,25 +144,26 @@ fn text(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {
     )
 }
 
+/// Formats a record as a JSON object on one line.
 fn json_line(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {
     let mut line = Map::new();
     line.insert("time".to_owned(), json!(out.timestamp_micros().to_string()));
     line.insert("level".to_owned(), json!(record.level().as_str().to_lowercase()));
     line.insert("target".to_owned(), json!(record.target()));
     line.insert("message".to_owned(), json!(record.args().to_string()));
-    let _ = record.key_values().visit(&mut Members(&mut line));
+    let _ = record.key_values().visit(&mut JsonFields(&mut line));
     writeln!(out, "{}", serde_json::Value::Object(line))
 }
 
-/// Adds the key-value pairs of a record as JSON members. Numbers and booleans keep their type.
-struct Members<'a>(&'a mut Map<String, serde_json::Value>);
+/// Adds the key-value pairs of a record to a JSON object. Numbers and booleans keep their type.
+struct JsonFields<'a>(&'a mut Map<String, serde_json::Value>);
 
-impl<'kvs> VisitSource<'kvs> for Members<'_> {
+impl<'kvs> VisitSource<'kvs> for JsonFields<'_> {
     fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
         let value = match (value.to_u64(), value.to_f64(), value.to_bool()) {
             (Some(number), ..) => json!(number),
             (_, Some(number), _) => json!(number),
-            (.., Some(truth)) => json!(truth),
+            (.., Some(boolean)) => json!(boolean),
             _ => json!(value.to_string()),
         };
         self.0.insert(key.as_str().to_owned(), value);
@@ -163,7 +171,8 @@ impl<'kvs> VisitSource<'kvs> for Members<'_> {
     }
 }
 
-/// Logs all further events of a server.
+/// Logs all further events of a server. Pre-votes and snapshots that repeat quickly are logged only
+/// at the `debug` level.
 pub(crate) fn log_events(recorder: &Recorder) {
     let mut last_pre_vote = None;
     let mut last_snapshot = None;
@@ -178,21 +187,25 @@ pub(crate) fn log_events(recorder: &Recorder) {
     });
 }
 
-/// Whether the event is a snapshot within ten seconds of the `last` one that was logged. For any
-/// other snapshot, it updates `last`. A large upload causes several snapshots a second.
-fn repeats_snapshot(event: &Event, last: &mut Option<Time>) -> bool {
+/// Returns whether the event is a snapshot less than ten seconds after the last logged snapshot. A
+/// large upload causes several snapshots a second, which would flood the log.
+///
+/// Updates `last_logged` if the event is a snapshot that should be logged.
+fn repeats_snapshot(event: &Event, last_logged: &mut Option<Time>) -> bool {
     const SOON: Duration = Duration::from_secs(10);
     let EventKind::Snapshotted { .. } = event.kind else { return false };
-    let is_soon = last.is_some_and(|last| event.at.since(last) < SOON);
+    let is_soon = last_logged.is_some_and(|last| event.at.since(last) < SOON);
     if !is_soon {
-        *last = Some(event.at);
+        *last_logged = Some(event.at);
     }
     is_soon
 }
 
-/// Whether the event repeats a pre-vote, as a server without a quorum does twice a second. This
-/// updates `last_pre_vote`, which is the term of the last pre-vote unless the role has changed
-/// since.
+/// Returns whether the event starts another pre-vote in the same term as the previous pre-vote. A
+/// server without a quorum does that twice a second, which would flood the log.
+///
+/// Updates `last_pre_vote` at each change of role: to the term if the server became a
+/// pre-candidate, and otherwise to `None`.
 fn repeats_pre_vote(kind: &EventKind, last_pre_vote: &mut Option<Term>) -> bool {
     let EventKind::Became { role, term, .. } = kind else { return false };
     let pre_vote = (*role == RoleKind::PreCandidate).then_some(*term);
@@ -200,6 +213,7 @@ fn repeats_pre_vote(kind: &EventKind, last_pre_vote: &mut Option<Term>) -> bool 
     pre_vote.is_some() && pre_vote == before
 }
 
+/// Logs an event at the level that suits its kind.
 fn log_event(Event { kind, .. }: &Event) {
     match kind {
         EventKind::Failed { server, .. } | EventKind::Diverged { server, .. } => {

@@ -1,6 +1,6 @@
 //! Collects the metrics of Raft, the disk and the connections, which `/metrics` serves. Some are
 //! counted as events happen, and the others are read from the latest health sample.
-//! The rules in `alerts.yml` say which to watch.
+//! The Prometheus rules in `alerts.yml` show which metrics an operator should watch.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -27,7 +27,8 @@ use prometheus_client::registry::{Metric, Registry};
 use super::health::{HealthMonitor, HealthSample};
 use crate::environment::Environment;
 
-/// The metrics that a server updates while it works. Clones share their values.
+/// The metrics that a server updates while it works. Clones share their values. The help texts in
+/// `new` describe each field.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     apply: Histogram,
@@ -44,23 +45,28 @@ pub(crate) struct Metrics {
     repaired: Counter,
 }
 
+/// The Prometheus label that says why a request was refused.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct Reason {
     reason: &'static str,
 }
 
+/// The Prometheus label with the ID of a peer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct Peer {
     peer: u64,
 }
 
+/// The Prometheus label with the version of the binary.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct Version {
     version: &'static str,
 }
 
 impl Metrics {
-    /// Registers these metrics, those of the disk, and those of the black box if there is one.
+    /// Creates the metrics and adds them to `registry`, together with the metrics of the disk and,
+    /// if the black box is on, of its `recording`. `has_files` says whether the state machine is
+    /// the file store.
     pub(crate) fn new(
         registry: &mut Registry,
         disk: DiskMetrics,
@@ -80,21 +86,27 @@ impl Metrics {
         let apply = Histogram::new(exponential_buckets(1e-5, 2.0, 18));
         let help = "Time to apply a batch of log entries to the state machine";
         registry.register("apply_seconds", help, apply.clone());
-        let repaired_help = "Missing or corrupted chunks that were repaired";
         let applied =
             register(registry, "applied_entries", "Log entries applied to the state machine");
 
-        // A custom state machine does not export the metrics of the file store.
-        let mut of_store = |name: &str, help: &str| {
+        // With a custom state machine, the gauges of the file store exist but are not registered,
+        // so they are not exported.
+        let mut store_gauge = |name: &str, help: &str| {
             if has_files { register(registry, name, help) } else { Gauge::default() }
         };
         Self {
             apply,
             applied,
-            files: of_store("store_files", "Files in the file store"),
-            bytes: of_store("store_bytes", "Bytes of all files, and of uploads in progress"),
-            max_files: of_store("store_max_files", "The maximum number of files in the file store"),
-            max_bytes: of_store("store_max_bytes", "The maximum size of the file store in bytes"),
+            files: store_gauge("store_files", "Files in the file store"),
+            bytes: store_gauge("store_bytes", "Bytes of all files, and of uploads in progress"),
+            max_files: store_gauge(
+                "store_max_files",
+                "The maximum number of files in the file store",
+            ),
+            max_bytes: store_gauge(
+                "store_max_bytes",
+                "The maximum size of the file store in bytes",
+            ),
             refusals: register(
                 registry,
                 "refusals",
@@ -108,11 +120,16 @@ impl Metrics {
                 "snapshots_installed",
                 "Snapshots received from a leader",
             ),
-            repaired: register(registry, "chunks_repaired", repaired_help),
+            repaired: register(
+                registry,
+                "chunks_repaired",
+                "Missing or corrupted chunks that were repaired",
+            ),
         }
     }
 
-    /// Counts repairs that preceded the start of the actors.
+    /// Counts repairs that happened during startup. `count_events` does not see them, because the
+    /// actors, which emit the events, were not running yet.
     pub(crate) fn count_repairs(&self, count: usize) {
         self.repaired.inc_by(count as u64);
     }
@@ -134,6 +151,7 @@ impl Metrics {
     }
 }
 
+/// Creates a metric, adds it to `registry`, and returns a handle for updating it.
 fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
     let metric = M::default();
     registry.register(name, help, metric.clone());
@@ -196,24 +214,29 @@ impl Collector for StateCollector {
         let help = "The version of the running binary";
         let mut info = encoder.encode_descriptor("build", help, None, MetricType::Info)?;
         info.encode_info(&version)?;
+
         let help = "The feature level of the cluster";
         encode_gauge(&mut encoder, "feature_level", help, self.peers.levels().current())?;
         let help = "The highest feature level that the server supports";
         encode_gauge(&mut encoder, "feature_level_supported", help, NEWEST_LEVEL)?;
-        let mut others = BTreeSet::from_iter(self.peers.known());
+
+        let mut peer_ids = BTreeSet::from_iter(self.peers.known());
         if let Some(sample) = self.health.latest() {
-            // Addresses are forgotten at a restart, so a member that is down may be unknown.
+            // Report every other member as a peer. A restart forgets the learned addresses, so
+            // `known()` may lack a member that has been down since then.
             let raft = &sample.seen.raft;
-            others.extend(raft.configuration.members().into_iter().filter(|id| *id != raft.id));
+            peer_ids.extend(raft.configuration.members().into_iter().filter(|id| *id != raft.id));
             encode_sample(&mut encoder, &sample)?;
             encode_lag(&mut encoder, &sample)?;
         }
+
         if let Some(until) = (self.valid_until)() {
             let help =
                 "The earliest expiry of any certificate in the server's chains, in Unix time";
             encode_gauge(&mut encoder, "certificate_valid_until_seconds", help, until)?;
         }
-        encode_peers(&mut encoder, &self.peers, others)
+
+        encode_peers(&mut encoder, &self.peers, peer_ids)
     }
 }
 
@@ -271,10 +294,10 @@ fn encode_gauge(
 
 fn encode_sample(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> fmt::Result {
     let raft = &sample.seen.raft;
-    let leads = u64::from(raft.role == RoleKind::Leader);
+    let is_leader = u64::from(raft.role == RoleKind::Leader);
     let gauges = [
         ("raft_term", "The current Raft term", raft.term.0),
-        ("raft_is_leader", "1 if the server is the leader, otherwise 0", leads),
+        ("raft_is_leader", "1 if the server is the leader, otherwise 0", is_leader),
         (
             "raft_leader",
             "The ID of the leader, or 0 if the server knows of none",
@@ -343,15 +366,16 @@ fn encode_lag(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> fmt
     Ok(())
 }
 
-/// The name, the help text and the value of a metric of a peer.
+/// A metric of a peer: its name, its help text, and a function that reads its value.
 type Measure<T> = (&'static str, &'static str, fn(&PeerStats) -> T);
 
+/// Encodes the state and the traffic of the connection to each of the servers `ids`.
 fn encode_peers(
     encoder: &mut DescriptorEncoder<'_>,
     peers: &Peers,
     ids: BTreeSet<ServerId>,
 ) -> fmt::Result {
-    let peers: Vec<_> =
+    let peer_stats: Vec<_> =
         ids.into_iter().map(|id| (id, peers.stats(id).unwrap_or_default())).collect();
 
     let gauges: [Measure<Option<f64>>; 3] = [
@@ -365,10 +389,10 @@ fn encode_peers(
             Some(stats.queued_bytes as f64)
         }),
     ];
-    for (name, help, value) in gauges {
+    for (name, help, read_value) in gauges {
         let mut gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        for (id, stats) in &peers {
-            if let Some(value) = value(stats) {
+        for (id, stats) in &peer_stats {
+            if let Some(value) = read_value(stats) {
                 gauge.encode_family(&Peer { peer: id.0 })?.encode_gauge(&value)?;
             }
         }
@@ -380,13 +404,13 @@ fn encode_peers(
         ("peer_lost_messages", "Messages to the peer that this server dropped", |it| it.dropped),
         ("peer_connections", "Connections established with the peer", |stats| stats.connections),
     ];
-    for (name, help, value) in counters {
+    for (name, help, read_value) in counters {
         let mut counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        for (id, stats) in &peers {
+        for (id, stats) in &peer_stats {
             let labels = Peer { peer: id.0 };
             counter
                 .encode_family(&labels)?
-                .encode_counter::<NoLabelSet, _, u64>(&value(stats), None)?;
+                .encode_counter::<NoLabelSet, _, u64>(&read_value(stats), None)?;
         }
     }
 

@@ -24,8 +24,9 @@ const FORMAT: u32 = 1;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Beyond this number, the oldest incident is forgotten. A repeated incident counts only once.
 const MAX_INCIDENTS: usize = 100;
-/// The longest that a server may take to notice an incident that a client has caused. For this long
-/// after a dismissal, `record_late` does not reopen the incident.
+/// The longest that a server may take to notice an incident, such as the removal of a member. A
+/// client may dismiss the incident before the server has noticed it, so `record_late` ignores an
+/// incident for this long after its dismissal.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The pause after the file could not be written.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -38,12 +39,12 @@ struct Shared {
     environment: Environment,
     directory: DataPath,
     incidents: Mutex<Vec<Incident>>,
-    /// The incidents in the file. Locked during a write, so that no earlier state overwrites a
-    /// later one.
+    /// The incidents as they were last written to the file. The lock is held during a write, so
+    /// that two concurrent writes cannot leave the older list in the file.
     saved: Mutex<Vec<Incident>>,
     /// Wakes the task that saves the file.
     changed: Notify,
-    /// Wakes the task that gives the cluster a record of each new incident.
+    /// Wakes the task in `wait_for_another`, which also records each new incident in the cluster.
     recorded: Notify,
     /// The name of the incident that was dismissed last, and when that happened.
     dismissed: Mutex<Option<(String, Instant)>>,
@@ -65,7 +66,8 @@ impl OpenIncidents {
         if files.status(&path).is_some() {
             match files.read_text(&path, MAX_FILE_BYTES).and_then(|text| decode(&text)) {
                 Ok(saved) => incidents = saved,
-                // No finding: the cluster has its own records of those that concern more than this disk.
+                // No finding: the cluster has its own records of those that concern more than this
+                // disk.
                 Err(why) => log::warn!("ignoring the incidents in {}: {why}", path.display()),
             }
         }
@@ -81,12 +83,14 @@ impl OpenIncidents {
         }))
     }
 
-    /// Gives a new data directory its first incidents.
+    /// Replaces the incidents file in a data directory. Other modules call this to create a data
+    /// directory that starts with open incidents.
     pub fn write(directory: &DataPath, incidents: &[Incident]) -> io::Result<()> {
         directory.join(FILE).replace(&encode(incidents))
     }
 
-    /// Records the incidents that the events of a server show from now on.
+    /// Watches the server's events from now on, and records an incident whenever data is repaired
+    /// or a disk is found to be rolled back.
     pub(crate) fn watch(&self, events: &Recorder) {
         let this = self.clone();
         events.watch(move |event| match event.kind {
@@ -125,8 +129,8 @@ impl OpenIncidents {
         self.0.recorded.notified().await;
     }
 
-    /// Adds an incident that the server notices with a delay, such as the removal of a member. A
-    /// client may already have dismissed it, and then it is not added.
+    /// Adds an incident that the server notices with a delay, such as the removal of a member. Does
+    /// nothing if a client has just dismissed that incident, before the server noticed it.
     pub(crate) fn record_late(&self, incident: Incident) {
         let dismissed = lock(&self.0.dismissed).clone();
         let was_just_dismissed = dismissed
@@ -143,11 +147,11 @@ impl OpenIncidents {
         self.save().await
     }
 
-    /// Saves each change. Runs until it is dropped.
+    /// Rewrites the file whenever an incident has been added. Runs until it is dropped.
     pub(crate) async fn keep_saving(&self) {
         loop {
             self.0.changed.notified().await;
-            // The server reports a full or failing disk elsewhere.
+            // Retry without logging the error: the server reports a full or failing disk elsewhere.
             while self.save().await.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -156,7 +160,10 @@ impl OpenIncidents {
 
     /// Writes the current incidents to the file, unless it has them already.
     pub async fn save(&self) -> io::Result<()> {
-        if self.0.saved.try_lock().is_ok_and(|saved| *saved == self.all()) {
+        // Only try the lock. A write in progress holds it during I/O, which must not block this
+        // thread.
+        let is_saved = self.0.saved.try_lock().is_ok_and(|saved| *saved == self.all());
+        if is_saved {
             return Ok(());
         }
 

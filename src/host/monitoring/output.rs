@@ -14,7 +14,7 @@ const MAX_QUEUED_BYTES: usize = 1 << 20;
 /// reader keeps up, a line has been written when the call returns, and a crash right after it loses
 /// nothing.
 const LINE_TIMEOUT: Duration = Duration::from_millis(10);
-/// A flush waits this long.
+/// The longest that `flush` waits for the queue to drain.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A queue of lines, and the thread that writes them. It lives as long as the process.
@@ -31,8 +31,9 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     lines: VecDeque<Vec<u8>>,
-    /// The size of the queued lines, plus that of the line that is being written.
+    /// The total size of the queued lines and of the line that is being written.
     bytes: usize,
+    /// The number of lines that were dropped because the queue was full, and not yet reported.
     dropped: u64,
 }
 
@@ -48,12 +49,14 @@ impl QueuedOutput {
         let write_lines = move || {
             loop {
                 let line = shared.next_line();
-                // The reader may have closed its end.
+                // Ignore errors, because the reader may have closed its end of the pipe.
                 let _ = out.write_all(&line).and_then(|()| out.flush());
+
                 let dropped = lock(&shared.queue).take_dropped_if_empty();
                 if dropped > 0 {
                     on_dropped(dropped);
                 }
+
                 lock(&shared.queue).bytes -= line.len();
                 shared.has_written.notify_all();
             }
@@ -70,6 +73,7 @@ impl QueuedOutput {
             queue.dropped += 1;
             return;
         }
+
         queue.bytes += line.len();
         queue.lines.push_back(line.to_vec());
         self.0.has_lines.notify_one();
@@ -86,6 +90,7 @@ impl QueuedOutput {
 }
 
 impl Shared {
+    /// Blocks until a line is queued, and removes that line from the queue.
     fn next_line(&self) -> Vec<u8> {
         let queue = self.has_lines.wait_while(lock(&self.queue), |it| it.lines.is_empty());
         queue.unwrap_or_else(PoisonError::into_inner).lines.pop_front().unwrap_or_default()
@@ -97,6 +102,8 @@ impl Shared {
 }
 
 impl Queue {
+    /// Returns the number of dropped lines and resets it. Returns 0 while lines are still queued,
+    /// so that the loss is reported only once the reader has caught up.
     fn take_dropped_if_empty(&mut self) -> u64 {
         if self.lines.is_empty() { std::mem::take(&mut self.dropped) } else { 0 }
     }

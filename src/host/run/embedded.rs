@@ -18,9 +18,14 @@ use crate::hosted::Hosted;
 use crate::http::server::LocalFuture;
 use crate::serve::Process;
 
-/// Runs a server on a new thread, until the returned sender is used or dropped. That thread calls
-/// `on_role` whenever the server's role or leader changes, `on_start` once the server accepts
-/// requests, and `on_end` when its addresses and its data directory are free again.
+/// Runs a server on a new thread. That thread calls:
+///
+/// - `on_role` with the role, the term and the leader, whenever the role or the leader changes;
+/// - `on_start` once the server accepts requests;
+/// - `on_end` with the server's result, when its addresses and its data directory are free again.
+///
+/// Returns a sender that stops the server when it is used or dropped, and the handle of the thread,
+/// which yields the result of `on_end`.
 ///
 /// # Errors
 /// If the system refuses the thread.
@@ -33,22 +38,26 @@ pub fn spawn<T: Send + 'static>(
     on_end: impl FnOnce(Result<(), ServerError>) -> T + Send + 'static,
 ) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
     let (stop, stopped) = oneshot::channel();
-    let server = move || {
+    let run = move || {
         let on_role = Box::new(on_role);
         let on_start = Box::new(on_start);
         run_in_system(run_server(environment, config, machine, &|_| {}, on_role, on_start, stopped))
     };
-    let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {
-        on_end(catch_unwind(AssertUnwindSafe(server)).unwrap_or_else(|panic| {
+
+    let spawned = Builder::new().name("jangada-server".to_owned()).spawn(move || {
+        // Turn a panic into an error, so that `on_end` is always called.
+        let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             Err(ServerError::Assertion(panic_message(&*panic).unwrap_or_default().to_owned()))
-        }))
+        });
+        on_end(result)
     });
-    Ok((stop, thread.map_err(|error| ServerError::System { what: "a thread", error })?))
+    let thread = spawned.map_err(|error| ServerError::System { what: "a thread", error })?;
+    Ok((stop, thread))
 }
 
-/// Runs a server in this environment, as tasks of the current actor system, until it fails or is
-/// `stopped`. `observe` gets the server's event recorder before the first event. The other
-/// callbacks are those of [`spawn`].
+/// Runs a server in this environment, as tasks of the current actor system, until it fails or
+/// `stopped` completes. `observe` gets the server's event recorder before the first event.
+/// `on_role` and `on_start` work as in [`spawn`].
 ///
 /// The callbacks and the future are trait objects, so that the server is compiled once, and not
 /// again for each caller and each type of state machine.

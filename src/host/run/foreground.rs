@@ -12,32 +12,34 @@ use crate::error::ServerError;
 use crate::hosted::Hosted;
 use crate::serve::{DISK_RESERVE, Process, SHUTDOWN_RESERVE};
 
-/// Runs a server on this thread until a signal stops it. It calls `read` on SIGHUP, to get the
-/// current settings.
+/// Runs a server on this thread until a signal stops it. It calls `read_config` on SIGHUP, to get
+/// the current settings.
 ///
 /// # Errors
 /// Why the server could not start, or failed.
 pub fn run_in_foreground(
     config: Config,
     machine: Hosted,
-    read: Box<dyn Fn() -> Result<Config, ConfigError>>,
+    read_config: Box<dyn Fn() -> Result<Config, ConfigError>>,
 ) -> Result<(), ServerError> {
-    let ended = run_in_system(Box::pin(run_server(config, machine, read)));
+    let result = run_in_system(Box::pin(run_server(config, machine, read_config)));
     log::logger().flush();
-    ended
+    result
 }
 
+/// Starts the server, serves until a failure or a signal, and then shuts the server down.
 async fn run_server(
     config: Config,
     machine: Hosted,
-    read: impl Fn() -> Result<Config, ConfigError>,
+    read_config: impl Fn() -> Result<Config, ConfigError>,
 ) -> Result<(), ServerError> {
     raise_file_limit();
 
     // Start the server. Until that is done, a signal ends the process at once.
     let startup_guard = exit_on_signal();
-    // Signals are handled before certificates and tokens are read, so that no SIGHUP about a later
-    // change of them is lost.
+    // Install the signal handlers before the start reads the certificates and tokens. If those
+    // files change right after they were read, the SIGHUP that announces the change must not be
+    // lost.
     let mut signals = Signals::new()?;
     let (process, receivers) =
         Process::start(Environment::system(), config, machine, &|_| {}).await?;
@@ -50,6 +52,7 @@ async fn run_server(
         std::future::pending().await
     };
     let has_watchdog = is_watched();
+    // Each health sample shows that the actors still respond, so it resets systemd's watchdog.
     let on_sample = || {
         if has_watchdog {
             notify("WATCHDOG=1");
@@ -65,7 +68,7 @@ async fn run_server(
             drop(exit_timer);
             return Err(failure);
         }
-        signal = signals.wait_for_stop(|| process.reload(&read)) => signal,
+        signal = signals.wait_for_stop(|| process.reload(&read_config)) => signal,
     };
 
     // Stop gracefully, unless a second signal arrives or the disk hangs.

@@ -16,11 +16,14 @@ use crate::http::server::LocalFuture;
 pub(crate) fn run_in_system(
     server: LocalFuture<'static, Result<(), ServerError>>,
 ) -> Result<(), ServerError> {
-    // The server gets a task of its own, because the runtime polls the main future whenever it
-    // wakes up.
-    let main = run(ClockKind::Real, async { actix_rt::spawn(server).await });
-    let result = main.map_err(|error| ServerError::System { what: "a runtime", error })?;
-    result.unwrap_or_else(|error| match error.try_into_panic() {
+    // Spawn the server as a task. The runtime polls its main future each time that it wakes up, for
+    // whatever reason, whereas it polls a task only when that task was woken.
+    let run_result = run(ClockKind::Real, async { actix_rt::spawn(server).await });
+    let join_result =
+        run_result.map_err(|error| ServerError::System { what: "a runtime", error })?;
+
+    // If the task has panicked, continue the panic on this thread.
+    join_result.unwrap_or_else(|error| match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
         Err(_) => Err(unexpected_end()),
     })

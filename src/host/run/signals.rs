@@ -14,22 +14,24 @@ pub(super) struct Signals {
 impl Signals {
     /// Begins to handle the signals.
     pub(super) fn new() -> Result<Self, ServerError> {
-        let handled = |kind| {
+        let install_handler = |kind| {
             signal(kind)
                 .map_err(|error| ServerError::System { what: "to install signal handlers", error })
         };
+
         // By default, a write beyond the file size limit (`ulimit -f`) kills the process silently,
         // with SIGXFSZ. If that signal is handled, the write fails instead, and the server reports
-        // the error.
-        drop(handled(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?);
+        // the error. Tokio keeps the handler installed after the stream is dropped.
+        drop(install_handler(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?);
+
         Ok(Self {
-            terminate: handled(SignalKind::terminate())?,
-            interrupt: handled(SignalKind::interrupt())?,
-            hang_up: handled(SignalKind::hangup())?,
+            terminate: install_handler(SignalKind::terminate())?,
+            interrupt: install_handler(SignalKind::interrupt())?,
+            hang_up: install_handler(SignalKind::hangup())?,
         })
     }
 
-    /// Waits for a signal to stop, and returns its number. Calls `reload` on each SIGHUP.
+    /// Waits for SIGTERM (15) or SIGINT (2), and returns its number. Calls `reload` on each SIGHUP.
     pub(super) async fn wait_for_stop(&mut self, reload: impl Fn()) -> u8 {
         loop {
             tokio::select! {

@@ -1,6 +1,8 @@
-//! A server that owns its process raises its limit of open files, and reports to systemd. It must
-//! also be able to exit while its main thread is stuck on the disk, so other threads stand by for
-//! that.
+//! Provides the process-wide functions of a server that owns its process, such as `jangada serve`.
+//!
+//! They install the panic hook, raise the limit of open files, and report to systemd. The server
+//! must also be able to exit while its main thread is stuck on the disk, so two functions start a
+//! thread that exits the process on a signal or after a timeout.
 
 #[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
@@ -42,13 +44,13 @@ pub(super) fn exit(code: u8) -> ! {
 /// dropped. This is for startup, when reading the disk may block the main thread for minutes.
 #[expect(clippy::disallowed_methods, reason = "the main thread handles no signals meanwhile")]
 pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
-    let (done, waits) = oneshot::channel();
+    let (guard, guard_dropped) = oneshot::channel();
     std::thread::spawn(move || {
         run(ClockKind::Real, async {
             let Ok(mut signals) = Signals::new() else { return };
             tokio::select! {
                 biased;
-                _ = waits => {}
+                _ = guard_dropped => {}
                 signal = signals.wait_for_stop(|| {}) => {
                     // Finding: down
                     log::warn!(signal; "exiting immediately: received a signal during startup");
@@ -57,31 +59,33 @@ pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
             }
         })
     });
-    done
+    guard
 }
 
 /// Starts a thread that exits the process after `timeout`, unless the returned value is dropped
-/// first. A disk that hangs blocks the main thread. Exiting is safe: data that was not written was
-/// never acknowledged.
+/// first. The timer needs its own thread, because a disk that hangs blocks the main thread. Exiting
+/// is safe: data that was not written was never acknowledged.
+///
+/// `why` is the reason for the shutdown, for the log, and `code` is the exit code.
 #[expect(clippy::disallowed_methods, reason = "the main thread may be the one that waits")]
 pub(super) fn exit_if_disk_hangs(timeout: Duration, why: String, code: u8) -> Sender<()> {
-    let (done, waits) = channel();
+    let (guard, guard_dropped) = channel();
     std::thread::spawn(move || {
-        if waits.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout) {
+        if guard_dropped.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout) {
             // Finding: down
             log::error!("exiting although the disk has not finished its writes: {why}");
             exit(code);
         }
     });
-    done
+    guard
 }
 
-/// Raises the limit of open files to its maximum. Connections and contents being read take file
-/// descriptors, and the default limit is often 1,024.
+/// Raises the limit of open files to its maximum. Each connection needs a file descriptor, and so
+/// does reading a file's content, but the default limit is often only 1,024.
 pub fn raise_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // On macOS, the maximum is usually infinite, but the kernel refuses that as a limit. Every
-    // process may open 10,240 files.
+    // On macOS, the maximum is usually infinite (`None`), but the kernel refuses that as a limit.
+    // Ask for 10,240 files instead, which macOS grants to every process.
     let current = maximum.or(Some(10_240));
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, maximum }) {
         // No finding: the server accepts fewer connections instead.
@@ -106,7 +110,8 @@ pub(super) fn notify(state: &str) {
     }
 }
 
-/// Whether systemd expects watchdog notifications from this process: see sd_watchdog_enabled(3).
+/// Returns whether systemd expects watchdog notifications from this process: see
+/// sd_watchdog_enabled(3).
 pub(super) fn is_watched() -> bool {
     let number = |name| env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     number("WATCHDOG_USEC").is_some_and(|period| period > 0)

@@ -15,14 +15,15 @@ use crate::error::ServerError;
 /// How long a server waits for its own host name to resolve. DNS servers cache a negative answer
 /// for a minute or so.
 const NAME_TIMEOUT: Duration = Duration::from_secs(120);
+/// The pause between two attempts to resolve the name.
 const NAME_RETRY: Duration = Duration::from_millis(500);
 
-/// Whether the host of `HOST:PORT` is a name.
+/// Returns whether the host of `HOST:PORT` is a name, rather than an IP address.
 pub(super) fn is_named(address: &str) -> bool {
     address.parse::<SocketAddr>().is_err()
 }
 
-/// The addresses of `HOST:PORT`: at least one.
+/// Resolves `HOST:PORT`. Fails rather than return an empty list.
 pub(super) fn resolve(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAddr>> {
     let mut found = network.resolve(address)?;
     found.dedup();
@@ -36,12 +37,15 @@ pub(super) fn resolve(network: &dyn Network, address: &str) -> io::Result<Vec<So
     }
 }
 
-/// Those addresses of `HOST:PORT` that this machine has: at least one.
+/// Resolves `HOST:PORT`, and keeps only the addresses that belong to this host. Fails if there are
+/// none.
 fn resolve_here(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAddr>> {
     let all = resolve(network, address)?;
-    let here: Vec<_> = all.iter().copied().filter(|it| network.is_local(*it)).collect();
-    let elsewhere = || io::Error::other(format!("{} is not an address of this host", all[0].ip()));
-    if here.is_empty() { Err(elsewhere()) } else { Ok(here) }
+    let local: Vec<_> = all.iter().copied().filter(|it| network.is_local(*it)).collect();
+    if local.is_empty() {
+        return Err(io::Error::other(format!("{} is not an address of this host", all[0].ip())));
+    }
+    Ok(local)
 }
 
 /// Returns the addresses on which to listen for `HOST:PORT`. The name of a new container or machine
@@ -57,6 +61,8 @@ pub(super) async fn to_listen_at(
     }
 }
 
+/// Retries `look_up` on `address` until it succeeds or `NAME_TIMEOUT` has passed. Logs a warning at
+/// the first failure.
 async fn wait_for_name<T>(
     address: &str,
     look_up: impl Fn(&str) -> io::Result<T>,
@@ -96,18 +102,26 @@ pub(super) struct Reachability<'a> {
 
 impl<'a> Reachability<'a> {
     pub(super) fn of(network: &'a dyn Network, settings: &'a Settings) -> Self {
-        let others = settings.peers.0.iter().filter(|(id, _)| **id != settings.id);
-        let others: Vec<_> =
-            others.filter_map(|(_, at)| Some(resolve(network, at).ok()?[0])).collect();
-        let remote =
-            others.iter().copied().find(|it| !it.ip().is_loopback() && !network.is_local(*it));
+        // Take the first address of each other server whose name resolves.
+        let other_servers = settings.peers.0.iter().filter(|(id, _)| **id != settings.id);
+        let peer_addresses: Vec<_> = other_servers
+            .filter_map(|(_, address)| Some(resolve(network, address).ok()?[0]))
+            .collect();
+        let remote = peer_addresses
+            .iter()
+            .copied()
+            .find(|peer| !peer.ip().is_loopback() && !network.is_local(*peer));
+
         let mut sources: Vec<_> =
-            others.iter().filter_map(|to| network.source_for(*to).ok()).collect();
+            peer_addresses.iter().filter_map(|peer| network.source_for(*peer).ok()).collect();
         // Without a route to any peer, fall back on this server's own address.
         if sources.is_empty() {
-            let own = settings.advertise.as_ref().unwrap_or(&settings.listen);
-            sources.extend(resolve(network, own).map(|own| own[0].ip()));
-            sources.retain(|own| !own.is_unspecified());
+            let own_address = settings.advertise.as_ref().unwrap_or(&settings.listen);
+            if let Ok(resolved) = resolve(network, own_address)
+                && !resolved[0].ip().is_unspecified()
+            {
+                sources.push(resolved[0].ip());
+            }
         }
         sources.sort_unstable();
         sources.dedup();
@@ -118,7 +132,7 @@ impl<'a> Reachability<'a> {
     /// address.
     pub(super) fn client_hosts(&self, advertised: &str) -> Vec<String> {
         let mut hosts = match advertised.parse::<SocketAddr>() {
-            Ok(all) if all.ip().is_unspecified() => {
+            Ok(wildcard) if wildcard.ip().is_unspecified() => {
                 self.sources.iter().map(ToString::to_string).collect()
             }
             _ => vec![host(advertised).to_owned()],
@@ -137,16 +151,16 @@ impl<'a> Reachability<'a> {
 
         // Resolve all addresses. Each one that does not resolve is a warning.
         let mut look_up =
-            |setting: &str, address: &str, how: fn(&dyn Network, &str) -> io::Result<_>| {
-                how(self.network, address).unwrap_or_else(|error| {
+            |setting: &str, address: &str, resolver: fn(&dyn Network, &str) -> io::Result<_>| {
+                resolver(self.network, address).unwrap_or_else(|error| {
                     warnings.push(format!(
                         "this server cannot be reached at {address} (`{setting}`): {error}"
                     ));
                     Vec::new()
                 })
             };
-        let listening = look_up("listen", listen, resolve_here);
-        let serving = look_up("http", http, resolve_here);
+        let native_listeners = look_up("listen", listen, resolve_here);
+        let http_listeners = look_up("http", http, resolve_here);
         let [advertised, advertised_http, in_peers] = [
             ("advertise", advertise.as_ref()),
             ("advertise-http", advertise_http.as_ref()),
@@ -154,19 +168,20 @@ impl<'a> Reachability<'a> {
         ]
         .map(|(setting, address)| address.map(|it| look_up(setting, it, resolve_target)));
 
-        if listening.iter().any(|one| serving.iter().any(|other| overlap(one, other))) {
+        if any_overlap(&native_listeners, &http_listeners) {
             warnings.push(format!("`listen` and `http` need different ports, but both are {http}"));
         }
 
         // If other servers are given an address of this host, the server must listen there.
-        for (setting, told) in [("advertise", &advertised), ("peers", &in_peers)] {
-            let is_local_without_listener = |at: &SocketAddr| {
-                self.network.is_local(*at)
-                    && !listening.iter().any(|own| own.port() == 0 || overlap(own, at))
+        for (setting, targets) in [("advertise", &advertised), ("peers", &in_peers)] {
+            // A listener on port 0 gets its port from the system, so it may match any target.
+            let is_local_without_listener = |target: &SocketAddr| {
+                self.network.is_local(*target)
+                    && !native_listeners.iter().any(|own| own.port() == 0 || overlap(own, target))
             };
-            if let Some(told @ [first, ..]) = told.as_deref()
-                && !listening.is_empty()
-                && told.iter().all(is_local_without_listener)
+            if let Some(targets @ [first, ..]) = targets.as_deref()
+                && !native_listeners.is_empty()
+                && targets.iter().all(is_local_without_listener)
             {
                 warnings.push(format!(
                     "other servers connect to this one at {first} (`{setting}`), but it listens \
@@ -175,32 +190,33 @@ impl<'a> Reachability<'a> {
             }
         }
 
-        // The addresses that others use must be reachable from their hosts.
+        // Other hosts must be able to reach the advertised addresses, or the listening addresses if
+        // none are advertised.
         let for_servers = match &advertised {
             Some(advertised) => ("advertise", advertised),
-            None => ("listen", &listening),
+            None => ("listen", &native_listeners),
         };
         warnings.extend(self.out_of_reach(for_servers, "other servers"));
         let for_clients = match &advertised_http {
             Some(advertised) => ("advertise-http", advertised),
-            None => ("http", &serving),
+            None => ("http", &http_listeners),
         };
         let whom = "requests that other servers forward or redirect";
         warnings.extend(self.out_of_reach(for_clients, whom));
         warnings
     }
 
-    /// Returns a warning if other hosts cannot reach this server at the addresses `told`, which
+    /// Returns a warning if other hosts cannot reach this server at the addresses `targets`, which
     /// come from `setting`. `whom` names the affected senders in the warning.
     fn out_of_reach(
         &self,
-        (setting, told): (&str, &Vec<SocketAddr>),
+        (setting, targets): (&str, &Vec<SocketAddr>),
         whom: &str,
     ) -> Option<String> {
-        let first = told.first()?;
+        let first = targets.first()?;
         let ipv6_source = self.sources.iter().find(|source| source.is_ipv6());
         let why = match (self.remote, ipv6_source) {
-            (Some(remote), _) if told.iter().all(|it| it.ip().is_loopback()) => {
+            (Some(remote), _) if targets.iter().all(|it| it.ip().is_loopback()) => {
                 format!("it is a loopback address, and {remote} is on another host")
             }
             (_, Some(source)) if first.ip().is_unspecified() && first.is_ipv4() => {
@@ -212,26 +228,24 @@ impl<'a> Reachability<'a> {
     }
 }
 
-/// Why a server with these settings could not listen for S3 clients at this address.
+/// Returns why a server with these settings could not listen for S3 clients at `address`, or `None`
+/// if it could.
 pub(super) fn unusable_for_s3(
     network: &dyn Network,
     settings: &Settings,
     address: &str,
 ) -> Option<String> {
-    let own = match resolve_here(network, address) {
-        Ok(own) => own,
+    let s3_listeners = match resolve_here(network, address) {
+        Ok(resolved) => resolved,
         Err(error) => {
             return Some(format!("this server cannot be reached at {address} (`s3`): {error}"));
         }
     };
-    let is_taken = |other: &str| {
-        resolve(network, other)
-            .unwrap_or_default()
-            .iter()
-            .any(|one| own.iter().any(|it| overlap(one, it)))
-    };
+
+    let overlaps_s3 =
+        |other: &str| any_overlap(&resolve(network, other).unwrap_or_default(), &s3_listeners);
     let others = [("listen", &settings.listen), ("http", &settings.http)];
-    let (setting, _) = others.into_iter().find(|(_, other)| is_taken(other))?;
+    let (setting, _) = others.into_iter().find(|(_, other)| overlaps_s3(other))?;
     Some(format!("`{setting}` and `s3` need different ports, but both are {address}"))
 }
 
@@ -247,8 +261,13 @@ fn resolve_target(network: &dyn Network, address: &str) -> io::Result<Vec<Socket
     Ok(found)
 }
 
-/// Whether two socket addresses have the same port, and the same IP address or a wildcard that
-/// includes the other.
+/// Returns whether any address in `left` overlaps any address in `right`.
+fn any_overlap(left: &[SocketAddr], right: &[SocketAddr]) -> bool {
+    left.iter().any(|one| right.iter().any(|other| overlap(one, other)))
+}
+
+/// Returns whether two socket addresses have the same port, and the same IP address or a wildcard
+/// that includes the other.
 fn overlap(one: &SocketAddr, other: &SocketAddr) -> bool {
     // `[::]` accepts IPv4, too, but `0.0.0.0` does not accept IPv6.
     let covers = |wildcard: &SocketAddr, address: &SocketAddr| {

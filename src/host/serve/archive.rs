@@ -1,5 +1,11 @@
-//! Checks the settings of the archive, and runs the archiver on a thread of its own, so that no
-//! request waits for its encryption.
+//! Sets up the archive when a server starts, in three steps:
+//!
+//! 1. `Archiving::load` reads the archive's settings, key and credentials.
+//! 2. `Archiving::check_once` checks that the object store works, and decides whether the server
+//!    may start if it does not. A file in the data directory, the *check record*, remembers a
+//!    passed check, so that later starts skip this step.
+//! 3. `Archiving::start` runs the archiver, which uploads the restore points. It gets a thread of
+//!    its own, so that no request waits for its encryption.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +38,8 @@ use crate::hosted::Hosted;
 /// This file in the data directory has a hash of the archive URL and key that have passed a check.
 /// While those are unchanged, a server starts without contacting the object store.
 const CHECKED: &str = "archive-checked";
-/// The hash follows this word. Release 0.1.1 wrote a hash that also covered the credentials.
+/// The prefix before the hash in that file. Release 0.1.1 wrote no prefix, and its hash also
+/// covered the credentials.
 const CHECKED_PREFIX: &str = "location ";
 /// How long a starting server waits for the object store.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,7 +62,8 @@ pub(super) struct Archiving {
     pub(super) archive: Archive,
     key: Key,
     plan: Plan,
-    /// The text for [`CHECKED`].
+    /// The check record for the current URL and key: the text that [`CHECKED`] holds once the
+    /// object store has passed its check.
     record: String,
     /// The path of [`CHECKED`], if the object store has not passed its first check yet.
     unchecked: Option<DataPath>,
@@ -67,17 +75,21 @@ pub(super) struct Archiving {
 }
 
 impl Archiving {
-    /// Reads the key and the credentials, if there is to be an archive.
+    /// Reads the key and the credentials of the archive. Returns `None` if no archive is
+    /// configured.
     pub(super) fn load(
         environment: &Environment,
         config: &Config,
         machine: &Hosted,
     ) -> Result<Option<Self>, ConfigError> {
         let Some(settings) = &config.archive else { return Ok(None) };
-        // Only a file server uses the environment variables. Those of a program that embeds a node
-        // belong to that program.
+
+        // Only a file server may take the credentials from environment variables. If a program
+        // embeds a node, the variables of the process are meant for that program.
         let is_file_server = machine.own_name().is_none();
         let OpenArchive { archive, key, .. } = settings.open(environment, is_file_server)?;
+
+        // `key.mark` computes a keyed hash, which reveals neither the key nor its argument.
         let url = &settings.url;
         let keep = &settings.keep;
         let record = format!("{CHECKED_PREFIX}{}", key.mark(url));
@@ -85,6 +97,7 @@ impl Archiving {
         if let Some(warning) = check_location(environment, url, &config.settings.data, &record)? {
             progress.warn_of_location(warning);
         }
+
         let shared = format!("{url} (key {:.4}, {keep})", key.mark("key"));
         Ok(Some(Self {
             archive,
@@ -101,12 +114,17 @@ impl Archiving {
     /// Derives a secret for this `purpose` from the archive's key. The secret does not reveal the
     /// key.
     pub(super) fn derive_secret(&self, purpose: &str) -> String {
+        // Each mark is a keyed hash of 64 bits, so four of them make a secret of 256 bits.
         (0..4).map(|part| self.key.mark(&format!("secret {purpose} {part}"))).collect()
     }
 
-    /// Checks the object store, unless this server has used it with this URL and key before. An
-    /// outage prevents only the bootstrap of a new cluster. A permanent error also stops a server
-    /// whose URL or key is new, because its operator has just made that mistake.
+    /// Checks the object store, unless it has already passed the check with this URL and key.
+    ///
+    /// If the check fails, a server that has run with this URL and key before starts anyway. For
+    /// any other server, the result depends on the error:
+    ///
+    /// - An outage stops the server only if it might be about to bootstrap a new cluster.
+    /// - A permanent error always stops it, because the new URL or key is probably a mistake.
     pub(super) async fn check_once(
         &mut self,
         environment: &Environment,
@@ -116,30 +134,35 @@ impl Archiving {
         machine: MachineName,
     ) -> Result<(), ServerError> {
         let file = environment.files.locate(directory.path()).join(CHECKED);
-        let record = file.read_to_string().ok();
-        if record.as_ref() == Some(&self.record) {
+        let stored_record = file.read_to_string().ok();
+        if stored_record.as_ref() == Some(&self.record) {
             return Ok(());
         }
 
-        // `has_run` is true if the server has started before despite a failed check, or if the
-        // record has the format of release 0.1.1.
+        // A server that starts despite a failed check stores its record with the suffix `pending`.
+        // Such a record, or a record of release 0.1.1, shows that the server has run before.
         let pending = format!("{} pending", self.record);
-        let has_run = record.is_some_and(|it| it == pending || !it.starts_with(CHECKED_PREFIX));
+        let has_run = stored_record
+            .is_some_and(|stored| stored == pending || !stored.starts_with(CHECKED_PREFIX));
+
         let checked = self.archive.check_within(CHECK_TIMEOUT, environment.new_uuid()).await;
         let Err(error) = checked else {
             write_record(&file, &self.record);
             return Ok(());
         };
 
-        // During an outage, a server may start if it has data, is joining, or hears from a server
-        // that has entries. In these cases, it does not bootstrap a cluster.
+        // During an outage, a server may start if it will not bootstrap a cluster: it has data, it
+        // is joining, or another server that has log entries contacts it.
         let is_outage = matches!(error, Error::Unavailable(_));
         let cluster = directory.identity().cluster;
-        let may_start = has_run
-            || is_outage
-                && (!bootstrap::is_empty(directory)
-                    || directory.founders().is_empty()
-                    || is_called(environment, config, credentials, machine, cluster).await?);
+        let mut may_start = has_run;
+        if is_outage && !has_run {
+            let has_data = !bootstrap::is_empty(directory);
+            let is_joining = directory.founders().is_empty();
+            may_start = has_data
+                || is_joining
+                || is_called(environment, config, credentials, machine, cluster).await?;
+        }
         if !may_start {
             let advice = if bootstrap::is_empty(directory) { ADVICE_IF_EMPTY } else { ADVICE };
             return Err(refusal(&error, advice));
@@ -160,12 +183,12 @@ impl Archiving {
         if environment.threads.spawner().is_none() {
             return Ok(());
         }
-        let (done, checked) = sync_channel(1);
+        let (sender, result) = sync_channel(1);
         let unique = environment.new_uuid();
         run_beside(environment, move || async move {
-            drop(done.send(self.archive.check(unique).await));
+            drop(sender.send(self.archive.check(unique).await));
         })?;
-        checked.recv().unwrap_or(Ok(())).map_err(|it| refusal(&it, ADVICE_AFTER_CHECK))
+        result.recv().unwrap_or(Ok(())).map_err(|error| refusal(&error, ADVICE_AFTER_CHECK))
     }
 
     /// Makes a file server ask the archive for the chunks that it has lost. Call this before the
@@ -180,11 +203,12 @@ impl Archiving {
         self,
         environment: &Environment,
         admin: &AdminService,
-        founding: Arc<Bootstrap>,
+        bootstrap: Arc<Bootstrap>,
     ) -> Result<oneshot::Receiver<()>, ServerError> {
         let cluster = admin.cluster;
 
-        // A custom state machine is archived through its export.
+        // A custom state machine is archived by exporting its state, so the archiver needs its name
+        // and a function for the export. For the file store, this is `None`.
         let machine = admin.machine.zip(admin.machine_admin.clone()).map(|(name, machine)| {
             let server = admin.handle.clone();
             let export: Export =
@@ -192,11 +216,11 @@ impl Archiving {
             (name.to_string(), export)
         });
 
+        // If the check failed at startup, repeat it until it succeeds, because the check is also
+        // what creates the archive. Meanwhile, a leader reports the error of the check.
         let archive = self.archive.clone();
         let random = environment.random.clone();
         let progress = self.progress.clone();
-        // Repeat a check that failed at startup. The check creates the archive, and until it
-        // succeeds, a leader reports its error.
         let recheck = async move {
             if let Some(file) = self.unchecked {
                 while let Err(error) = archive.check(random()).await {
@@ -225,13 +249,14 @@ impl Archiving {
             server: admin.handle.clone(),
             peers: Some(admin.links.peers.clone()),
             machine,
-            identity: identity(cluster, founding),
+            identity: identity(cluster, bootstrap),
             clock: environment.clock.clone(),
             random: environment.random.clone(),
             progress: self.progress,
         };
 
-        // Run all three tasks away from the server's thread.
+        // Run all three tasks away from the server's thread. The channel carries no value: each end
+        // only notices when the other end is dropped.
         let (mut alive, ended) = oneshot::channel();
         run_beside(environment, move || async move {
             tokio::select! {
@@ -245,23 +270,26 @@ impl Archiving {
 }
 
 /// Returns a function that gives the identity of the cluster's series in the archive. It includes
-/// the bootstrap ID, so it differs even from that of a later cluster with the same UUID.
+/// the bootstrap ID, so a cluster that is bootstrapped again with the same UUID gets another
+/// series.
 pub(super) fn identity(
     cluster: Uuid,
-    founding: Arc<Bootstrap>,
+    bootstrap: Arc<Bootstrap>,
 ) -> Box<dyn Fn() -> String + Send + Sync> {
-    Box::new(move || series_identity(cluster, founding.id()))
+    Box::new(move || series_identity(cluster, bootstrap.id()))
 }
 
 /// Refuses an archive inside the data directory. A server that has run with this URL and key before
-/// must still start after an upgrade, so it gets a warning instead.
+/// must still start after an upgrade, so for such a server this returns a warning instead. `record`
+/// is the check record for the current URL and key.
 fn check_location(
     environment: &Environment,
     url: &str,
     data: &Path,
     record: &str,
 ) -> Result<Option<String>, ConfigError> {
-    if !url.parse::<Location>().is_ok_and(|it| it.is_inside(data)) {
+    let is_inside_data = url.parse::<Location>().is_ok_and(|location| location.is_inside(data));
+    if !is_inside_data {
         return Ok(None);
     }
 
@@ -270,11 +298,14 @@ fn check_location(
          set `archive` to an object store, or to a directory on another disk",
         data.display()
     );
-    let checked = environment.files.locate(data).join(CHECKED).read_to_string();
-    let has_run = checked.is_ok_and(|it| it.starts_with(record) || !it.starts_with(CHECKED_PREFIX));
+    // The stored record may have the suffix `pending`, or the format of release 0.1.1.
+    let stored_record = environment.files.locate(data).join(CHECKED).read_to_string();
+    let has_run = stored_record
+        .is_ok_and(|stored| stored.starts_with(record) || !stored.starts_with(CHECKED_PREFIX));
     if has_run { Ok(Some(why)) } else { Err(ConfigError(why)) }
 }
 
+/// Stores a check record. A failure is only logged.
 fn write_record(file: &DataPath, record: &str) {
     if let Err(error) = file.replace(record) {
         // No finding: the next start only repeats a check.
@@ -284,6 +315,7 @@ fn write_record(file: &DataPath, record: &str) {
     }
 }
 
+/// Converts the error of a failed check into the error with which the server refuses to start.
 fn refusal(error: &Error, advice: &str) -> ServerError {
     match error {
         Error::InvalidRequest(why) => {
@@ -293,7 +325,7 @@ fn refusal(error: &Error, advice: &str) -> ServerError {
     }
 }
 
-/// Runs a task on a new thread, or on this one if the environment has no others.
+/// Runs a task on a new thread, or on the current thread if the environment cannot start threads.
 fn run_beside<F: Future<Output = ()> + 'static>(
     environment: &Environment,
     task: impl FnOnce() -> F + Send + 'static,
@@ -303,8 +335,8 @@ fn run_beside<F: Future<Output = ()> + 'static>(
         return Ok(());
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let started = runtime.and_then(|it| {
-        spawn("jangada-archive", Box::new(move || LocalSet::new().block_on(&it, task())))
+    let started = runtime.and_then(|runtime| {
+        spawn("jangada-archive", Box::new(move || LocalSet::new().block_on(&runtime, task())))
     });
     started.map_err(|error| ServerError::System { what: "a thread", error })
 }

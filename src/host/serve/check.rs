@@ -49,7 +49,8 @@ impl Config {
         };
         warn_if_shared(files, &settings.data);
 
-        // The data directory and the audit log must be writable.
+        // The audit log's directory must exist, unless it is the data directory, which the server
+        // may create. An empty path means the current directory.
         if let Some(folder) = self.audit_log.as_ref().and_then(|it| it.parent())
             && !folder.as_os_str().is_empty()
             && folder != settings.data
@@ -61,6 +62,8 @@ impl Config {
             ))
             .into());
         }
+
+        // The data directory and the audit log must be writable.
         let will_use_data = self.creates_directory() || files.status(&settings.data).is_some();
         let data = will_use_data.then_some(&settings.data);
         for (setting, path) in [("data", data), ("audit-log", self.audit_log.as_ref())] {
@@ -84,7 +87,9 @@ impl Config {
         }
     }
 
-    /// Reads the certificates, tokens and secrets, which needs no data directory.
+    /// Reads the certificates and tokens, and loads the services with their secrets. This works
+    /// before the data directory exists. If `cluster` is `None`, the cluster's ID is taken from the
+    /// TLS files, if there are any.
     pub(super) fn load_credentials(
         &self,
         environment: &Environment,
@@ -93,18 +98,25 @@ impl Config {
     ) -> Result<(Credentials, Arc<dyn Services>), ServerError> {
         let files = &*environment.files;
         let cluster = match (cluster, &self.settings.tls) {
-            (None, Some(files)) => files.cluster()?,
+            (None, Some(tls_files)) => tls_files.cluster()?,
             _ => cluster,
         };
         let credentials = Credentials::load(files, self, cluster.unwrap_or_default())?;
-        let data = &self.settings.data;
-        let s3_tls = credentials.s3.clone();
+
         // A standalone server generates its `s3-secret` only when it starts. Until that file
         // exists, load the services without S3.
-        let mut loaded = self.clone();
-        let is_generated = self.standalone.as_ref().is_some_and(|it| it.generates_secret);
-        loaded.s3.take_if(|s3| is_generated && files.status(&s3.secret).is_none());
-        let services = (machine.load_services)(environment, &loaded, data, None, s3_tls)?;
+        let mut config = self.clone();
+        let generates_secret = self.standalone.as_ref().is_some_and(|it| it.generates_secret);
+        if generates_secret
+            && let Some(s3) = &self.s3
+            && files.status(&s3.secret).is_none()
+        {
+            config.s3 = None;
+        }
+
+        let data = &self.settings.data;
+        let s3_tls = credentials.s3.clone();
+        let services = (machine.load_services)(environment, &config, data, None, s3_tls)?;
         Ok((credentials, services))
     }
 }

@@ -2,8 +2,12 @@
 //! peers.
 //!
 //! The history records the jumps of the wall clock and the server's downtime, so that these do not
-//! make files expire early. In the history, a *clock* is a period in which the wall clock ran
-//! without a jump. This module also reports how many expiries are postponed for that reason.
+//! make files expire early. For example, if the date jumps forward by a year, files are kept until
+//! they would also have expired without the jump. This module reports how many expiries are
+//! *postponed* in that way.
+//!
+//! The history is not replicated. A server that is new or was down has missed some jumps, so it
+//! *adopts* the history of its peers: it fetches their history, and merges it into its own.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -28,11 +32,13 @@ pub const FILE: &str = "clocks";
 const MAX_FILE_BYTES: u64 = 64 << 10;
 /// How often the history is checked for a change that must be saved.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the running time is saved. Running time that a crash loses counts as downtime.
+/// How often the history is saved even without a jump, to record how long the server has run. After
+/// a crash, the time since the last save counts as downtime.
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// How often a follower merges the history of its leader into its own.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(5);
-/// The same interval after a start, until the peers have been consulted once.
+/// Replaces `ADOPTION_INTERVAL` after a start, until the peers have been consulted once. The server
+/// expires nothing before that.
 const FIRST_ADOPTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The file with the history. Clones share the history.
@@ -43,6 +49,7 @@ pub(super) struct ClockFile {
     history: ClockHistory,
 }
 
+/// Exports the number of postponed expiries as a metric.
 #[derive(Debug)]
 struct PostponedCollector(ClockHistory);
 
@@ -56,34 +63,41 @@ impl ClockFile {
     ) -> Self {
         let path = data.join(FILE);
         let history = read(environment, &path).unwrap_or_else(|why| {
-            // No finding: the server adopts the history of its peers, or goes by the times in its log.
+            // No finding: the server adopts the history of its peers, or goes by the times in its
+            // log.
             log::warn!("ignoring the history of the clock in {}: {why}", path.display());
             ClockHistory::default()
         });
+
+        // Expire nothing until `keep_adopting` has consulted the peers.
         history.set_awaits_peers(true);
         server.keep_clock_history(history.clone());
         registry.register_collector(Box::new(PostponedCollector(history.clone())));
         Self { environment: environment.clone(), path, history }
     }
 
-    /// Returns the history for a peer.
+    /// Encodes the history, for the response to a peer that has asked for it.
     pub(super) fn encode(&self) -> String {
         self.history.encode()
     }
 
-    /// Periodically merges the leader's history into this server's. A server that becomes leader
-    /// before it has heard from another leader asks all members instead, because a majority was
-    /// running whenever a file was written. Runs until it is dropped.
+    /// Periodically merges the leader's history into this server's. Runs until it is dropped.
+    ///
+    /// A server that becomes leader before it has adopted another leader's history asks all members
+    /// instead. Every file was written while a majority was running, so some members have seen the
+    /// wall clock as it was at that time.
     pub(super) async fn keep_adopting(&self, server: ReplicaHandle) {
         loop {
             let view = server.cluster_view();
             match view.leader {
+                // Another server leads.
                 Some(leader) if leader != server.id() => {
                     let has_responded = self.adopt(&server, leader).await;
                     if has_responded {
                         self.history.set_awaits_peers(false);
                     }
                 }
+                // This server leads, and has not consulted any peer since its start.
                 Some(leader) if self.history.awaits_peers() && !view.members.is_empty() => {
                     for peer in view.members.into_iter().filter(|member| *member != leader) {
                         self.adopt(&server, peer).await;
@@ -123,7 +137,8 @@ impl ClockFile {
         }
     }
 
-    /// Returns whether the file was written. The server reports a full or failing disk elsewhere.
+    /// Writes the history to its file, and returns whether that succeeded. The error is not logged,
+    /// because the server reports a full or failing disk elsewhere.
     pub(super) async fn save(&self) -> bool {
         let file = self.environment.files.locate(&self.path);
         let text = self.history.encode();
@@ -133,7 +148,7 @@ impl ClockFile {
         matches!(written.await, Ok(Ok(())))
     }
 
-    /// Returns the expiries that this server has postponed, for its checkup.
+    /// Returns the expiries that this server has postponed, for its report to `jangada doctor`.
     pub(super) fn postponed(&self) -> PostponedExpiry {
         let postponed = self.history.postponed();
         PostponedExpiry {
@@ -144,6 +159,7 @@ impl ClockFile {
     }
 }
 
+/// Reads the history from its file. Returns an empty history if the file does not exist.
 fn read(environment: &Environment, path: &Path) -> Result<ClockHistory, String> {
     if environment.files.status(path).is_none() {
         return Ok(ClockHistory::default());

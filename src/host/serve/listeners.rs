@@ -1,5 +1,6 @@
-//! Turns the settings into the listeners of a server: one for other servers and native clients, and
-//! those for HTTP. It refuses to open the HTTP API to the network without access control.
+//! Sets up a server's ports from its settings: the native port, for other servers and Rust clients,
+//! and the ports of the HTTP API and of S3. It refuses to open the HTTP API to the network without
+//! access control.
 
 use std::fmt::Display;
 use std::io;
@@ -20,7 +21,9 @@ use crate::hosted::Services;
 use crate::http::config::HttpConfig;
 use crate::http::server::{self, HttpAddresses};
 
-/// The configuration of the connections to other servers, without the HTTP address.
+/// Builds the configuration of the native port and of the connections to other servers. The caller
+/// adds the HTTP address to advertise. `has_files` says whether the state machine is the file
+/// store.
 pub(super) fn peers_config(
     network: &dyn Network,
     settings: &Settings,
@@ -32,6 +35,7 @@ pub(super) fn peers_config(
     let security = tls.map_or(Security::Insecure, Security::Tls);
     let cluster = directory.identity().cluster;
     let role = Role::Server(settings.id);
+
     let mut config = PeersConfig::new(cluster, role, security);
     config.transport = network.transport();
     config.listen = Some(settings.listen.clone());
@@ -40,7 +44,8 @@ pub(super) fn peers_config(
     config.founders = directory.founders();
     config.token_check = tokens.map(|tokens| -> Arc<TokenCheck> {
         Arc::new(move |presented: &str| {
-            // A scope names files, so it means nothing to a custom state machine.
+            // A token's scope limits it to certain files. A custom state machine cannot enforce
+            // such a limit, so it accepts only tokens without a scope.
             tokens.find_native(presented).is_some_and(|it| has_files || it.scope().is_none())
         })
     });
@@ -53,20 +58,21 @@ pub(super) fn start_http(
     settings: &Settings,
     listeners: (Box<dyn Acceptor>, HttpAddresses),
     credentials: &Credentials,
-    control: Arc<AdminService>,
+    admin: Arc<AdminService>,
     services: Arc<dyn Services>,
 ) -> io::Result<BoxFuture<'static, ()>> {
     let Credentials { https: tls, tokens, s3: s3_tls, .. } = credentials.clone();
     let HttpSettings { hosts, origins, workers, mut limits, .. } = settings.http_settings.clone();
-    let files = environment.files.open_file_limit();
-    limits.connections = limit_connections(limits.connections, files);
-    let handle = control.handle.clone();
+    let open_file_limit = environment.files.open_file_limit();
+    limits.connections = limit_connections(limits.connections, open_file_limit);
+
+    let handle = admin.handle.clone();
     let own_hosts =
         settings.advertise_http.iter().chain([&settings.http]).map(|it| host(it).to_owned());
     let config = HttpConfig {
         environment: environment.clone(),
         server: settings.id,
-        machine: control.machine,
+        machine: admin.machine,
         tls,
         hosts: hosts.into_iter().chain(own_hosts).collect(),
         origins,
@@ -76,13 +82,16 @@ pub(super) fn start_http(
         limits,
     };
     let responder = move |port, worker| services.responder(port, worker, &handle);
-    server::start(config, listeners, responder, control, settings.shutdown_timeout)
+    server::start(config, listeners, responder, admin, settings.shutdown_timeout)
 }
 
-/// Limits the HTTP connections to half of the `files` that the process may open. The rest is needed
-/// elsewhere: a disk that cannot open a file counts as failed, and the server stops.
-fn limit_connections(connections: usize, files: Option<u64>) -> usize {
-    let most = files.map_or(usize::MAX, |files| files as usize / 2).max(1);
+/// Returns the configured number of HTTP `connections`, but at most half of the number of files
+/// that the process may open.
+///
+/// Clients must not use up all file descriptors: if the storage cannot open a file, the disk counts
+/// as failed, and the server stops.
+fn limit_connections(connections: usize, open_file_limit: Option<u64>) -> usize {
+    let most = open_file_limit.map_or(usize::MAX, |limit| limit as usize / 2).max(1);
     if most < connections {
         // No finding: further clients wait, and no data is at risk.
         log::warn!(
@@ -93,21 +102,23 @@ fn limit_connections(connections: usize, files: Option<u64>) -> usize {
     connections.min(most)
 }
 
-/// Returns the address at which HTTP clients reach this server, which listens on `own`. A host name
-/// in the setting `http` is kept, unless the certificate is valid only for the IP address.
+/// Returns the address at which HTTP clients reach this server, which listens on `bound`. A host
+/// name in the setting `http` is kept, unless the certificate is valid only for the IP address.
 pub(super) fn advertised_http(
     settings: &Settings,
     credentials: &Credentials,
-    own: SocketAddr,
+    bound: SocketAddr,
 ) -> String {
     let name = host(&settings.http);
-    let only_by_address = credentials.https.as_ref().is_some_and(|https| {
-        !https.is_valid_for(name) && https.is_valid_for(&own.ip().to_string())
+    let is_valid_only_for_ip = credentials.https.as_ref().is_some_and(|https| {
+        !https.is_valid_for(name) && https.is_valid_for(&bound.ip().to_string())
     });
     match &settings.advertise_http {
         Some(advertised) => advertised.clone(),
-        None if is_named(&settings.http) && !only_by_address => format!("{name}:{}", own.port()),
-        None => own.to_string(),
+        None if is_named(&settings.http) && !is_valid_only_for_ip => {
+            format!("{name}:{}", bound.port())
+        }
+        None => bound.to_string(),
     }
 }
 
@@ -123,19 +134,23 @@ pub(super) fn listen_for_http(
     wanted: HttpAddresses,
 ) -> Result<(Box<dyn Acceptor>, HttpAddresses), ServerError> {
     check_access(settings, &wanted.api)?;
+
     let mut acceptor = network.acceptor();
-    let silence = settings.http_settings.limits.silence;
-    let mut listen = |mut addresses: Vec<SocketAddr>, failure: fn(SocketAddr, io::Error) -> _| {
+    let stall_timeout = settings.http_settings.limits.silence;
+    let mut listen = |mut addresses: Vec<SocketAddr>, to_error: fn(SocketAddr, io::Error) -> _| {
         if addresses.first().is_some_and(|first| first.port() == 0) {
-            // The system would choose a different port for each address.
+            // With port 0, the system would choose a different port for each address, so use only
+            // the first address.
             addresses.truncate(1);
         }
-        let listen = |at| acceptor.listen(at, silence).map_err(|error| failure(at, error));
-        addresses.into_iter().map(listen).collect::<Result<_, ServerError>>()
+        let bind = |at| acceptor.listen(at, stall_timeout).map_err(|error| to_error(at, error));
+        addresses.into_iter().map(bind).collect::<Result<_, ServerError>>()
     };
+
     let api = match listen(wanted.api.clone(), listen_error) {
-        // Fall back on any free port, so that several standalone servers on one host need to
-        // configure only different S3 ports.
+        // If the default HTTP port is taken, a standalone server falls back on any free port. To
+        // run several such servers on one host, the user then only has to give them different S3
+        // ports.
         Err(taken) if standalone.as_ref().is_some_and(|it| it.may_move_http) => {
             let moved: Vec<_> = listen(vec![SocketAddr::new(wanted.api[0].ip(), 0)], listen_error)?;
             // No finding: the server works at the other address.
@@ -163,7 +178,8 @@ fn check_access(settings: &Settings, addresses: &[SocketAddr]) -> Result<(), Con
     }
 }
 
-/// Checks that HTTP would not be open to everyone, and logs the warnings of a server that starts.
+/// Checks, without opening a port, that the HTTP API would not be open to everyone. Also logs the
+/// warnings that the server would log at its start. This is part of `jangada serve --check`.
 pub(crate) fn check_listeners(
     network: &dyn Network,
     Config { settings, s3, .. }: &Config,
@@ -173,9 +189,14 @@ pub(crate) fn check_listeners(
     let addresses = resolve(network, &settings.http)
         .map_err(|error| ServerError::Name { address: settings.http.clone(), error })?;
     check_access(settings, &addresses)?;
+
     let advertised = advertised_http(settings, credentials, addresses[0]);
     let mut warnings = credentials.warnings(network, settings, &advertised, services);
-    warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(network, settings, &s3.address)));
+    if let Some(s3) = s3
+        && let Some(warning) = unusable_for_s3(network, settings, &s3.address)
+    {
+        warnings.push(warning);
+    }
     for warning in &warnings {
         // Finding: setup
         log::warn!("{warning}");

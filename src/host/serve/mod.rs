@@ -63,11 +63,14 @@ pub(crate) struct Process {
     /// The configuration that the server was started with, to which a reload compares the new one.
     config: Config,
     reloader: Reloader,
+    /// The addresses of the other servers, which are saved in the data directory.
     book: AddressBook,
     removed: RemovedServers,
-    /// The history of the clock, if this is a file server.
+    /// The history of the wall clock's jumps, which keeps files from expiring early. `None` with a
+    /// custom state machine.
     clocks: Option<ClockFile>,
     health: HealthMonitor,
+    /// Is set to true when the shutdown begins, which ends the clients' open watch requests.
     stopping: watch::Sender<bool>,
 }
 
@@ -75,8 +78,9 @@ pub(crate) struct Process {
 pub(crate) struct Receivers {
     /// Receives the error with which the server fails.
     failed: oneshot::Receiver<ServerError>,
+    /// Receives the administrative jobs that must run on the server's thread.
     jobs: mpsc::Receiver<Job>,
-    /// Completes if the archiver ends, and ends it when it is dropped.
+    /// Completes if the archiver ends. Dropping this receiver stops the archiver.
     archiver: Option<oneshot::Receiver<()>>,
 }
 
@@ -88,17 +92,20 @@ pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 const FAST_START: Duration = Duration::from_secs(2);
 
 impl Process {
-    /// Announces that the server accepts requests, with a line of JSON on standard output. A
-    /// standalone server depends on no other, so it first waits until it is ready. Its background
-    /// tasks must be running for that.
+    /// Announces that the server accepts requests, with a line of JSON on standard output.
+    ///
+    /// A standalone server can become ready without any other server, so it delays the announcement
+    /// until it is ready. That happens only while `run_until_failure` runs concurrently.
     pub(crate) async fn announce(&self) {
         while self.admin.is_standalone && self.admin.ready().is_err() {
             tokio::time::sleep(STARTUP_INTERVAL).await;
         }
+
         let id = self.settings.id;
         let peers = &self.admin.links.peer;
         let http = &self.admin.links.http;
         log::info!(server = id.0, peers, http; "{id} serves");
+
         let mut line = serde_json::json!({
             "event": "serving",
             "id": id.0,
@@ -110,7 +117,9 @@ impl Process {
         if self.config.s3.is_some() {
             line["s3"] = self.http.s3.iter().map(ToString::to_string).collect();
         }
-        // Standard output may be closed, or may be the same full pipe as standard error.
+
+        // Write through a queue, so that the server neither fails nor blocks: standard output may
+        // be closed, or may be the same full pipe as standard error.
         if let Some(out) = QueuedOutput::start(io::stdout(), drop) {
             out.write(format!("{line}\n").as_bytes());
             out.flush();
@@ -118,7 +127,7 @@ impl Process {
     }
 
     /// Runs the background tasks of the server until it fails, and returns the error. Calls
-    /// `on_sample` whenever the server has shown that it is alive.
+    /// `on_sample` after each health sample, which shows that the actors still respond.
     pub(crate) async fn run_until_failure(
         &self,
         receivers: Receivers,
@@ -132,7 +141,7 @@ impl Process {
         let data = files.locate(self.directory.path());
 
         // After each health sample, record the incidents that S3 and the connections have noticed.
-        let on_sample = || {
+        let after_sample = || {
             self.admin.incidents.note_s3(self.services.s3_totals());
             for duplicate in peers.take_duplicates() {
                 let incident = Incident::new(IncidentKind::DuplicateServer, duplicate.0);
@@ -150,13 +159,15 @@ impl Process {
             peers,
             &self.directory,
             data,
-            on_sample,
+            after_sample,
             is_starting,
         );
 
+        // Returns the log index and the members of the latest configuration.
         let members = || {
-            self.health.with_latest(|it| {
-                (it.seen.raft.configured_at, it.seen.raft.configuration.members())
+            self.health.with_latest(|sample| {
+                let raft = &sample.seen.raft;
+                (raft.configured_at, raft.configuration.members())
             })
         };
         let auditing = if_any(self.admin.audit_log.as_ref().map(async |log| {
@@ -165,8 +176,8 @@ impl Process {
 
         // Run all tasks together. None of them ends while the server is healthy.
         let failure = tokio::select! {
-            // The failure comes first, because it has the reason. The other tasks only notice that
-            // the actors ended.
+            // Poll `failed` first, because it carries the reason for a failure. The other tasks may
+            // end at the same time, but they only notice that the actors have ended.
             biased;
             failure = failed => failure.ok(),
             error = replica::watch_directory(&self.directory) => Some(error),
@@ -186,25 +197,29 @@ impl Process {
         failure.unwrap_or_else(unexpected_end)
     }
 
-    /// Records the incident that the disk of a removed server still has shared secrets. Only the
-    /// leader records it, because a server that learns of the removal later would reopen an
-    /// incident that was dismissed.
+    /// Opens an incident for the administrator after a server was removed, because the disk of that
+    /// server still has the cluster's secrets for S3 or the archive.
+    ///
+    /// Only the leader opens it. A follower may learn of the removal much later, and would then
+    /// reopen an incident that the administrator has already dismissed.
     fn on_removal(&self, removed: ServerId) {
         let has_secrets = self.config.s3.is_some() || self.admin.archive.is_some();
         if has_secrets && self.admin.handle.cluster_view().leader == Some(self.settings.id) {
-            self.admin
-                .open_incidents
-                .record_late(Incident::new(IncidentKind::SecretsExposed, removed.0));
+            let incident = Incident::new(IncidentKind::SecretsExposed, removed.0);
+            self.admin.open_incidents.record_late(incident);
         }
     }
 
     /// Reads the log filter, the certificates and the tokens again. Whatever cannot be read keeps
     /// its old value.
-    pub(crate) fn reload(&self, read: impl Fn() -> Result<Config, ConfigError>) {
-        match read() {
+    pub(crate) fn reload(&self, read_config: impl Fn() -> Result<Config, ConfigError>) {
+        match read_config() {
             Ok(mut config) => {
                 logging::set_filter(&config.settings.log, self.settings.log_format);
-                // Ignore the log filter and the standalone record when looking for other changes.
+
+                // Warn about changes that need a restart. Leave two fields out of the comparison:
+                // the log filter, which was just applied, and `standalone`, which is derived from
+                // the settings.
                 config.settings.log.clone_from(&self.settings.log);
                 config.standalone.clone_from(&self.config.standalone);
                 if config != self.config {
@@ -222,31 +237,34 @@ impl Process {
 
     /// Stops the server gracefully, within the configured shutdown timeout.
     pub(crate) async fn stop(self) -> Result<(), ServerError> {
-        // End the open watches, and transfer the leadership while this server can still respond.
+        // End the clients' watch requests, and transfer the leadership while this server can still
+        // respond.
         self.stopping.send_replace(true);
         let shutdown_timeout = self.settings.shutdown_timeout;
         let began = Instant::now();
         self.server.step_down(shutdown_timeout.saturating_sub(SHUTDOWN_RESERVE)).await;
 
         // Let the HTTP requests finish, but reserve time for the disk.
-        let rest = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
-        if tokio::time::timeout(rest, self.stop_http).await.is_err() {
+        let time_left = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
+        if tokio::time::timeout(time_left, self.stop_http).await.is_err() {
             // No finding: those requests were not acknowledged.
             log::warn!(
                 "some HTTP requests did not finish within `shutdown-timeout`, and were cut off"
             );
         }
 
+        // Flush the audit log. Changes that are not written in time are logged after the next
+        // start.
         if let Some(log) = &self.admin.audit_log {
-            // Changes that are not written in time are logged after the next start.
             let changes = self.services.change_feed(&self.server.handle());
             let _ = tokio::time::timeout(DISK_RESERVE / 2, log.catch_up(changes.as_deref())).await;
         }
 
         // A file server takes a final snapshot, so that its next start does not depend on the log.
-        if self.admin.machine.is_none() {
-            let rest = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
-            _ = tokio::time::timeout(rest, cover_log(&self.server.handle())).await;
+        let is_file_server = self.admin.machine.is_none();
+        if is_file_server {
+            let time_left = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
+            _ = tokio::time::timeout(time_left, cover_log(&self.server.handle())).await;
         }
 
         // Stop the actors, save the remaining files, and close the data directory.

@@ -1,5 +1,8 @@
-//! Checks for each call of a native client that its token is still valid, adds the token's scope,
-//! and records the client as the author of its changes. Calls from other servers pass unchanged,
+//! Filters the calls that clients send to the native port, before they reach the replica.
+//!
+//! For each call, the filter checks that the client's token is still valid. It then adds two things
+//! to the request: the token's *scope*, which limits the files that the token may access, and the
+//! client's identity, as the *author* of its changes. Calls from other servers pass unchanged,
 //! because servers are trusted to have set the scope and the author themselves.
 
 use std::sync::{Arc, Mutex};
@@ -14,19 +17,21 @@ use jangada_net::{CallError, Delivery, Request, Role};
 use crate::hosted::Services;
 use crate::http::access::tokens::Tokens;
 
-/// Returns a function that checks deliveries and passes them on to `server`. If the server
-/// `has_files`, the function also adds the author to each write.
+/// Returns a function that checks each delivery (an incoming message or call), and passes it on to
+/// `next`. If the state machine is the file store (`has_files`), the function also adds the author
+/// to each write. `levels` supplies the cluster's feature level.
 pub(super) fn guard(
     has_files: bool,
     tokens: Option<Arc<Tokens>>,
     levels: Arc<Levels>,
     services: Arc<dyn Services>,
-    server: impl Fn(Delivery) + Send + Sync,
+    next: impl Fn(Delivery) + Send + Sync,
 ) -> impl Fn(Delivery) + Send + Sync {
     let log_limiter = Mutex::new(LogLimiter::default());
     move |delivery| {
-        let Delivery::Call { caller, mut request } = delivery else { return server(delivery) };
+        let Delivery::Call { caller, mut request } = delivery else { return next(delivery) };
         if let Origin { role: Role::Client(name), address: ip, proof, .. } = caller.origin() {
+            // A server refuses clients while it waits for its data to be restored from the archive.
             if !services.admits_native_clients() {
                 return caller.answer(Err(CallError::Unreachable));
             }
@@ -44,6 +49,7 @@ pub(super) fn guard(
                             // No finding: the client was refused.
                             log::warn!(address:% = ip, left_out; "refused a revoked token on the native port");
                         }
+                        // Refuse this call, and close the connection at the next call.
                         return caller.expel();
                     };
                     token.as_author(Via::Native, address)
@@ -63,7 +69,8 @@ pub(super) fn guard(
                          store at feature level 5"
                     );
                 }
-                // A new server may not have learned the level yet, so the client tries another.
+                // A new server may not have learned the cluster's feature level yet. `Unreachable`
+                // makes the client try another server.
                 return caller.answer(Err(CallError::Unreachable));
             }
 
@@ -80,6 +87,6 @@ pub(super) fn guard(
                 request = confine(scope, request);
             }
         }
-        server(Delivery::Call { caller, request });
+        next(Delivery::Call { caller, request });
     }
 }

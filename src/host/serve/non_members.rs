@@ -1,9 +1,12 @@
-//! A removed server keeps a valid certificate. So a server also checks that the sender of each call
-//! and message is a member.
+//! Refuses traffic from servers that are not members of the cluster.
 //!
-//! A server that lags may not know all members, and its next leader may be one of those. So once it
-//! has been without a leader for a while, it accepts Raft messages from any server that was not
-//! removed.
+//! TLS alone cannot do that, because a removed server keeps a valid certificate. So `MemberGate`
+//! checks the sender of each *delivery* on the native port: a one-way Raft *message*, or a *call*,
+//! which expects a response.
+//!
+//! A lagging server may have missed that a member was added, and that member may be the next
+//! leader. So once a server has been without a leader for a while, it accepts Raft messages from
+//! any server that was not removed.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -32,8 +35,9 @@ pub(super) struct MemberGate {
     pub(super) health: HealthMonitor,
     pub(super) removed: RemovedServers,
     pub(super) timing: Timing,
-    /// Whether a removed server could get in anyway: without TLS, or with `replicas-file`. To refuse
-    /// its Raft messages would then gain nothing, and could prevent an election.
+    /// Whether the cluster cannot keep a removed server out in any case, because it runs without
+    /// TLS or with the setting `replicas-file`. Refusing the Raft messages of such a server would
+    /// gain nothing, and could prevent an election.
     pub(super) is_open: bool,
     /// Whether the server runs a program's own state machine instead of the file store.
     pub(super) is_node: bool,
@@ -58,15 +62,17 @@ impl MemberGate {
     /// Arranges for a read to be checked again just before the response. A lagging follower may
     /// admit a read, and learn of its sender's removal only while it catches up for that read.
     fn with_second_check(&self, from: ServerId, mut delivery: Delivery) -> Delivery {
-        if let Delivery::Call { caller, request: Request::Read(query, _) } = &mut delivery
-            && (self.is_node || !reads_tokens(query))
-        {
-            caller.withhold_if(Box::new(self.removed.has_left(from)));
+        if let Delivery::Call { caller, request: Request::Read(query, _) } = &mut delivery {
+            // A removed server may still read the file store's tokens (see `admits`).
+            let is_token_read = !self.is_node && reads_tokens(query);
+            if !is_token_read {
+                caller.withhold_if(Box::new(self.removed.has_left(from)));
+            }
         }
         delivery
     }
 
-    /// Whether a delivery from the server `from` may pass.
+    /// Returns whether a delivery from the server `from` may pass.
     fn admits(&self, from: ServerId, delivery: &Delivery) -> bool {
         // Admit members, and the leader.
         if self.sample_shows(|it| it.seen.raft.configuration.is_member(from)) {
@@ -74,7 +80,7 @@ impl MemberGate {
         }
         let view = self.server.cluster_view();
         let is_removed = self.removed.contains(from);
-        // A server that has just joined knows no members.
+        // If this server has just joined, it knows no members yet, so any sender may be a member.
         let may_be_member = view.members.is_empty() || view.members.contains(&from);
         if view.leader == Some(from) || (may_be_member && !is_removed) {
             return true;
@@ -89,7 +95,8 @@ impl MemberGate {
                     is_harmless(message, sample)
                 }
             }),
-            // Any node may ask for the leader's report, and a new one may ask to be added.
+            // Nodes send administrative commands (`Order`) to the leader as calls. A non-member may
+            // ask for the leader's report, and may ask to be added unless it was removed.
             Delivery::Call { request, .. } if self.is_node => {
                 Order::of(request).is_some_and(|order| {
                     matches!(order, Order::Report) || (!is_removed && order.only_adds(from))
@@ -102,13 +109,15 @@ impl MemberGate {
         }
     }
 
+    /// Returns whether this server's list of members may be out of date, because the server is
+    /// recovering from the loss of its disk, or has had no leader for a while.
     fn may_have_missed_a_change(&self, sample: &HealthSample) -> bool {
         let timeout = MIN_TIME_WITHOUT_LEADER.max(3 * self.timing.election_timeout_max);
         sample.seen.raft.recovering
             || sample.leaderless_since.is_some_and(|since| sample.at - since >= timeout)
     }
 
-    /// Whether there is a health sample, and the latest one satisfies `condition`.
+    /// Returns whether there is a health sample, and the latest one satisfies `condition`.
     fn sample_shows(&self, condition: impl FnOnce(&HealthSample) -> bool) -> bool {
         self.health.with_latest(condition) == Some(true)
     }
@@ -146,7 +155,7 @@ impl MemberGate {
             Some(order) if order.only_adds(from) => {
                 relay::respond(caller, &Err(Declined::Impossible(why)));
             }
-            // The sender may have been added a moment ago.
+            // Let the sender retry, because it may have been added a moment ago.
             Some(_) => relay::respond(caller, &Err(Declined::NotNow(why))),
             None => caller.answer(Err(CallError::Unreachable)),
         }
@@ -169,11 +178,12 @@ fn sender(delivery: &Delivery) -> Option<ServerId> {
     }
 }
 
-/// Whether a message can change neither the term nor the log of this server.
+/// Returns whether a message can change neither the term nor the log of this server.
 fn is_harmless(message: &Message, sample: &HealthSample) -> bool {
     match message {
         Message::RequestVote(request) => request.pre_vote,
-        // A leader also replicates to a server that it has just added or removed.
+        // A leader needs the replies of a server that it has just added or removed, because it also
+        // replicates to that server. A reply with a higher term would change this server's term.
         Message::AppendEntriesReply(_) | Message::InstallSnapshotReply(_) => {
             message.term() <= sample.seen.raft.term
         }

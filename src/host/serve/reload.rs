@@ -1,4 +1,5 @@
-//! Reads certificates and tokens again when their files change, and keeps the warnings current.
+//! Reads certificates and tokens again when their files change, and keeps the server's warnings
+//! about its certificates, tokens and addresses up to date.
 //!
 //! The files are polled, because file system notifications miss two common cases: a symbolic link
 //! that is swapped further up the path, as in a Kubernetes secret, and network file systems.
@@ -27,13 +28,14 @@ const POLLS_PER_REVIEW: u64 = 60;
 
 /// Watches the files until it is dropped.
 pub(super) struct Reloader {
+    /// Makes the polling thread reload all files at once. Dropping it ends the thread.
     trigger: Trigger,
     /// The current warnings, and why files could not be reloaded.
     pub(super) warnings: Arc<Mutex<Vec<String>>>,
 }
 
-/// The credential files of a server. Their status is first taken before the server reads them, so
-/// that no change is missed.
+/// The credential files of a server. Create this before the server first reads the files: it notes
+/// their current status, and a change between the read and that moment would be missed.
 pub(super) struct WatchedFiles {
     tls: Watched,
     https: Watched,
@@ -41,15 +43,16 @@ pub(super) struct WatchedFiles {
     tokens: Watched,
 }
 
-/// Files that are read together.
+/// A group of files that are reloaded together, such as a certificate and its key.
 struct Watched {
     files: Arc<dyn FileSystem>,
+    /// What the files contain, in the plural, for log messages.
     what: &'static str,
     paths: Vec<PathBuf>,
     /// The status of each file when it was last read.
-    read: Vec<Option<FileStatus>>,
+    status_at_read: Vec<Option<FileStatus>>,
     /// The status of each file at the latest poll.
-    seen: Vec<Option<FileStatus>>,
+    status_at_poll: Vec<Option<FileStatus>>,
     /// Why the latest contents of the files could not be loaded, if that failed.
     error: Option<String>,
 }
@@ -60,61 +63,59 @@ impl WatchedFiles {
         Config { settings, https, s3, .. }: &Config,
     ) -> Self {
         let authority = settings.tls.iter().map(|tls| &tls.authority);
-        let own = settings.tls.iter().flat_map(|tls| &tls.identity);
-        let of_tls = authority.chain(own.flat_map(|it| [&it.certificate, &it.key]));
-        let of_https = https.iter().flat_map(|it| [&it.certificate, &it.key]);
-        let of_s3 = s3.iter().flat_map(|s3| &s3.certificate);
+        let identity = settings.tls.iter().flat_map(|tls| &tls.identity);
+        let tls_paths = authority.chain(identity.flat_map(|it| [&it.certificate, &it.key]));
+        let https_paths = https.iter().flat_map(|it| [&it.certificate, &it.key]);
+        let s3_identity = s3.iter().flat_map(|s3| &s3.certificate);
+        let s3_paths = s3_identity.flat_map(|it| [&it.certificate, &it.key]);
         Self {
-            tls: Watched::new(environment, "certificates", of_tls),
-            https: Watched::new(environment, "certificates for HTTPS", of_https),
-            s3: Watched::new(
-                environment,
-                "certificates for S3",
-                of_s3.flat_map(|it| [&it.certificate, &it.key]),
-            ),
+            tls: Watched::new(environment, "certificates", tls_paths),
+            https: Watched::new(environment, "certificates for HTTPS", https_paths),
+            s3: Watched::new(environment, "certificates for S3", s3_paths),
             tokens: Watched::new(environment, "tokens", &settings.tokens),
         }
     }
 
-    /// Reloads the files that have changed, or all of them if `asked`. Returns whether there is
+    /// Reloads the files that have changed, or all of them if `forced`. Returns whether there is
     /// anything new to report.
     fn poll(
         &mut self,
         files: &dyn FileSystem,
         credentials: &Credentials,
         peers: &Peers,
-        asked: bool,
+        forced: bool,
     ) -> bool {
         let Credentials { tls, https, tokens, s3 } = credentials;
 
-        // Collect the results in an array, so that every file is polled.
-        let news = [
-            self.tls.poll(asked, |_| {
-                let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
-                let peers: Vec<_> = connected
-                    .filter_map(|id| Some((id, Partner::At(peers.address(id)?.0))))
-                    .collect();
-                let has_clients =
-                    https.as_ref().is_some_and(|https| https.presents_that_of_cluster());
-                tls.iter().try_for_each(|it| it.reload_if_accepted(&peers, has_clients))
-            }),
-            self.https.poll(asked, |_| https.iter().try_for_each(|it| it.reload())),
-            self.s3.poll(asked, |_| s3.iter().try_for_each(|it| it.reload())),
-            self.tokens.poll(asked, |path| {
-                read_tokens(files, path).map(|read| {
-                    if let Some(tokens) = tokens {
-                        tokens.replace(&read);
-                    }
-                })
-            }),
-        ];
-        news.contains(&true)
+        // New certificates for the native port are refused if they would lock out a connected peer,
+        // or HTTPS clients that are shown the same certificate.
+        let tls_has_news = self.tls.poll(forced, |_| {
+            let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
+            let partners: Vec<_> =
+                connected.filter_map(|id| Some((id, Partner::At(peers.address(id)?.0)))).collect();
+            let has_https_clients =
+                https.as_ref().is_some_and(|https| https.presents_that_of_cluster());
+            tls.iter().try_for_each(|tls| tls.reload_if_accepted(&partners, has_https_clients))
+        });
+        let https_has_news =
+            self.https.poll(forced, |_| https.iter().try_for_each(|it| it.reload()));
+        let s3_has_news = self.s3.poll(forced, |_| s3.iter().try_for_each(|it| it.reload()));
+        let tokens_have_news = self.tokens.poll(forced, |path| {
+            read_tokens(files, path).map(|new_tokens| {
+                if let Some(tokens) = tokens {
+                    tokens.replace(&new_tokens);
+                }
+            })
+        });
+
+        tls_has_news || https_has_news || s3_has_news || tokens_have_news
     }
 
+    /// Returns a warning for each group of files whose last reload failed.
     fn failures(&self) -> impl Iterator<Item = String> {
         let all = [&self.tls, &self.https, &self.s3, &self.tokens];
-        all.into_iter().filter_map(|it| {
-            Some(format!("the {} were not reloaded: {}", it.what, it.error.as_ref()?))
+        all.into_iter().filter_map(|group| {
+            Some(format!("the {} were not reloaded: {}", group.what, group.error.as_ref()?))
         })
     }
 }
@@ -131,32 +132,43 @@ impl Watched {
         if paths.iter().any(|path| files.is_stream(path)) {
             paths.clear();
         }
-        let seen: Vec<_> = paths.iter().map(|path| files.status(path)).collect();
-        Self { files, what, paths, read: seen.clone(), seen, error: None }
+        let status: Vec<_> = paths.iter().map(|path| files.status(path)).collect();
+        Self {
+            files,
+            what,
+            paths,
+            status_at_read: status.clone(),
+            status_at_poll: status,
+            error: None,
+        }
     }
 
-    /// Calls `reload` with the first path if `asked`, or if the files have changed and then stayed
+    /// Calls `reload` with the first path if `forced`, or if the files have changed and then stayed
     /// the same for one poll. That delay matters because a half-written token file may be valid.
     /// After a failure it retries at each poll, because a certificate may become valid without a
     /// change.
     ///
-    /// Returns whether there is a new result to report.
+    /// Returns whether there is a new result to report: a successful or forced reload, or an error
+    /// that differs from the previous error.
     fn poll<E: ToString>(
         &mut self,
-        asked: bool,
+        forced: bool,
         reload: impl FnOnce(&Path) -> Result<(), E>,
     ) -> bool {
         let Some(first) = self.paths.first() else { return false };
-        let now = self.paths.iter().map(|path| self.files.status(path)).collect();
-        let has_settled = mem::replace(&mut self.seen, now) == self.seen;
-        let is_due = self.seen != self.read || self.error.is_some();
-        let should_reload = asked || (has_settled && is_due);
+
+        let status = self.paths.iter().map(|path| self.files.status(path)).collect();
+        let previous_status = mem::replace(&mut self.status_at_poll, status);
+        let is_stable = previous_status == self.status_at_poll;
+        let is_due = self.status_at_poll != self.status_at_read || self.error.is_some();
+        let should_reload = forced || (is_stable && is_due);
         if !should_reload {
             return false;
         }
-        self.read = self.seen.clone();
+
+        self.status_at_read = self.status_at_poll.clone();
         let error = reload(first).err().map(|error| error.to_string());
-        let is_news = asked || error.is_none() || error != self.error;
+        let is_news = forced || error.is_none() || error != self.error;
         match &error {
             None => log::info!(file:% = first.display(); "{} reloaded", self.what),
             // Finding: setup
@@ -170,8 +182,8 @@ impl Watched {
 
 impl Reloader {
     /// Starts the thread that reloads the files, and logs the warnings about a server with this
-    /// `advertised` HTTP address. `count` is kept at the number of warnings plus the number of
-    /// files that could not be reloaded.
+    /// `advertised` HTTP address. `warning_count` is kept at the number of warnings plus the number
+    /// of files that could not be reloaded.
     pub(super) fn start(
         environment: &Environment,
         mut watched: WatchedFiles,
@@ -179,34 +191,38 @@ impl Reloader {
         services: Arc<dyn Services>,
         (settings, advertised): (Settings, String),
         peers: Peers,
-        count: Gauge,
+        warning_count: Gauge,
     ) -> Result<Self, ServerError> {
         let Environment { files, network, .. } = environment.clone();
         let mut logged = Vec::new();
         let mut polls = 0_u64;
-        let current = Arc::<Mutex<Vec<String>>>::default();
-        let warnings = Arc::clone(&current);
+        let shared_warnings = Arc::<Mutex<Vec<String>>>::default();
+        let warnings = Arc::clone(&shared_warnings);
         let mut service_warnings = Vec::new();
 
-        let poll = move |asked| {
-            let before = std::mem::replace(&mut service_warnings, services.warnings());
-            let is_news =
-                watched.poll(&*files, &credentials, &peers, asked) || before != service_warnings;
+        // `forced` is true if `Reloader::reload` has caused this poll, as it does on SIGHUP.
+        let poll = move |forced| {
+            let old_service_warnings = mem::replace(&mut service_warnings, services.warnings());
+            let files_have_news = watched.poll(&*files, &credentials, &peers, forced);
+            let has_news = files_have_news || old_service_warnings != service_warnings;
 
-            // Review the warnings after a change, and periodically. Early warnings are reviewed at
-            // every poll, because the name of a new pod may not resolve for some seconds.
-            let is_settling = polls < POLLS_PER_REVIEW && !logged.is_empty();
-            if is_news || is_settling || polls.is_multiple_of(POLLS_PER_REVIEW) {
+            // Recompute the warnings after a change, and periodically. If there are warnings during
+            // the first minute, recompute them at every poll, because they may soon be obsolete:
+            // the name of a new Kubernetes pod may not resolve for some seconds.
+            let has_early_warnings = polls < POLLS_PER_REVIEW && !logged.is_empty();
+            if has_news || has_early_warnings || polls.is_multiple_of(POLLS_PER_REVIEW) {
                 let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
-                // Log the new warnings. One about an expiry names the days that are left, and so is
-                // logged daily.
-                for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
+                // Log the new warnings, or all warnings if `forced`. A warning about a
+                // certificate's expiry names the days that are left, so it counts as new once a
+                // day.
+                for warning in warnings.iter().filter(|it| forced || !logged.contains(*it)) {
                     // Finding: setup
                     log::warn!("{warning}");
                 }
-                let mut current = lock(&current);
+
+                let mut current = lock(&shared_warnings);
                 *current = warnings.iter().cloned().chain(watched.failures()).collect();
-                count.set(current.len() as i64);
+                warning_count.set(current.len() as i64);
                 logged = warnings;
             }
             polls += 1;

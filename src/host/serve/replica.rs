@@ -37,12 +37,15 @@ pub(super) fn open_directory(
     let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
     let id = settings.id;
     let data = settings.data.display().to_string();
-    // This may take minutes, in which the server answers nobody.
+    // Log first, because opening may take minutes, in which the server answers no requests.
     log::info!(server = id.0, data; "{id} is reading its data directory");
-    // Opening may repair the log, so a directory that names another machine is refused before that.
+
+    // Opening may modify the directory, to repair the log. So first refuse a directory that belongs
+    // to another state machine.
     files.locate(&settings.data).expect_machine(machine)?;
     let directory = files.locate(&settings.data).open(expected)?;
     claim_disk(&*directory.storage(), machine).map_err(DataDirError::from)?;
+
     let cluster = directory.identity().cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
     if let Some(tail) = directory.torn() {
@@ -59,8 +62,8 @@ pub(super) fn open_directory(
 
 /// How often the server checks that its data directory still exists.
 const PRESENCE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a stopping server with peers waits for its final snapshot. This is short, because its
-/// peers have its entries, too.
+/// How long a stopping server waits for its final snapshot if the cluster has other members. The
+/// wait is short because the snapshot matters less: the other members have the same log entries.
 const MEMBER_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Warns if users other than its owner have access to a data directory. That is not an error,
@@ -90,7 +93,7 @@ pub(super) fn start_server(
     let has_files = machine.own_name().is_none();
     let black_box = start_recording(&*environment.files, settings, cluster, seed);
     let recording = black_box.as_ref().map(BlackBox::metrics);
-    let counts = Metrics::new(registry, directory.metrics(), recording, has_files);
+    let metrics = Metrics::new(registry, directory.metrics(), recording, has_files);
 
     let options = ReplicaOptions {
         id: settings.id,
@@ -106,29 +109,33 @@ pub(super) fn start_server(
         scrub_period: settings.scrub_period,
         storage: directory.storage(),
         machine: machine.into_factory(),
-        metrics: Some(Rc::new(counts.clone())),
+        metrics: Some(Rc::new(metrics.clone())),
         black_box,
     };
     let server = Replica::start_with_clock(options, environment.clock.clone());
     let server = server.map_err(|error| ConfigError(error.to_string()))?;
 
     if !has_files {
-        // Snapshots are paced only under the default policy. A configured policy is followed
-        // exactly.
-        let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
-        server.pace_snapshots(settings.snapshots == usual);
+        // The cost of a custom state machine's snapshot grows with its state. Under the default
+        // snapshot policy, the server may therefore take snapshots less often as the state grows. A
+        // policy that the user has configured is followed exactly.
+        let default_policy = Settings::new(settings.id, &settings.data, None)?.snapshots;
+        server.pace_snapshots(settings.snapshots == default_policy);
     }
-    let machine = environment.files.native_path(&directory.path().join("machine"));
-    server.host_machine(&machine, environment.threads.spawner());
+
+    // Give the state machine its directory, and a way to start its own thread.
+    let machine_directory = environment.files.native_path(&directory.path().join("machine"));
+    server.host_machine(&machine_directory, environment.threads.spawner());
 
     // Feed the server's events to the log and the metrics.
     logging::log_events(server.events());
-    counts.count_repairs(directory.corrected_bytes().len());
-    counts.count_events(server.events());
+    metrics.count_repairs(directory.corrected_bytes().len());
+    metrics.count_events(server.events());
     Ok(server)
 }
 
-/// Begins to record the inputs of the Raft core. If that fails, the server runs all the same.
+/// Opens the black box, which records the inputs of the Raft core. Returns `None` if the black box
+/// is switched off or cannot be opened; the server then runs without it.
 fn start_recording(
     files: &dyn FileSystem,
     settings: &Settings,
@@ -139,30 +146,34 @@ fn start_recording(
     let configured_limit = settings.black_box?;
     let limit = configured_limit.min(largest_recording(files, &settings.data).unwrap_or(u64::MAX));
     let opened = files.open_black_box(&folder, cluster, seed, limit);
-    let failed = |error| {
+    let warn = |error| {
         // No finding: the black box has no data that a recovery needs.
         log::warn!(
             "cannot record the black box in {}, so the server runs without it: {error}",
             folder.display()
         );
     };
-    opened.map_err(failed).ok()
+    opened.map_err(warn).ok()
 }
 
-/// Limits the black box to a sixteenth of a disk that is smaller than 1 GiB; `None` for any other
-/// disk. The recording would otherwise take most of the space for files, even on an idle server.
+/// Returns the size limit of the black box on a disk that is smaller than 1 GiB: a sixteenth of the
+/// disk. Without that limit, the recording would take most of the space for files, even on an idle
+/// server. Returns `None` if the disk is larger, or its size is unknown.
 fn largest_recording(files: &dyn FileSystem, data: &Path) -> Option<u64> {
-    let (_, size) = files.locate(data).space()?;
-    (1..1 << 30).contains(&size).then(|| (size / 16).max(blackbox::MIN_BYTES))
+    const GIB: u64 = 1 << 30;
+    let (_, disk_bytes) = files.locate(data).space()?;
+    let is_small_disk = (1..GIB).contains(&disk_bytes);
+    is_small_disk.then(|| (disk_bytes / 16).max(blackbox::MIN_BYTES))
 }
 
-/// Watches the events of a server for those after which it must stop.
+/// Returns a receiver for the first event after which the server must stop: a storage failure, or a
+/// violated invariant.
 pub(super) fn watch_failures(
     recorder: &Recorder,
     directory: &DataDir,
 ) -> oneshot::Receiver<ServerError> {
-    let (fail, failed) = oneshot::channel();
-    let mut fail = Some(fail);
+    let (sender, failed) = oneshot::channel();
+    let mut sender = Some(sender);
     let data = directory.path().to_owned();
     let identity = directory.identity();
     recorder.watch(move |event| {
@@ -175,9 +186,9 @@ pub(super) fn watch_failures(
             EventKind::Violated(violation) => ServerError::Assertion(violation.text.clone()),
             _ => return,
         };
-        if let Some(fail) = fail.take() {
-            // Fails if the server is stopping already.
-            let _ = fail.send(failure);
+        if let Some(sender) = sender.take() {
+            // The receiver is gone if the server is already stopping.
+            let _ = sender.send(failure);
         }
     });
     failed
@@ -196,18 +207,21 @@ pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
     }
 }
 
-/// Waits for a snapshot that covers everything that a stopping file server has applied. Its next
-/// start then survives the corruption of any of those log entries, and does not need a block that
-/// is known to be corrupted.
+/// Makes a stopping file server take a final snapshot of everything that it has applied, and waits
+/// for that snapshot.
+///
+/// The next start then does not have to replay those log entries, so it survives their corruption.
+/// If the server knows of corruption, it asks for a snapshot even if the old one is up to date, so
+/// that the next start does not need a corrupted block.
 pub(super) async fn cover_log(server: &ReplicaHandle) {
-    let Some(seen) = server.observe().await else { return };
+    let Some(observation) = server.observe().await else { return };
     let Some(summary) = server.summary().await else { return };
-    let is_covered = summary.index <= seen.raft.snapshot && !server.has_corruption();
-    if seen.catching_up || is_covered {
+    let is_covered = summary.index <= observation.raft.snapshot && !server.has_corruption();
+    if observation.catching_up || is_covered {
         return;
     }
 
-    let is_alone = seen.raft.configuration.members() == [server.id()];
+    let is_alone = observation.raft.configuration.members() == [server.id()];
     let limit = if is_alone { Duration::MAX } else { MEMBER_SNAPSHOT_TIMEOUT };
     if let Ok(Err(reason)) = timeout(limit, server.borrow_snapshot(summary.index)).await {
         log::info!("the server stops without a final snapshot: {reason}");

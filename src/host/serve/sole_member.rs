@@ -1,6 +1,8 @@
 //! Prevents the only initial member of a cluster from bootstrapping it again after losing its disk.
-//! There is no other initial member to ask. But if the cluster has grown, the other members keep
-//! trying to connect, so the server first listens for them.
+//!
+//! A server without data normally asks the other initial members whether the cluster exists, but
+//! this server has none to ask. However, if members were added later, they keep trying to connect
+//! to it. So before it bootstraps, the server listens for them for a moment.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +19,12 @@ use crate::config::Config;
 use crate::environment::Environment;
 use crate::error::ServerError;
 
-/// The time that another server gets to connect, on top of its backoff and an election timeout.
+/// The extra time to wait for a message from another server, on top of that server's longest pause
+/// between connection attempts and an election timeout.
 const MARGIN: Duration = Duration::from_millis(250);
 
-/// Whether this server is about to bootstrap a cluster alone, although another server of that
-/// cluster already has log entries.
+/// Returns whether this server is about to bootstrap a cluster alone, although another server of
+/// that cluster already has log entries.
 pub(super) async fn hears_from_cluster(
     environment: &Environment,
     config: &Config,
@@ -29,14 +32,19 @@ pub(super) async fn hears_from_cluster(
 ) -> Result<bool, ServerError> {
     let settings = &config.settings;
     let id = settings.id;
-    // No other server can connect to a port that the system has yet to choose.
+    let is_sole_initial_member = config.founders == [id];
+    // With port 0, the system chooses the port, so no other server would know where to connect.
     let has_fixed_port = !settings.listen.ends_with(":0");
-    if config.founders != [id]
-        || !has_fixed_port
-        || existing(&environment.files.locate(&settings.data), id, settings.cluster)?.is_some()
-    {
+    if !is_sole_initial_member || !has_fixed_port {
         return Ok(false);
     }
+
+    let has_data_directory =
+        existing(&environment.files.locate(&settings.data), id, settings.cluster)?.is_some();
+    if has_data_directory {
+        return Ok(false);
+    }
+
     let cluster = cluster_of(settings)?;
     let credentials = Credentials::load(&*environment.files, config, cluster)?;
     is_called(environment, config, &credentials, machine, cluster).await
@@ -54,27 +62,31 @@ pub(super) async fn is_called(
     let settings = &config.settings;
     let id = config.settings.id;
     let security = credentials.tls.clone().map_or(Security::Insecure, Security::Tls);
-    let mut of_peers = PeersConfig::new(cluster, Role::Server(id), security);
-    to_listen_at(&*environment.network, &settings.listen).await?;
-    of_peers.transport = environment.network.transport();
-    of_peers.seed = environment.new_uuid().as_u64_pair().0;
-    of_peers.listen = Some(settings.listen.clone());
-    of_peers.advertise.peers.clone_from(&settings.advertise);
-    let call_timeout = of_peers.max_backoff + settings.timing.election_timeout_max + MARGIN;
+    let mut peers_config = PeersConfig::new(cluster, Role::Server(id), security);
 
-    let called = Arc::new(Notify::new());
-    let calls = called.clone();
+    // Wait until the address resolves to this host. The resolved addresses are not needed here.
+    to_listen_at(&*environment.network, &settings.listen).await?;
+
+    peers_config.transport = environment.network.transport();
+    peers_config.seed = environment.new_uuid().as_u64_pair().0;
+    peers_config.listen = Some(settings.listen.clone());
+    peers_config.advertise.peers.clone_from(&settings.advertise);
+    let listen_time = peers_config.max_backoff + settings.timing.election_timeout_max + MARGIN;
+
+    // Open the port, and wait for the first message from a server that has log entries.
+    let contacted = Arc::new(Notify::new());
+    let notifier = contacted.clone();
     let inbound = move |delivery| match delivery {
-        Delivery::Message { message, .. } if shows_entries(&message) => calls.notify_one(),
+        Delivery::Message { message, .. } if shows_entries(&message) => notifier.notify_one(),
         _ => {}
     };
-    let peers = Peers::start_for(machine, of_peers, inbound).await?;
-    let hears_from_cluster = tokio::time::timeout(call_timeout, called.notified()).await.is_ok();
+    let peers = Peers::start_for(machine, peers_config, inbound).await?;
+    let was_contacted = tokio::time::timeout(listen_time, contacted.notified()).await.is_ok();
     peers.close().await;
-    Ok(hears_from_cluster)
+    Ok(was_contacted)
 }
 
-/// Whether a message proves that its sender has log entries.
+/// Returns whether a message proves that its sender has log entries.
 fn shows_entries(message: &Message) -> bool {
     match message {
         Message::RequestVote(request) => request.last_log > Position::default(),

@@ -3,7 +3,11 @@
 //! 1. [`Setup`] opens the data directory and the HTTP ports, and loads the credentials.
 //! 2. [`Actors`] are the replica and whatever watches its events.
 //! 3. [`Connections`] link the replica with the other servers.
-//! 4. The administrative service, the archiver and the HTTP server complete the process.
+//! 4. `serve` adds the administrative service, the archiver and the HTTP server.
+//!
+//! Some steps depend on the kind of server. A *file server* runs the file store, and a *node* runs
+//! a custom state machine. A *standalone* server is a cluster of one server, which creates its own
+//! data directory and chooses defaults for its settings.
 
 use std::sync::Arc;
 
@@ -62,6 +66,7 @@ struct Setup {
     own_machine: Option<MachineName>,
     machine_admin: Option<Arc<dyn MachineAdmin>>,
     archiving: Option<Archiving>,
+    /// The certificate and token files, to be polled for changes.
     watched: WatchedFiles,
     credentials: Credentials,
     services: Arc<dyn Services>,
@@ -75,13 +80,19 @@ struct Setup {
 
 /// The running replica, and what follows its events.
 struct Actors {
+    /// Tracks the cluster's feature level.
     levels: Arc<Levels>,
+    /// The history of the wall clock's jumps; `None` for a node.
     clocks: Option<ClockFile>,
+    /// The recent elections, repairs and S3 errors, in memory.
     incidents: Incidents,
+    /// The incidents that stay on the disk until an administrator dismisses them.
     open_incidents: OpenIncidents,
     removed: RemovedServers,
     health: HealthMonitor,
+    /// Receives the error with which the replica fails.
     failed: oneshot::Receiver<ServerError>,
+    /// A trace event with the members that the server knew at its start.
     initial_members: Option<TraceEvent>,
     server: Replica,
     registry: Registry,
@@ -91,6 +102,7 @@ struct Actors {
 struct Connections {
     links: Links,
     book: AddressBook,
+    /// Forwards a node's administrative commands to the leader; `None` for a file server.
     relay: Option<Relay>,
 }
 
@@ -121,21 +133,22 @@ impl Setup {
         let network = &*environment.network;
         let began = Instant::now();
         let seed = environment.new_uuid().as_u64_pair().0;
-        let name = machine.name();
+        let machine_name = machine.name();
         let own_machine = machine.own_name();
 
         if own_machine.is_some() && config.s3.is_some() {
             let why = format!(
-                "`s3` serves files, but the custom state machine `{name}` has none: remove the \
-                 setting"
+                "`s3` serves files, but the custom state machine `{machine_name}` has none: \
+                 remove the setting"
             );
             return Err(ConfigError(why).into());
         }
 
         // A sole initial member that has lost its data directory must not bootstrap a second
-        // cluster. If a server with entries contacts it, it joins instead.
+        // cluster. If a server with log entries contacts it, clear the initial members, which makes
+        // it join the existing cluster instead.
         if own_machine.is_some()
-            && sole_member::hears_from_cluster(&environment, &config, name).await?
+            && sole_member::hears_from_cluster(&environment, &config, machine_name).await?
         {
             config.founders.clear();
         }
@@ -148,12 +161,16 @@ impl Setup {
         if config.standalone.is_none() {
             bootstrap::create_if_missing(files, &config)?;
         } else if let Some(cluster) = Standalone::cluster_to_create(&environment, settings)? {
-            // A mistake in the settings must leave no directory behind.
+            // Try the credentials and the ports first, so that a mistake in the settings leaves no
+            // directory behind.
             config.load_credentials(&environment, machine, Some(cluster))?;
             listeners = Some(open_http_ports(network, &config).await?);
             Standalone::create(&environment, settings, cluster)?;
         }
-        let directory = open_directory(files, settings, name, seed)?;
+        let directory = open_directory(files, settings, machine_name, seed)?;
+
+        // A standalone server may have to generate its S3 secret. If it has an archive, the secret
+        // is derived from the archive's key.
         let mut has_new_secret = false;
         if let Some(standalone) = &config.standalone {
             let derived_secret = archiving.as_ref().map(|it| it.derive_secret(STANDALONE_SECRET));
@@ -177,8 +194,9 @@ impl Setup {
         // Check the archive. If the check prevents the start, a new S3 secret may have been derived
         // from a wrong archive key, and must not be kept.
         if let Some(archiving) = &mut archiving {
-            let checked =
-                archiving.check_once(&environment, &config, &credentials, &directory, name).await;
+            let checked = archiving
+                .check_once(&environment, &config, &credentials, &directory, machine_name)
+                .await;
             if checked.is_err() && has_new_secret {
                 Standalone::discard_secret(&environment, &directory);
             }
@@ -202,7 +220,7 @@ impl Setup {
             config,
             began,
             seed,
-            machine: name,
+            machine: machine_name,
             own_machine,
             machine_admin: machine.admin.clone(),
             archiving,
@@ -217,7 +235,7 @@ impl Setup {
         })
     }
 
-    /// Whether the state machine is the file store.
+    /// Returns whether the state machine is the file store.
     fn has_files(&self) -> bool {
         self.own_machine.is_none()
     }
@@ -258,7 +276,8 @@ impl Actors {
             archiving.offer_repairs(&server.handle());
         }
 
-        // Subscribe to its events before the next `await` lets the actors run.
+        // Subscribe to the replica's events. The actors first run at the next `await`, so no event
+        // is missed.
         observe(server.events());
         let levels = level::track(&server, directory, has_files);
         let clocks = has_files
@@ -266,16 +285,20 @@ impl Actors {
         let incidents = Incidents::watch(server.events());
         let open_incidents = OpenIncidents::open(environment, directory.path());
         open_incidents.watch(server.events());
+        // No event reports the corruption that was repaired while the directory was opened.
         if !directory.corrected_bytes().is_empty() {
             incidents.note_repair();
             open_incidents.record(Incident::new(IncidentKind::DiskLosesData, settings.id.0));
         }
         let removed = RemovedServers::open(environment.clone(), directory.path(), server.events());
         let failed = watch_failures(server.events(), directory);
+
+        // Wake the replica whenever the disk has finished a batch of writes.
         let handle = server.handle();
         directory.on_progress(move || handle.wake());
 
-        // Later removals are found by comparison with the members that the server starts with.
+        // Give `removed` the current members. It detects a removal by comparing each later
+        // configuration with the previous one.
         let initial = server.handle().observe().await;
         if let Some(seen) = &initial {
             removed.start_with(seen.raft.configured_at, seen.raft.configuration.members());
@@ -313,10 +336,14 @@ impl Connections {
             net_config.listen = None;
         }
 
+        // With `replicas-file`, servers that joined after the bootstrap may be the only ones that
+        // still have the data. So they must confirm that they are empty before this server helps to
+        // bootstrap the cluster.
+        let later_replicas = bootstrap::later_replicas(config, directory);
+        let (inbound, relayed_calls) = inbound_filters(setup, actors, &later_replicas);
+
         // Open the port. If that fails, end the replica first: the state machine's thread must be
         // done with the data directory before the directory is unlocked.
-        let later = bootstrap::later_replicas(config, directory);
-        let (inbound, orders) = inbound_filters(setup, actors, &later);
         let levels = actors.levels.clone();
         let bootstrap = setup.bootstrap.clone();
         let peers =
@@ -326,8 +353,9 @@ impl Connections {
         }
         let peers = peers?;
 
-        // Remember the addresses of the other servers. A node saves even the configured ones,
-        // because its program may name fewer at the next start.
+        // Save the addresses of the other servers in the data directory. A file server leaves out
+        // the peers that its settings list. A node saves all addresses, because the program that
+        // embeds it may list fewer peers at the next start.
         let configured =
             if setup.has_files() { settings.peers.0.keys().copied().collect() } else { Vec::new() };
         let book =
@@ -341,38 +369,51 @@ impl Connections {
             book: book.clone(),
         });
         if let Some(relay) = &relay {
-            actix_rt::spawn(relay.clone().serve(orders));
+            actix_rt::spawn(relay.clone().serve(relayed_calls));
         }
-        if !later.is_empty() {
+        if !later_replicas.is_empty() {
             let handle = server.handle();
             let peers = peers.clone();
-            actix_rt::spawn(bootstrap::ask_whether_empty(later, handle, peers, settings.timing));
+            actix_rt::spawn(bootstrap::ask_whether_empty(
+                later_replicas,
+                handle,
+                peers,
+                settings.timing,
+            ));
         }
         server.connect(Arc::new(peers.clone()));
         if config.standalone.is_some() {
-            // There is no leader to wait for.
+            // No other server can be the leader, so do not wait for the election timeout.
             server.campaign();
         }
 
-        let own_peer = peers.local_address().map(|address| address.to_string());
-        let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
-        let links = Links { peers, http: own_http, peer: own_peer };
+        let bound_address = peers.local_address().map(|address| address.to_string());
+        let native_address = settings.advertise.clone().or(bound_address).unwrap_or_default();
+        let links = Links { peers, http: own_http, peer: native_address };
         Ok(Self { links, book, relay })
     }
 }
 
-/// Builds the chain of filters for incoming messages and calls, and returns it with the calls that
-/// it diverts to the relay. Each filter wraps the previous one, so a delivery passes the member gate
-/// first, and the pre-vote gate last.
+/// Builds the chain of filters for the messages and calls that arrive on the native port. Returns
+/// the chain, and the receiver of the calls that it diverts to the relay.
+///
+/// Each filter wraps the previous one, so a delivery passes them in the reverse order of the code:
+///
+/// 1. `MemberGate` refuses servers that are not members.
+/// 2. `peer_state` answers a peer that asks for this file server's local state.
+/// 3. `relay` diverts the administrative commands that other nodes forward.
+/// 4. `native_clients` checks the token of a client.
+/// 5. `PreVoteGate` holds back pre-votes that could bootstrap the cluster too early.
 fn inbound_filters(
     setup: &Setup,
     actors: &Actors,
-    later: &[ServerId],
+    later_replicas: &[ServerId],
 ) -> (impl Fn(Delivery) + Send + Sync + use<>, mpsc::Receiver<RelayedCall>) {
     let Setup { config, services, .. } = setup;
     let timing = config.settings.timing;
 
-    let inbound = PreVoteGate::guard(actors.server.handle(), &setup.directory, later, timing);
+    let inbound =
+        PreVoteGate::guard(actors.server.handle(), &setup.directory, later_replicas, timing);
     let inbound = native_clients::guard(
         setup.has_files(),
         setup.credentials.tokens.clone(),
@@ -380,7 +421,7 @@ fn inbound_filters(
         services.clone(),
         inbound,
     );
-    let (inbound, orders) = relay::intercept(!setup.has_files(), inbound);
+    let (inbound, relayed_calls) = relay::intercept(!setup.has_files(), inbound);
 
     let own_state = actors.clocks.clone().map(|clocks| {
         let has_archive = setup.archiving.is_some();
@@ -400,7 +441,7 @@ fn inbound_filters(
         is_open: config.settings.tls.is_none() || config.replicas_file.is_some(),
         is_node: !setup.has_files(),
     };
-    (gate.guard(inbound), orders)
+    (gate.guard(inbound), relayed_calls)
 }
 
 /// Starts the parts that face the operator and the HTTP clients, and assembles the process.
@@ -415,10 +456,10 @@ fn serve(
     let settings = config.settings.clone();
 
     // Watch the certificates and tokens for changes.
-    let warnings = Gauge::default();
+    let warning_count = Gauge::default();
     let help = "The number of warnings about certificates, tokens and addresses. The server's log \
                 has the details";
-    registry.register("setup_warnings", help, warnings.clone());
+    registry.register("setup_warnings", help, warning_count.clone());
     let reloader = Reloader::start(
         &environment,
         setup.watched,
@@ -426,13 +467,13 @@ fn serve(
         services.clone(),
         (settings.clone(), links.http.clone()),
         links.peers.clone(),
-        warnings,
+        warning_count,
     )?;
 
     // Register the remaining metrics.
     services.register_metrics(&mut registry);
-    let archive = archiving.as_ref().map(|it| it.progress.clone());
-    if let Some(progress) = archive.clone() {
+    let archive_progress = archiving.as_ref().map(|it| it.progress.clone());
+    if let Some(progress) = archive_progress.clone() {
         registry.register_collector(Box::new(ArchiveCollector(progress, environment.clone())));
     }
     let certificates = credentials.clone();
@@ -442,7 +483,8 @@ fn serve(
         valid_until: Box::new(move || certificates.valid_until()),
     }));
 
-    // A checkup has the settings that must be the same on all servers.
+    // Prepare the report for `jangada doctor`, which includes the settings that must be the same on
+    // all servers.
     let mut shared_settings = services.shared_settings();
     let shared_archive = archiving.as_ref().map_or("off", |it| &it.shared);
     shared_settings.push(("archive", shared_archive.to_owned()));
@@ -455,8 +497,9 @@ fn serve(
         clocks.clone(),
     );
 
+    // Assemble the service behind the administrative API.
     let (job_sender, jobs) = mpsc::channel(jobs::MAX_WAITING);
-    let (stopping, stops) = watch::channel(false);
+    let (stopping, stopping_receiver) = watch::channel(false);
     let admin = Arc::new(AdminService {
         cluster: directory.identity().cluster,
         handle: server.handle(),
@@ -465,7 +508,7 @@ fn serve(
         relay,
         registry,
         audit_log: setup.audit_log,
-        archive,
+        archive: archive_progress,
         archive_reader: archiving.as_ref().map(|it| it.archive.clone()),
         services: services.clone(),
         examine_setup,
@@ -478,7 +521,7 @@ fn serve(
         is_standalone: config.standalone.is_some(),
         jobs: job_sender,
         initial_members: actors.initial_members,
-        stopping: stops,
+        stopping: stopping_receiver,
     });
 
     // Start the archiver and the HTTP server, which both need that service.
@@ -496,7 +539,8 @@ fn serve(
     );
     let stop_http = stop_http.map_err(|error| listen_error(&settings.http, error))?;
 
-    // Only settings that have worked are remembered for the next start.
+    // A standalone server saves its settings for the next start. Do that last, so that it saves
+    // only settings that have worked.
     if let Some(standalone) = &config.standalone {
         standalone.record_settings(&environment, &directory);
     }

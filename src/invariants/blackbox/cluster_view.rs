@@ -3,14 +3,21 @@
 //! to the *monitor*, which checks Raft's safety invariants. It also writes the trace, and remembers
 //! which messages were sent.
 //!
-//! After a gap in a recording, a server may depend on facts that the replay has not seen. The view
-//! is then *unclear*, and the monitor does not count the durable copies of entries. The view
-//! becomes clear again once all recordings have covered one more second.
+//! The monitor expects to see a cluster's whole history, but recordings are incomplete. The view
+//! makes up for that in three ways:
 //!
-//! Recordings rarely begin at the start of the log. So the view picks a log index as the *origin*,
-//! and subtracts it from every index that it passes to the monitor. A server is *grounded* if all
-//! committed entries from its log base onwards are known. A server that the monitor cannot follow,
-//! because too many of its facts are missing, is *muted*.
+//! - Recordings rarely begin at the start of the log. So the view picks a log index as the
+//!   *origin*, and subtracts it from every index that it passes to the monitor. With the origin
+//!   1000, the monitor sees entry 1001 as entry 1.
+//! - After a gap in a recording, a server may act on facts that the replay has not seen. For
+//!   example, a leader commits an entry that a follower has stored during its gap. The view is then
+//!   *unclear* (the monitor calls this a partial view), and the monitor accepts commits without
+//!   counting the durable copies. The view becomes clear again once all recordings have covered one
+//!   more second.
+//! - If a server builds on log entries that the monitor does not know, the view *mutes* that
+//!   server: it stops passing the server's facts to the monitor.
+//!
+//! The *base* of a log is the position just before its first entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -26,7 +33,7 @@ use crate::Violation;
 use crate::fact::{DiskState, EntryDigest, Fact};
 use crate::monitor::Monitor;
 
-/// By how much clocks may differ, in nanoseconds.
+/// By how much the wall clocks of two servers may differ, in nanoseconds.
 pub(super) const SKEW: u64 = 1_000_000_000;
 
 /// The state that the replays of all servers share.
@@ -35,19 +42,19 @@ pub(super) struct ClusterView<'a> {
     /// The servers that have a recording.
     recorded: BTreeSet<ServerId>,
     monitor: Option<Monitor>,
-    /// The index from which the monitor counts, so that it need not remember every entry before it.
+    /// The log index that the monitor sees as 0, so that it need not know any entry up to it.
     origin: u64,
     /// The view is unclear until the clocks of all servers have reached this time. Until then, a
     /// server may depend on an action of another server that has not been replayed.
     unclear_until: u64,
     /// Whether `unclear_until` has been reached.
-    clear: bool,
+    is_clear: bool,
     /// Servers whose facts the monitor does not get, because too many are missing.
     muted: BTreeSet<ServerId>,
     /// The servers that had writes in progress when the monitor started, each with the number of
     /// its last write. Until that write is durable, the earlier content of the server's disk is
     /// unknown.
-    under_way: BTreeMap<ServerId, u64>,
+    pending_writes: BTreeMap<ServerId, u64>,
     /// The first violation, if there was one.
     pub(super) violation: Option<Violation>,
     /// The fingerprint of every message that was sent, and its number in the trace.
@@ -58,7 +65,7 @@ pub(super) struct ClusterView<'a> {
     pub(super) trace_failed: Option<std::io::Error>,
     /// The current time of the replay, in nanoseconds of Unix time.
     pub(super) wall: u64,
-    /// The time of the first record.
+    /// The time of the first record, in nanoseconds of Unix time.
     begun: u64,
 }
 
@@ -68,9 +75,10 @@ impl<'a> ClusterView<'a> {
         trace: Option<&'a mut dyn Write>,
         begun: u64,
     ) -> Self {
-        Self { recorded, clear: true, trace, wall: begun, begun, ..Self::default() }
+        Self { recorded, is_clear: true, trace, wall: begun, begun, ..Self::default() }
     }
 
+    /// Returns whether the monitor has been started.
     pub(super) fn is_monitored(&self) -> bool {
         self.monitor.is_some()
     }
@@ -80,14 +88,16 @@ impl<'a> ClusterView<'a> {
         Time::from_nanos(self.wall.saturating_sub(self.begun))
     }
 
+    /// Returns whether `from` has sent this message to `to` so far in the replay.
     pub(super) fn was_sent(&self, from: ServerId, to: ServerId, message: &Message) -> bool {
         self.sent.contains_key(&fingerprint(&(from, to, message)))
     }
 
-    /// Records that a server may depend on an unseen fact at the time `wall`, by its own clock.
+    /// Makes the view unclear, because a server may act on a fact that the replay has not seen.
+    /// `wall` is the Unix time at which that happens, by that server's clock.
     pub(super) fn mark_unclear_at(&mut self, wall: u64) {
         self.unclear_until = self.unclear_until.max(wall.saturating_add(SKEW));
-        self.clear = false;
+        self.is_clear = false;
         if let Some(monitor) = &mut self.monitor {
             monitor.set_partial_view(true);
         }
@@ -96,21 +106,23 @@ impl<'a> ClusterView<'a> {
     /// Records that all servers have reached this time, each by its own clock. Returns whether the
     /// view has just become clear.
     pub(super) fn advance_to(&mut self, wall: u64) -> bool {
-        let clear = wall >= self.unclear_until;
+        let is_clear = wall >= self.unclear_until;
         if let Some(monitor) = &mut self.monitor {
-            monitor.set_partial_view(!clear);
+            monitor.set_partial_view(!is_clear);
         }
-        let has_become_clear = clear && !self.clear;
+        let has_become_clear = is_clear && !self.is_clear;
         if has_become_clear {
-            self.clear = true;
+            self.is_clear = true;
         }
         has_become_clear
     }
 
-    /// Starts or restarts the monitor with the current state of all servers; what happened before
-    /// is not checked. Nothing is known about members without a recording, except that the
-    /// `new_servers` have done nothing. The flag beside each replayer is false while its recording
-    /// has a gap.
+    /// Starts a new monitor from the current state of all servers. It does not check what happened
+    /// before.
+    ///
+    /// `replayers` pairs each replayer with whether its server is observed, which is false during a
+    /// gap in its recording. Members without a replayer count as unobserved too, except for the
+    /// `new_servers`, which are known to have done nothing yet.
     pub(super) fn restart_monitor(
         &mut self,
         replayers: &[(&NodeReplayer, bool)],
@@ -123,28 +135,30 @@ impl<'a> ClusterView<'a> {
             return;
         }
 
-        // Choose the origin: the lowest log base from which all committed entries are known.
+        // Choose the origin from the lowest log base of any grounded server. A server is *grounded*
+        // if all committed entries after its log base are known from some server's log.
         let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
-        let (committed, last_missing) = committed(replayers);
+        let (committed_by_index, last_missing) = committed_entries(replayers);
         let is_grounded = |node: &&Node| node.log_base().index >= last_missing;
         let bases = nodes().filter(is_grounded).map(|node| node.log_base().index);
         // The monitor counts from the entry before the base, so that it knows the base too.
         self.origin = bases.min().unwrap_or_default().0.saturating_sub(1);
-        let committed = committed.range(Index(self.origin).next()..);
-        let committed: Vec<_> = committed.map(|(_, entry_digest)| *entry_digest).collect();
+        let after_origin = committed_by_index.range(Index(self.origin).next()..);
+        let committed: Vec<_> = after_origin.map(|(_, entry_digest)| *entry_digest).collect();
 
-        // Split the committed configurations into the one in force at the origin, which the monitor
-        // takes for the initial one, and those after it.
-        let known = nodes().flat_map(|node| {
+        // Collect the committed configurations. The monitor takes the configuration in force at the
+        // origin as the cluster's initial configuration, and gets the later ones with their
+        // indexes.
+        let configurations = nodes().flat_map(|node| {
             let commit = node.commit_index();
             node.log_configurations().iter().filter(move |(at, _)| *at <= commit)
         });
-        let known: BTreeMap<Index, Arc<Configuration>> = known.cloned().collect();
+        let configurations: BTreeMap<Index, Arc<Configuration>> = configurations.cloned().collect();
         let mut up_to_origin =
-            known.range(..=Index(self.origin)).filter(|(_, it)| !it.incoming().is_empty());
+            configurations.range(..=Index(self.origin)).filter(|(_, it)| !it.incoming().is_empty());
         let initial =
             up_to_origin.next_back().map(|(_, it)| Configuration::clone(it)).unwrap_or_default();
-        let later = known.range(Index(self.origin).next()..);
+        let later = configurations.range(Index(self.origin).next()..);
         let later: Vec<_> = later.map(|(at, it)| (self.shift(*at), it.clone())).collect();
 
         let mut monitor = Monitor::from_committed(initial, &committed, &later);
@@ -152,11 +166,13 @@ impl<'a> ClusterView<'a> {
         monitor.set_partial_view(true);
         self.monitor = Some(monitor);
         self.muted.clear();
-        self.under_way.clear();
+        self.pending_writes.clear();
 
         // Tell the monitor the state of each server, and which servers it cannot observe.
-        let here: BTreeSet<_> = replayers.iter().map(|(replayer, _)| replayer.node.id()).collect();
-        for server in members.iter().filter(|id| !here.contains(id) && !new_servers.contains(id)) {
+        let replayed: BTreeSet<_> = nodes().map(Node::id).collect();
+        for server in
+            members.iter().filter(|id| !replayed.contains(id) && !new_servers.contains(id))
+        {
             self.tell(&Fact::Unobserved { server: *server });
         }
         for (replayer, is_observed) in replayers {
@@ -184,7 +200,7 @@ impl<'a> ClusterView<'a> {
         self.muted.insert(server);
     }
 
-    /// Whether there is a server whose facts the monitor does not get.
+    /// Returns whether there is a server whose facts the monitor does not get.
     pub(super) fn mutes_any(&self) -> bool {
         !self.muted.is_empty()
     }
@@ -194,9 +210,13 @@ impl<'a> ClusterView<'a> {
         self.started(replayer);
         let node = &replayer.node;
         let server = replayer.node.id();
-        self.under_way.extend(replayer.under_way().map(|write| (server, write)));
+        if let Some(last_write) = replayer.under_way() {
+            self.pending_writes.insert(server, last_write);
+        }
         self.tell(&Fact::Committed { server, index: node.commit_index() });
-        // A snapshot may be on the disk, but not in the state machine yet.
+        // The monitor assumes that the server has started from its snapshot, so report any progress
+        // beyond that. There may be none: the snapshot can even be on the disk before the state
+        // machine has loaded it.
         if replayer.applied > node.snapshot().last_included.index {
             self.tell(&Fact::Restored { server, index: replayer.applied, digest: None });
         }
@@ -219,6 +239,8 @@ impl<'a> ClusterView<'a> {
             recovering: node.is_recovering(),
         };
         self.tell(&Fact::Started { server, disk });
+
+        // Report the uncommitted configurations in the server's log.
         let commit = node.commit_index();
         for (at, configuration) in node.log_configurations() {
             if *at > commit && *at > node.log_base().index {
@@ -227,18 +249,20 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Whether the monitor can check a server that starts in this state. For that, it must know the
-    /// entries before the server's log, and what was on the server's disk before the start.
+    /// Returns whether the monitor can check a server that starts in this state. For that, it must
+    /// know the entries before the server's log, and what was on the server's disk before the
+    /// start.
     pub(super) fn knows_of(&self, replayer: &NodeReplayer) -> bool {
-        if self.under_way.contains_key(&replayer.node.id()) {
+        if self.pending_writes.contains_key(&replayer.node.id()) {
             return false;
         }
         let base = replayer.node.log_base().index;
         let snapshot = replayer.node.snapshot();
         let commit = self.monitor.as_ref().map_or(Index(0), Monitor::commit_index);
-        let grounded = base.0 > self.origin || (self.origin == 0 && base.0 == 0);
-        let empty = replayer.node.last_log().index == Index(0);
-        self.shift(snapshot.last_included.index) <= commit && (grounded || empty)
+        let knows_snapshot = self.shift(snapshot.last_included.index) <= commit;
+        let knows_base = base.0 > self.origin || (self.origin == 0 && base.0 == 0);
+        let is_log_empty = replayer.node.last_log().index == Index(0);
+        knows_snapshot && (knows_base || is_log_empty)
     }
 
     /// Converts a log index into the monitor's numbering, which counts from the origin.
@@ -246,8 +270,10 @@ impl<'a> ClusterView<'a> {
         Index(index.0.saturating_sub(self.origin))
     }
 
-    /// Whether a fact builds on entries that the monitor has not seen, while its view is partial.
-    fn is_beyond(&self, fact: &Fact<'_>) -> bool {
+    /// Returns whether a fact builds on entries that the monitor has not seen: entries up to the
+    /// origin, or a snapshot beyond the monitor's commit index. Always returns false while the
+    /// monitor has a full view of the cluster.
+    fn builds_on_unseen_entries(&self, fact: &Fact<'_>) -> bool {
         let Some(monitor) = self.monitor.as_ref().filter(|monitor| !monitor.has_full_view()) else {
             return false;
         };
@@ -307,28 +333,32 @@ impl<'a> ClusterView<'a> {
 
     /// Takes a fact from a server, and passes it to the monitor unless the server is muted.
     pub(super) fn tell(&mut self, fact: &Fact<'_>) {
+        // Remember each sent message, so that its receipt can be matched with it.
         if let Fact::Sent { server, to, message } = fact {
             self.messages += 1;
             let number = self.messages;
             self.sent.insert(fingerprint(&(*server, *to, message)), number);
             self.line(format_args!("{server} -> {to} #{number} {message}"));
         }
+
+        // Note when the writes that were in progress at the monitor's start have become durable.
         if let Fact::Durable { server, write } = fact
-            && self.under_way.get(server).is_some_and(|last| last <= write)
+            && self.pending_writes.get(server).is_some_and(|last| last <= write)
         {
-            self.under_way.remove(server);
+            self.pending_writes.remove(server);
         }
+
+        // A new configuration may add members that have no recording.
         if let (Fact::AppendedConfiguration { configuration, .. }, Some(monitor)) =
             (fact, &mut self.monitor)
         {
-            // The configuration may have new members without a recording.
             let members = configuration.members().into_iter();
             for id in members.filter(|id| !self.recorded.contains(id)) {
                 monitor.mark_unobserved(id);
             }
         }
 
-        if self.is_beyond(fact) {
+        if self.builds_on_unseen_entries(fact) {
             self.mute(fact.server());
         }
         if !self.muted.contains(&fact.server()) {
@@ -336,7 +366,8 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Records in the trace that a server receives a message.
+    /// Records in the trace that a server receives a message. The trace says "from the dark" if no
+    /// recording shows that the message was sent.
     pub(super) fn received(&mut self, server: ServerId, from: ServerId, message: &Message) {
         if self.trace.is_some() {
             match self.sent.get(&fingerprint(&(from, server, message))).copied() {
@@ -360,7 +391,7 @@ impl<'a> ClusterView<'a> {
 
 /// Returns the committed entries that the servers' logs contain, and the index of the last
 /// committed entry that is missing from all of them (0 if none is).
-fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDigest>, Index) {
+fn committed_entries(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDigest>, Index) {
     let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
 
     // A server's log base and its commit index are both known to be committed.
@@ -368,13 +399,19 @@ fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDiges
         let index = node.commit_index();
         Some(Position::new(node.term_at(index)?, index))
     });
-    let positions: Vec<_> = nodes().map(Node::log_base).chain(commits).collect();
+    let committed_positions: Vec<_> = nodes().map(Node::log_base).chain(commits).collect();
+
     let mut committed = BTreeMap::new();
     for (replayer, _) in replayers {
-        // A log that has a committed entry is committed up to that entry (section 5.3).
+        // A log that has a committed entry is committed up to that entry (section 5.3 of the Raft
+        // paper).
         let is_in_log = |it: &&Position| replayer.node.term_at(it.index) == Some(it.term);
-        let last =
-            positions.iter().filter(is_in_log).map(|it| it.index.0).max().unwrap_or_default();
+        let last = committed_positions
+            .iter()
+            .filter(is_in_log)
+            .map(|it| it.index.0)
+            .max()
+            .unwrap_or_default();
         let indexes = (replayer.node.log_base().index.0 + 1..=last).map(Index);
         committed.extend(indexes.zip(replayer.entry_digests()));
     }
@@ -389,7 +426,8 @@ fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDiges
         previous = index;
     }
 
-    // Only the term of a log's base is known, so it counts as missing unless another log has it.
+    // A log has only the term of the entry at its base, and not the payload. If no other log has
+    // that entry, count it as missing, and insert a placeholder with the right term.
     for Position { term, index } in nodes().map(Node::log_base).filter(|it| it.index > Index(0)) {
         committed.entry(index).or_insert_with(|| {
             last_missing = last_missing.max(index);

@@ -13,7 +13,8 @@ struct Fold(u64);
 const KEY: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl Fold {
-    fn take(&mut self, word: u64) {
+    /// Mixes one word into the hash, by folding the two halves of a 128-bit product together.
+    fn mix(&mut self, word: u64) {
         let product = u128::from(self.0 ^ word) * u128::from(KEY);
         self.0 = (product >> 64) as u64 ^ (product as u64).rotate_left(23);
     }
@@ -28,29 +29,30 @@ impl Hasher for Fold {
         for part in bytes.chunks(8) {
             let mut word = [0; 8];
             word[..part.len()].copy_from_slice(part);
-            self.take(u64::from_le_bytes(word) ^ ((part.len() as u64) << 56));
+            // Mix in the length too, so that the padding differs from real zero bytes.
+            self.mix(u64::from_le_bytes(word) ^ ((part.len() as u64) << 56));
         }
     }
 
     fn write_u8(&mut self, number: u8) {
-        self.take(number.into());
+        self.mix(number.into());
     }
 
     fn write_u32(&mut self, number: u32) {
-        self.take(number.into());
+        self.mix(number.into());
     }
 
     fn write_u64(&mut self, number: u64) {
-        self.take(number);
+        self.mix(number);
     }
 
     // The hash must be the same on every machine, whatever the width of its words.
     fn write_usize(&mut self, number: usize) {
-        self.take(number as u64);
+        self.mix(number as u64);
     }
 
     fn write_isize(&mut self, number: isize) {
-        self.take(number as u64);
+        self.mix(number as u64);
     }
 }
 
@@ -61,8 +63,8 @@ pub(super) fn digest(effects: &[Effect]) -> u32 {
 }
 
 /// Returns a hash of anything, such as a message with its sender and its receiver.
-pub(super) fn fingerprint(what: &impl Hash) -> u64 {
+pub(super) fn fingerprint(value: &impl Hash) -> u64 {
     let mut fold = Fold(KEY);
-    what.hash(&mut fold);
+    value.hash(&mut fold);
     fold.finish()
 }

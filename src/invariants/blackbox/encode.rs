@@ -1,6 +1,12 @@
-//! The recorder encodes each [`Record`](super::record::Record) directly from its parts, into the
-//! same bytes that postcard would produce. The records that accompany every write are encoded by
-//! hand, which is several times as fast; the rest is left to postcard.
+//! Encodes the black box's [`Record`](super::record::Record)s directly from their parts, into the
+//! same bytes that postcard would produce. Each function appends to the buffer `out`.
+//!
+//! The records that every client write causes are encoded by hand, which is several times as fast.
+//! The rest is left to postcard. In postcard's format, an integer is a varint, an enum begins with
+//! the number of its variant, a list begins with its length, and an `Option` begins with 0 or 1.
+//!
+//! A *step* is one input to the Raft core. Its record is encoded in two halves: `step_begins`
+//! before the core runs, and `step_ends` afterwards.
 
 use jangada_raft::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Entry, Index, Input, Message, Payload,
@@ -15,11 +21,13 @@ const DURABLE: u8 = 1;
 const APPLIED: u8 = 2;
 const STEP: u8 = 4;
 
+/// Encodes `Record::Durable`.
 pub(super) fn durable(out: &mut Vec<u8>, writes: u64) {
     out.push(DURABLE);
     number(out, writes);
 }
 
+/// Encodes `Record::Applied`.
 pub(super) fn applied(out: &mut Vec<u8>, index: Index) {
     out.push(APPLIED);
     number(out, index.0);
@@ -31,8 +39,8 @@ pub(super) fn record(out: &mut Vec<u8>, record: &impl Serialize) {
     *out = bytes.expect("invariant: numbers and lists can be written to memory");
 }
 
-/// Encodes the beginning of a step, which is known before the core runs. Fills `hashes` with the
-/// hashes of the input's payloads.
+/// Encodes the first half of `Record::Step`: `delta`, which is the nanoseconds since the previous
+/// step, and the input. Fills `hashes` with the hashes of the input's payloads.
 #[inline]
 pub(super) fn step_begins(
     out: &mut Vec<u8>,
@@ -56,9 +64,11 @@ pub(super) fn step_begins(
                 Payloads::Entries(carried) => {
                     number(out, carried.len() as u64);
                     for carried_entry in carried.iter() {
-                        hashes.push(entry(out, carried_entry));
+                        let hash = entry(out, carried_entry);
+                        hashes.push(hash);
                     }
                 }
+                // The list of entries is empty.
                 _ => out.push(0),
             }
         }
@@ -69,6 +79,7 @@ pub(super) fn step_begins(
                     number(out, commands.len() as u64);
                     hashes.extend(commands.iter().map(|it| command(out, Command::of(it))));
                 }
+                // The list of commands is empty.
                 _ => out.push(0),
             }
         }
@@ -111,12 +122,13 @@ fn number(out: &mut Vec<u8>, mut number: u64) {
 /// Encodes an entry. Returns the hash of its payload.
 #[inline]
 fn entry(out: &mut Vec<u8>, entry: &Entry) -> u32 {
-    if let Payload::Command(it) = &entry.payload {
+    if let Payload::Command(bytes) = &entry.payload {
         number(out, entry.term.0);
         // The variant number of `PayloadDigest::Command`.
         out.push(0);
-        return command(out, Command::of(it));
+        return command(out, Command::of(bytes));
     }
+
     let payload = PayloadDigest::of(&entry.payload);
     let hash = payload.hash();
     record(out, &LoggedEntry { term: entry.term, payload });

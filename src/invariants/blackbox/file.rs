@@ -1,21 +1,25 @@
-//! A recording is stored in files, each with a header and checksummed blocks of records. This
-//! module writes and reads formats 2 and 3, in which all numbers are little-endian. The header has
-//! these fields:
+//! A black box recording is stored in files, each with a header and checksummed blocks of records.
+//! This module writes and reads formats 2 and 3, in which all numbers are little-endian. The header
+//! has these fields:
 //!
 //! | bytes | what |
 //! |---|---|
 //! | 8 | `jangabox` |
-//! | 4 | format: 3 if the core's driver watches the links, as that of a server does, or else 2 |
+//! | 4 | format: 2 or 3 (see below) |
 //! | 4 | CRC-32 of the 88 bytes that follow, initialized with the format minus 2 |
 //! | 16 | cluster |
 //! | 8 | server |
 //! | 8 | number of the file |
 //! | 8 | `life`: a different number each time the server starts |
 //! | 8 | the number of the file since that start, from 0 on |
-//! | 8 | when it begins, in nanoseconds of Unix time |
+//! | 8 | when the file begins, in nanoseconds of Unix time |
 //! | 8 | the same moment by the server's own clock |
 //! | 8 | records that were lost between the previous file and this one |
-//! | 16 | the version that wrote it, padded with zeros |
+//! | 16 | the version of jangada that wrote the file, padded with zeros |
+//!
+//! Both formats have the same layout. Format 3 means that the Raft core ran with *watched links*:
+//! the code around the core postponed its timeouts while data was still arriving from a peer. A
+//! real server does that. The core behaves differently in that mode, so a replay must know it.
 //!
 //! Blocks follow the header, each with these fields:
 //!
@@ -24,7 +28,9 @@
 //! | 4 | length |
 //! | 4 | CRC-32 of the block's number (8 bytes, from 0) and length, seeded with the header's CRC |
 //! | 4 | CRC-32 of the records, seeded with the previous CRC |
-//! | length | records (`record.rs`), one behind the other; the first block is a checkpoint |
+//! | length | records (`record.rs`), back to back; the first block is a checkpoint |
+//!
+//! A *checkpoint* is a record with the whole state of the Raft core.
 //!
 //! A block contains the records that are written together. Its checksums are computed by the writer
 //! thread, so that they do not slow the server down.
@@ -39,8 +45,8 @@ use super::record::{Checkpoint, Record};
 
 const MAGIC: [u8; 8] = *b"jangabox";
 const FORMAT: u32 = 2;
-/// The same layout as [`FORMAT`], for a Raft core whose driver watches the links to the peers. Such
-/// a core sends more at a time, so a replay must set the same mode.
+/// The same layout as [`FORMAT`], for a Raft core whose timeouts are postponed while a link to a
+/// peer is busy. Such a core sends more at a time, so a replay must set the same mode.
 const FORMAT_WITH_WATCHED_LINKS: u32 = 3;
 const VERSION_BYTES: usize = 16;
 pub(super) const HEADER_BYTES: usize = 104;
@@ -65,7 +71,8 @@ pub(super) struct Header {
     /// How many records were lost between the previous file and this one.
     pub(super) lost: u64,
     pub(super) version: String,
-    /// What [`Node::are_links_watched`](jangada_raft::Node::are_links_watched) says.
+    /// Whether the core ran with [watched links](jangada_raft::Node::are_links_watched), which is
+    /// stored as format 3.
     pub(super) links_watched: bool,
 }
 
@@ -78,10 +85,12 @@ pub(super) struct Seal(u32);
 pub(super) struct Block {
     /// The encoded records, after space for the block's head.
     bytes: Vec<u8>,
+    /// The number of records in the block.
     pub(super) count: u64,
 }
 
-/// Why a file, or a part of it, cannot be used.
+/// Why a file, or a part of it, cannot be used. `Torn`, `Sum` and `InvalidRecord` carry the number
+/// of the first record that could not be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum FileError {
     #[error("it is not a recording of jangada")]
@@ -104,26 +113,29 @@ pub(super) enum FileError {
 impl Header {
     /// Encodes the header. Also returns the seal for the blocks that follow it.
     pub(super) fn encode(&self) -> (Vec<u8>, Seal) {
-        let mut rest = Vec::with_capacity(HEADER_BYTES);
-        rest.extend(self.cluster.as_bytes());
+        // Encode the fields that the checksum covers.
+        let mut fields = Vec::with_capacity(HEADER_BYTES);
+        fields.extend(self.cluster.as_bytes());
         let local = self.local.as_nanos();
         for number in
             [self.server.0, self.number, self.life, self.part, self.wall, local, self.lost]
         {
-            rest.extend(number.to_le_bytes());
+            fields.extend(number.to_le_bytes());
         }
         let version = self.version.as_bytes();
         let mut padded = [0; VERSION_BYTES];
         let length = version.len().min(VERSION_BYTES);
         padded[..length].copy_from_slice(&version[..length]);
-        rest.extend(padded);
+        fields.extend(padded);
+
+        // Put the magic number, the format and the checksum in front of those fields.
         let format = if self.links_watched { FORMAT_WITH_WATCHED_LINKS } else { FORMAT };
-        let sum = header_sum(format, &rest);
+        let sum = header_sum(format, &fields);
         let mut bytes = Vec::with_capacity(HEADER_BYTES);
         bytes.extend(MAGIC);
         bytes.extend(format.to_le_bytes());
         bytes.extend(sum.to_le_bytes());
-        bytes.extend(rest);
+        bytes.extend(fields);
         (bytes, Seal(sum))
     }
 
@@ -132,10 +144,11 @@ impl Header {
     /// # Errors
     /// If there is no valid header.
     pub(super) fn decode(bytes: &[u8]) -> Result<(Self, Seal), FileError> {
-        // A short file is torn only if the bytes that it has agree with the magic number.
+        // A file that is shorter than a header is a truncated recording if it begins with the magic
+        // number, or with a part of it. Otherwise it is some other file.
         let Some((head, _)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-            let known = bytes.starts_with(&MAGIC) || MAGIC.starts_with(bytes);
-            return Err(if known { FileError::Torn(0) } else { FileError::NotARecording });
+            let has_magic = bytes.starts_with(&MAGIC) || MAGIC.starts_with(bytes);
+            return Err(if has_magic { FileError::Torn(0) } else { FileError::NotARecording });
         };
         let Some(mut fields) = head.strip_prefix(&MAGIC) else {
             return Err(FileError::NotARecording);
@@ -167,6 +180,8 @@ impl Header {
     }
 }
 
+/// Computes the checksum of a header's fields. The format seeds the checksum, so that a corrupted
+/// format is detected too.
 fn header_sum(format: u32, fields: &[u8]) -> u32 {
     let mut sum = Hasher::new_with_initial(format - FORMAT);
     sum.update(fields);
@@ -185,7 +200,7 @@ impl Block {
         &mut self.bytes
     }
 
-    /// Returns its length in bytes, with the head.
+    /// Returns the length of the block in bytes, including the head.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -207,18 +222,20 @@ impl Block {
 }
 
 impl Seal {
-    /// Computes the checksums of the length and of the records.
+    /// Computes the two checksums of the `number`th block: `[of its length, of its records]`.
     fn sums(self, number: u64, length: u32, records: &[u8]) -> [u32; 2] {
         let mut sum = Hasher::new_with_initial(self.0);
         sum.update(&number.to_le_bytes());
         sum.update(&length.to_le_bytes());
         let of_length = sum.finalize();
+
         let mut sum = Hasher::new_with_initial(of_length);
         sum.update(records);
         [of_length, sum.finalize()]
     }
 
-    /// Fills in the head of the `number`th block of the file. Returns its bytes.
+    /// Fills in the head of the `number`th block of the file. Returns the block's bytes, ready to
+    /// be written.
     pub(super) fn seal(self, number: u64, block: &mut Block) -> &[u8] {
         let (head, records) = block.bytes.split_at_mut(HEAD);
         let length = records.len() as u32;
@@ -246,17 +263,17 @@ pub(super) fn file_of(header: &Header, records: &[Record]) -> Vec<u8> {
     bytes
 }
 
-/// The records of a file, up to the first that cannot be used.
+/// Reads the records of a file in order, up to the first record that cannot be used.
 pub(super) struct Records {
     bytes: Vec<u8>,
     /// The offset of the next record, or of the next block's head.
-    at: usize,
-    /// The end of the current block.
-    end: usize,
+    offset: usize,
+    /// The offset at which the current block ends.
+    block_end: usize,
     /// The number of the next block.
-    block: u64,
+    next_block: u64,
     /// The number of the next record.
-    number: u64,
+    next_record: u64,
     seal: Seal,
     links_watched: bool,
 }
@@ -268,76 +285,89 @@ impl Records {
     /// If the file has no valid header.
     pub(super) fn of(bytes: Vec<u8>) -> Result<(Header, Self), FileError> {
         let (header, seal) = Header::decode(&bytes)?;
-        let at = HEADER_BYTES;
-        let end = HEADER_BYTES;
-        let links_watched = header.links_watched;
-        Ok((header, Self { bytes, at, end, block: 0, number: 0, seal, links_watched }))
+        let records = Self {
+            bytes,
+            offset: HEADER_BYTES,
+            block_end: HEADER_BYTES,
+            next_block: 0,
+            next_record: 0,
+            seal,
+            links_watched: header.links_watched,
+        };
+        Ok((header, records))
     }
 
     /// Returns the next record and its number; `None` at the end.
     ///
     /// # Errors
-    /// If the record cannot be used. Then neither can anything after it.
+    /// If the record is truncated, corrupted or invalid. The rest of the file is then skipped.
     pub(super) fn next(&mut self) -> Option<Result<(u64, Record), FileError>> {
-        if self.at == self.bytes.len() {
+        if self.offset == self.bytes.len() {
             return None;
         }
-        let read = self.read();
-        if read.is_err() {
-            self.at = self.bytes.len();
+        let result = self.read();
+        if result.is_err() {
+            self.offset = self.bytes.len();
         }
-        Some(read)
+        Some(result)
     }
 
+    /// Decodes the record at `offset`, and returns it with its number.
     fn read(&mut self) -> Result<(u64, Record), FileError> {
-        if self.at == self.end {
-            let length = self.verify_block(&self.bytes[self.at..])?;
-            self.at += HEAD;
-            self.end = self.at + length;
-            self.block += 1;
+        // At the end of a block, verify the next block, and skip its head.
+        if self.offset == self.block_end {
+            let length = self.verify_block(&self.bytes[self.offset..])?;
+            self.offset += HEAD;
+            self.block_end = self.offset + length;
+            self.next_block += 1;
         }
-        let number = self.number;
+
+        let number = self.next_record;
         let (mut record, rest) =
-            postcard::take_from_bytes::<Record>(&self.bytes[self.at..self.end])
+            postcard::take_from_bytes::<Record>(&self.bytes[self.offset..self.block_end])
                 .map_err(|_| FileError::InvalidRecord(number))?;
-        // A file begins with a checkpoint, and has no other.
-        let makes_sense = match &record {
+
+        // The first record must be a checkpoint, and no later record may be a checkpoint.
+        let is_valid = match &record {
             Record::Checkpoint(checkpoint) => number == 0 && checkpoint.is_sound(),
             _ => number > 0,
         };
-        if !makes_sense {
+        if !is_valid {
             return Err(FileError::InvalidRecord(number));
         }
+
+        // The mode of watched links is not serialized with the core, so restore it from the header.
         if let Record::Checkpoint(checkpoint) = &mut record
             && self.links_watched
         {
             checkpoint.node.set_links_watched();
         }
-        self.at = self.end - rest.len();
-        self.number += 1;
+
+        self.offset = self.block_end - rest.len();
+        self.next_record += 1;
         Ok((number, record))
     }
 
     /// Verifies the block at the start of `rest`. Returns the length of its records.
     fn verify_block(&self, rest: &[u8]) -> Result<usize, FileError> {
-        let number = self.number;
+        let number = self.next_record;
         let Some((mut head, rest)) = rest.split_at_checked(HEAD) else {
             return Err(FileError::Torn(number));
         };
         let length = head.get_u32_le();
-        let of_length = head.get_u32_le();
-        let of_records = head.get_u32_le();
+        let stored_length_sum = head.get_u32_le();
+        let stored_records_sum = head.get_u32_le();
         let records = rest.get(..length as usize);
 
         // Verify the length first, to tell a corrupted length from a truncated file.
         let [length_sum, records_sum] =
-            self.seal.sums(self.block, length, records.unwrap_or_default());
-        if length_sum != of_length {
+            self.seal.sums(self.next_block, length, records.unwrap_or_default());
+        if length_sum != stored_length_sum {
             return Err(FileError::Sum(number));
         }
         let records = records.ok_or(FileError::Torn(number))?;
         // An empty block is invalid.
-        if records_sum != of_records || records.is_empty() {
+        if records_sum != stored_records_sum || records.is_empty() {
             return Err(FileError::Sum(number));
         }
         Ok(records.len())
@@ -345,6 +375,8 @@ impl Records {
 }
 
 impl Checkpoint {
+    /// Returns whether the checkpoint is consistent: it has one hash for each log entry, and no
+    /// more durable writes than requested writes.
     fn is_sound(&self) -> bool {
         self.hashes.fit(&self.node) && self.durable <= self.writes
     }

@@ -42,10 +42,10 @@ impl RingFolder for PathBuf {
     }
 
     fn create(&self, number: u64) -> io::Result<Box<dyn RingFile>> {
-        let mut new = OpenOptions::new();
+        let mut options = OpenOptions::new();
         #[cfg(unix)]
-        new.mode(0o600);
-        Ok(Box::new(new.write(true).create_new(true).open(path_of(self, number))?))
+        options.mode(0o600);
+        Ok(Box::new(options.write(true).create_new(true).open(path_of(self, number))?))
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
@@ -67,7 +67,7 @@ fn path_of(folder: &Path, number: u64) -> PathBuf {
     folder.join(format!("{number:08}{SUFFIX}"))
 }
 
-/// Returns the files of a recording in the order of their numbers.
+/// Returns the number and the path of each file of a recording, in the order of the numbers.
 pub(super) fn files_in(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {

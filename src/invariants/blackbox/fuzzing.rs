@@ -1,5 +1,5 @@
-//! This fuzz target replays arbitrary bytes as a recording. Both `tests/fuzz/` and the property
-//! tests call it.
+//! This fuzz target replays arbitrary bytes as a black box recording. Both `tests/fuzz/` and the
+//! property tests call it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -23,6 +23,7 @@ pub fn fuzz(bytes: &[u8]) {
     replay_after_checkpoint(bytes);
 }
 
+/// Returns a valid file header for server 1.
 fn header() -> Header {
     Header {
         cluster: uuid::Uuid::nil(),
@@ -38,13 +39,18 @@ fn header() -> Header {
     }
 }
 
-/// Replays these records after a valid checkpoint, as if a core had recorded them.
+/// Decodes `bytes` as a sequence of records, and replays them on a new server of a cluster of
+/// three.
+///
+/// A random step would almost never match its recorded effects, and the replay would stop at once.
+/// So each step is first corrected, as if the core had really recorded it.
 fn replay_after_checkpoint(mut bytes: &[u8]) {
     let header = header();
-    let founding = PersistentState::founding(Configuration::new([1, 2, 3].map(ServerId)));
-    let node = Node::new(header.server, Options::default(), founding, header.local, &mut || 0);
+    let initial_state = PersistentState::founding(Configuration::new([1, 2, 3].map(ServerId)));
+    let node = Node::new(header.server, Options::default(), initial_state, header.local, &mut || 0);
     let checkpoint = Checkpoint { node, hashes: Hashes::default(), writes: 0, durable: 0 };
     let mut replayer = NodeReplayer::new(&header, checkpoint);
+
     let mut now = header.local;
     while let Ok((mut record, rest)) = postcard::take_from_bytes::<Record>(bytes) {
         bytes = rest;
@@ -67,8 +73,10 @@ fn make_consistent(step: &mut Step, mut node: Node, now: Time) {
     let mut draws = Vec::new();
     let mut effects = Vec::new();
     let mut rng = || {
-        draws.push(step.draws.get(draws.len()).copied().unwrap_or_default());
-        draws[draws.len() - 1]
+        // Use the step's own random numbers, and zeros once those run out.
+        let draw = step.draws.get(draws.len()).copied().unwrap_or_default();
+        draws.push(draw);
+        draw
     };
     step.input.with(|input| node.step(now, input, &mut rng, &mut effects));
     step.draws = draws;

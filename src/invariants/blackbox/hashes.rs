@@ -28,20 +28,24 @@ impl Hashes {
         }
     }
 
-    /// Drops the hashes of entries that are no longer in the node's log.
+    /// Drops the hashes of entries that are no longer in the log of the Raft core `node`.
     pub(super) fn follow(&mut self, node: &Node) {
         let base = node.log_base().index;
         let last = node.last_log().index;
+
+        // Drop the entries that were compacted at the front of the log.
         if base > self.base {
-            let gone = (base - self.base) as usize;
-            self.hashes.drain(..gone.min(self.hashes.len()));
+            let compacted = (base - self.base) as usize;
+            self.hashes.drain(..compacted.min(self.hashes.len()));
             self.base = base;
         }
-        // A snapshot may have replaced the log.
+
+        // Drop the entries after the end of the log, which an installed snapshot may have
+        // discarded.
         self.hashes.truncate((last - self.base) as usize);
     }
 
-    /// Whether the hashes cover exactly the entries of the node's log.
+    /// Returns whether the hashes cover exactly the entries of the node's log.
     pub(super) fn fit(&self, node: &Node) -> bool {
         let base = node.log_base().index;
         let last = node.last_log().index;
@@ -52,15 +56,17 @@ impl Hashes {
         self.hashes.iter().copied()
     }
 
+    /// Returns the hash of the entry at `index`, or `None` if the log does not have that entry.
     pub(super) fn at(&self, index: Index) -> Option<u32> {
         let first = self.base.0.checked_add(1)?;
         let offset = index.0.checked_sub(first)?;
         self.hashes.get(usize::try_from(offset).ok()?).copied()
     }
 
-    /// Returns the index of the first entry whose hash differs in `other`.
+    /// Returns the index of the first entry whose hash differs in `other`. It assumes that both
+    /// have the same base, and compares only the entries that both have.
     pub(super) fn difference(&self, other: &Self) -> Option<Index> {
         let mut pairs = (self.base.0 + 1..).zip(self.hashes.iter().zip(&other.hashes));
-        pairs.find(|(_, (one, other))| one != other).map(|(index, _)| Index(index))
+        pairs.find(|(_, (ours, theirs))| ours != theirs).map(|(index, _)| Index(index))
     }
 }

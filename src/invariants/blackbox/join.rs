@@ -1,9 +1,15 @@
 //! A replay merges the recordings of a cluster's servers into one order of events, and runs each
 //! server's core through them.
 //!
-//! Each server's events keep the order in which they were recorded. Between servers, Unix time
-//! decides, but no message is received before it was sent, so clocks need not agree. A message that
-//! was never sent is detected, unless the recording of its sender has a gap at about that time.
+//! Each server's events keep the order in which they were recorded. Events of different servers are
+//! ordered by Unix time, with one exception: the receipt of a message waits until the replay has
+//! reached its sending. So the servers' clocks need not agree.
+//!
+//! A recording can have *gaps*, for example after a crash or when the disk was too slow. If a
+//! server receives a message whose sending is in no recording, the replay reports that, unless the
+//! sender's recording has a gap at about that time. To find out whether the sending is still to
+//! come, the replay uses a *lookahead*: a second replay of the sender, which runs ahead of the main
+//! replay.
 //!
 //! A *participant* is one server with its recording, and its *place* is its index in the list of
 //! participants. A replay *diverges* if a core does not do what its recording says. The *monitor*
@@ -45,9 +51,9 @@ struct Participant {
     /// The start and the end of the server's latest pause, in nanoseconds of Unix time.
     pause: (u64, u64),
     replayer: Option<NodeReplayer>,
-    /// The Unix time since which the recording is complete. It is 0 for a new server, whose whole
-    /// life is recorded, and `None` during a gap.
-    seen_since: Option<u64>,
+    /// The Unix time since which the recording has had no gap. It is 0 for a new server, whose
+    /// whole life is recorded, and `None` during a gap.
+    recorded_since: Option<u64>,
     /// Whether the replay differs from the recording, so that the rest of this file is useless.
     has_diverged: bool,
     /// The numbers of the current file, and of the current record in it.
@@ -68,8 +74,9 @@ pub fn replay(
     replay_watched(recordings, trace, &mut |_, _, _| {})
 }
 
-/// Replays the recordings like [`replay`], and calls `watch` after each record with the time of the
-/// trace, the core of the record's server, and the time by that server's clock.
+/// Replays the recordings like [`replay`], and calls `watch` after each record. Its arguments are
+/// the time since the start of the replay, the Raft core of the record's server, and the time by
+/// that server's own clock.
 ///
 /// # Errors
 /// If the recordings do not belong together, or cannot be read.
@@ -93,17 +100,27 @@ pub fn replay_watched(
     let mut participants =
         recordings.iter().map(Participant::new).collect::<Result<Vec<_>, _>>()?;
     let begun = participants.iter().map(|participant| participant.due).min().unwrap_or_default();
-    // The monitor must wait for each recording that does not begin with an empty disk.
-    let waiting = participants.iter().filter(|participant| participant.initial().is_none());
-    let waiting = waiting.map(|participant| participant.server).collect();
+
+    // The monitor needs the state of every server. Unless a recording begins with an empty disk,
+    // that state is unknown until the replay reaches the recording's first checkpoint.
+    let waiting = participants
+        .iter()
+        .filter(|participant| participant.empty_initial_state().is_none())
+        .map(|participant| participant.server)
+        .collect();
 
     // A recording that begins with an empty disk belongs to a new server, or to one that has lost
-    // its disk. A server that may bootstrap the cluster is assumed to be new.
-    let is_new = |node: &&Node| !node.is_recovering() || node.may_bootstrap();
+    // its disk and is recovering. A recovering server that may bootstrap the cluster is assumed to
+    // be new.
     let mut new_servers = BTreeSet::new();
-    for participant in participants.iter_mut().filter(|it| it.initial().filter(is_new).is_some()) {
-        new_servers.insert(participant.server);
-        participant.seen_since = Some(0);
+    for participant in &mut participants {
+        let is_new = participant
+            .empty_initial_state()
+            .is_some_and(|node| !node.is_recovering() || node.may_bootstrap());
+        if is_new {
+            new_servers.insert(participant.server);
+            participant.recorded_since = Some(0);
+        }
     }
 
     let cluster_view = ClusterView::new(servers, trace, begun);
@@ -113,7 +130,7 @@ pub fn replay_watched(
         new_servers,
         cluster_view,
         differences: Vec::new(),
-        more: 0,
+        omitted_differences: 0,
         violation: None,
     };
 
@@ -121,7 +138,7 @@ pub fn replay_watched(
     join.look_ahead()?;
     while let Some(place) = join.choose() {
         join.advance(place)?;
-        if let Participant { replayer: Some(replayer), seen_since: Some(_), .. } =
+        if let Participant { replayer: Some(replayer), recorded_since: Some(_), .. } =
             &join.participants[place]
         {
             watch(join.cluster_view.elapsed(), &replayer.node, replayer.now);
@@ -135,15 +152,17 @@ pub fn replay_watched(
 /// Merges the replays of all participants into one order of events.
 struct Join<'a> {
     participants: Vec<Participant>,
-    /// Servers whose recordings have not begun yet, and do not begin with an empty disk. Until they
-    /// have begun, the monitor would not know enough.
+    /// The servers whose state is still unknown: the replay has not reached the start of their
+    /// recordings, which do not begin with an empty disk. The monitor starts once this set is
+    /// empty.
     waiting: BTreeSet<ServerId>,
     /// Servers that did nothing before their recordings.
     new_servers: BTreeSet<ServerId>,
     cluster_view: ClusterView<'a>,
     differences: Vec<Difference>,
     /// How many differences there were beyond [`MAX_DIFFERENCES`].
-    more: u64,
+    omitted_differences: u64,
+    /// The first violation of a safety invariant, with the record that caused it.
     violation: Option<Difference>,
 }
 
@@ -157,7 +176,7 @@ impl Participant {
             due: 0,
             pause: (0, 0),
             replayer: None,
-            seen_since: None,
+            recorded_since: None,
             has_diverged: false,
             file: 0,
             record: 0,
@@ -170,20 +189,21 @@ impl Participant {
     /// Reads the next event and its time, and notes whether the server paused before it.
     fn fetch(&mut self) -> Result<(), RecordingError> {
         self.next = self.stream.next()?;
-        let before = self.due;
+        let previous_due = self.due;
         self.due = match (&self.next, &self.replayer) {
             (Some(Event::Begin { header, .. }), _) => header.wall,
             (Some(Event::Record(_, record)), Some(replayer)) => replayer.wall_at(record),
             _ => self.due,
         };
-        if self.due > before.saturating_add(PAUSE_THRESHOLD) {
-            self.pause = (before, self.due);
+        if self.due > previous_due.saturating_add(PAUSE_THRESHOLD) {
+            self.pause = (previous_due, self.due);
         }
         Ok(())
     }
 
-    /// Returns the initial state of the server, if its recording begins with an empty disk.
-    fn initial(&self) -> Option<&Node> {
+    /// Returns the server's Raft core if its next event is a start with an empty disk. Call this
+    /// before the replay begins.
+    fn empty_initial_state(&self) -> Option<&Node> {
         match &self.next {
             Some(Event::Begin { header, checkpoint, .. }) => {
                 let node = &checkpoint.node;
@@ -195,64 +215,80 @@ impl Participant {
         }
     }
 
-    /// Returns since when the message that the server receives next may have been in flight.
-    /// Shortly after a pause, that is the start of the pause.
-    fn in_flight_since(&self) -> u64 {
+    /// Returns the earliest time at which the next message may have reached the server.
+    ///
+    /// Normally that is the time of its receipt. But a server that was paused receives the queued
+    /// messages only when it resumes, so shortly after a pause this returns the start of the pause.
+    fn earliest_arrival(&self) -> u64 {
         let (paused_at, resumed_at) = self.pause;
         if self.due <= resumed_at.saturating_add(MAX_MESSAGE_DELAY) { paused_at } else { self.due }
     }
 
-    /// Returns the message that the server receives next, and the sender.
-    fn awaits(&self) -> Option<(ServerId, &Message)> {
+    /// Returns the sender and the message if the server's next event is the receipt of a message.
+    fn next_message(&self) -> Option<(ServerId, &Message)> {
         match &self.next {
-            Some(Event::Record(_, record)) if !self.has_diverged => sender(record),
+            Some(Event::Record(_, record)) if !self.has_diverged => received_message(record),
             _ => None,
         }
     }
 }
 
 impl Join<'_> {
-    /// Returns the place of the participant whose event is replayed next; `None` at the end.
-    ///
-    /// That is the earliest one that does not wait for a message to be sent. If all wait, it is the
-    /// earliest one whose message may have been sent during a gap, or else the earliest of all.
+    /// Returns the index of the participant whose event is replayed next, or `None` if all
+    /// recordings have ended.
     fn choose(&self) -> Option<usize> {
         let unfinished =
             || self.participants.iter().enumerate().filter(|(_, it)| it.next.is_some());
-        let ready = unfinished().filter(|(_, participant)| !self.waits(participant));
-        let earliest =
+        let due_time =
             |(_, participant): &(usize, &Participant)| (participant.due, participant.server);
-        let may_be_from_gap =
-            || unfinished().filter(|(_, participant)| !self.never_sent(participant));
-        let first = ready.min_by_key(earliest);
-        let first = first.or_else(|| may_be_from_gap().min_by_key(earliest));
-        first.or_else(|| unfinished().min_by_key(earliest)).map(|(place, _)| place)
+
+        // Prefer the earliest participant that does not wait for a message to be sent.
+        let ready = unfinished().filter(|(_, participant)| !self.waits(participant));
+        if let Some((place, _)) = ready.min_by_key(due_time) {
+            return Some(place);
+        }
+
+        // All participants wait. Take the earliest whose message may have been sent during a gap.
+        let may_be_from_gap = unfinished().filter(|(_, participant)| !self.never_sent(participant));
+        if let Some((place, _)) = may_be_from_gap.min_by_key(due_time) {
+            return Some(place);
+        }
+
+        // No gap explains any of the messages. Take the earliest participant, which then diverges.
+        unfinished().min_by_key(due_time).map(|(place, _)| place)
     }
 
-    /// Whether the participant must wait, because its next event receives a message that has not
-    /// been sent yet in the replay. If the sender's recording had a gap just before, the sending
-    /// may never appear. The participant then waits only if the lookahead shows that the sender
-    /// will send the message.
+    /// Returns whether the participant must wait, because its next event receives a message that
+    /// has not been sent yet in the replay. If the sender's recording had a gap just before, the
+    /// sending may never appear. The participant then waits only if the lookahead shows that the
+    /// sender will send the message.
     fn waits(&self, participant: &Participant) -> bool {
         if self.never_sent(participant) {
             return true;
         }
         let Some(sender) = self.possible_sender(participant) else { return false };
-        let Some((_, message)) = participant.awaits() else { return false };
+        let Some((_, message)) = participant.next_message() else { return false };
         self.participants[sender].lookahead.has_seen(participant.server, message)
     }
 
-    /// Returns the place of the sender of the participant's next message, if only a lookahead can
-    /// tell whether that message was sent during a gap or is still to be sent.
+    /// Returns the index of the server that sent the participant's next message, but only if that
+    /// server's lookahead must be consulted.
+    ///
+    /// That is the case if the replay has not seen the sending, and both explanations are possible:
+    /// the message was sent during a recent gap in the sender's recording, or the sending is still
+    /// to come in that recording.
     fn possible_sender(&self, participant: &Participant) -> Option<usize> {
-        let (from, _) = participant.awaits()?;
-        if self.is_known(from, participant.in_flight_since()) || self.has_been_sent(participant) {
+        let (from, _) = participant.next_message()?;
+        if self.has_no_recent_gap(from, participant.earliest_arrival())
+            || self.has_been_sent(participant)
+        {
             return None;
         }
+
         let place = self.participants.iter().position(|sender| sender.server == from)?;
         let sender = &self.participants[place];
         let begins_file = matches!(sender.next.as_ref()?, Event::Begin { .. });
-        let is_recorded = begins_file || sender.seen_since.is_some();
+        let is_recorded = begins_file || sender.recorded_since.is_some();
         let may_send_in_time = sender.due <= participant.due.saturating_add(SKEW);
         (is_recorded && may_send_in_time).then_some(place)
     }
@@ -269,25 +305,27 @@ impl Join<'_> {
         Ok(())
     }
 
-    /// Whether the participant's next message has been sent in the replay. True if it awaits none.
+    /// Returns whether the participant's next message has been sent in the replay. Also returns
+    /// true if its next event is not the receipt of a message.
     fn has_been_sent(&self, participant: &Participant) -> bool {
         let sent = |(from, message)| self.cluster_view.was_sent(from, participant.server, message);
-        participant.awaits().is_none_or(sent)
+        participant.next_message().is_none_or(sent)
     }
 
-    /// Whether the participant's next event receives a message that has not been sent in the
-    /// replay, although no gap in the sender's recording can explain that.
+    /// Returns whether the participant's next event receives a message that has not been sent in
+    /// the replay, although no gap in the sender's recording can explain that.
     fn never_sent(&self, participant: &Participant) -> bool {
-        let sent_from = participant.in_flight_since();
-        let known = participant.awaits().is_some_and(|(from, _)| self.is_known(from, sent_from));
-        known && !self.has_been_sent(participant)
+        let Some((from, _)) = participant.next_message() else { return false };
+        self.has_no_recent_gap(from, participant.earliest_arrival())
+            && !self.has_been_sent(participant)
     }
 
-    /// Whether the server's recording has every message of it that can still be in flight at the
-    /// time `wall`.
-    fn is_known(&self, server: ServerId, wall: u64) -> bool {
+    /// Returns whether the recording of `server` has had no gap for `MAX_MESSAGE_DELAY` before the
+    /// Unix time `wall`. If so, any message from that server that arrives at `wall` must be in its
+    /// recording.
+    fn has_no_recent_gap(&self, server: ServerId, wall: u64) -> bool {
         let participant = self.participants.iter().find(|participant| participant.server == server);
-        let since = participant.and_then(|participant| participant.seen_since);
+        let since = participant.and_then(|participant| participant.recorded_since);
         since.is_some_and(|since| wall >= since.saturating_add(MAX_MESSAGE_DELAY) || since == 0)
     }
 
@@ -301,9 +339,12 @@ impl Join<'_> {
         let due = participant.due;
         self.cluster_view.wall = self.cluster_view.wall.max(due);
         let others = self.participants.iter().filter(|participant| participant.next.is_some());
-        let all_at = others.fold(due, |earliest, it| earliest.min(it.due));
-        if self.cluster_view.advance_to(all_at) && self.cluster_view.mutes_any() {
-            // The facts that were missing for the muted servers may be known by now.
+        let reached_by_all = others.fold(due, |earliest, other| earliest.min(other.due));
+        let has_passed_all_gaps = self.cluster_view.advance_to(reached_by_all);
+        if has_passed_all_gaps && self.cluster_view.mutes_any() {
+            // The monitor ignores (mutes) servers that build on log entries that it has not seen. A
+            // new monitor starts from the current logs, and may be able to check those servers
+            // again.
             self.restart_monitor();
         }
 
@@ -320,11 +361,11 @@ impl Join<'_> {
                 // or if the two differ, the replay starts anew from the checkpoint.
                 if continues && !participant.has_diverged {
                     participant.server_report.checkpoints += 1;
-                    let compared = match &mut participant.replayer {
+                    let comparison = match &mut participant.replayer {
                         Some(replayer) => replayer.check_checkpoint(&header, &checkpoint),
                         None => Ok(()),
                     };
-                    if let Err(Divergence(text)) = compared {
+                    if let Err(Divergence(text)) = comparison {
                         self.record_divergence(place, text);
                         self.begin(place, &header, *checkpoint);
                     } else if self.cluster_view.mutes_any() {
@@ -357,20 +398,23 @@ impl Join<'_> {
         let is_server_start = header.part == 0;
         let is_new =
             participant.replayer.is_none() && self.new_servers.contains(&participant.server);
-        let ended_well = std::mem::take(&mut participant.server_report.ended_well);
+        let stopped_cleanly = std::mem::take(&mut participant.server_report.ended_well);
         // If the disk has changed since the stop, the server has run without a recording.
         let has_same_disk = is_server_start
-            && ended_well
+            && stopped_cleanly
             && participant
                 .replayer
                 .as_ref()
                 .is_some_and(|previous| previous.persistent_state() == replayer.persistent_state());
 
         participant.has_diverged = false;
-        // Even if its disk has not changed, it may have sent messages without a recording.
-        participant.seen_since = Some(if is_new { 0 } else { header.wall });
-        let complete = has_same_disk || is_new;
-        if !complete {
+        // Only a new server is recorded from the beginning. Any other server may have sent messages
+        // without a recording, even if its disk has not changed.
+        participant.recorded_since = Some(if is_new { 0 } else { header.wall });
+        let is_history_complete = has_same_disk || is_new;
+        if !is_history_complete {
+            // Treat the unrecorded time as a pause, during which messages may have queued up. The
+            // monitor must also tolerate the effects of whatever the server did in that time.
             participant.pause = (0, header.wall);
             self.cluster_view.mark_unclear_at(header.wall);
         }
@@ -379,7 +423,9 @@ impl Join<'_> {
         replayer.trace_state(&mut self.cluster_view);
         participant.replayer = Some(replayer);
         self.waiting.remove(&server);
-        if ended_well && !complete {
+        // The monitor believes that a cleanly stopped server did nothing since. Correct that
+        // belief.
+        if stopped_cleanly && !is_history_complete {
             self.cluster_view.tell(&Fact::Unobserved { server });
         }
 
@@ -399,19 +445,21 @@ impl Join<'_> {
         }
     }
 
+    /// Starts a new monitor from the current state of all servers whose replay has begun.
     fn restart_monitor(&mut self) {
         let replayers = self.participants.iter().filter_map(|participant| {
-            Some((participant.replayer.as_ref()?, participant.seen_since.is_some()))
+            Some((participant.replayer.as_ref()?, participant.recorded_since.is_some()))
         });
         let replayers: Vec<_> = replayers.collect();
         self.cluster_view.restart_monitor(&replayers, &self.new_servers);
     }
 
-    /// Replays one record. `unsent` says that it receives a message which its sender never sent.
+    /// Replays one record. `unsent` is true if the record is the receipt of a message that was
+    /// never sent, according to a recording without a gap at that time.
     fn play(&mut self, place: usize, record: &Record, unsent: bool) {
         let participant = &mut self.participants[place];
         let server = participant.server;
-        if let Some((from, message)) = sender(record) {
+        if let Some((from, message)) = received_message(record) {
             if unsent {
                 let text = format!(
                     "it received {message} from {from}, which {from} did not send according to its \
@@ -420,11 +468,13 @@ impl Join<'_> {
                 self.record_divergence(place, text);
                 return;
             }
+            // The sending is in no recording, but a gap can explain that.
             if !self.cluster_view.was_sent(from, server, message) {
                 participant.server_report.unmatched_messages += 1;
                 self.cluster_view.mark_unclear_at(participant.due);
             }
         }
+
         let Some(replayer) = &mut participant.replayer else { return };
         match record {
             Record::StateSummary(_) => participant.server_report.summaries += 1,
@@ -441,8 +491,8 @@ impl Join<'_> {
         let participant = &mut self.participants[place];
         let server = participant.server;
         participant.server_report.add_gap(why);
-        // The server may start again without a recording.
-        participant.seen_since = None;
+        // Even a clean stop begins a gap, because the server may start again without a recording.
+        participant.recorded_since = None;
         if *why == Gap::Ended {
             participant.server_report.ended_well = true;
             self.cluster_view.line(format_args!("{server} stopped"));
@@ -460,17 +510,18 @@ impl Join<'_> {
     fn record_divergence(&mut self, place: usize, text: String) {
         let participant = &mut self.participants[place];
         participant.has_diverged = true;
-        participant.seen_since = None;
+        participant.recorded_since = None;
         let server = participant.server;
         if self.differences.len() < MAX_DIFFERENCES {
             self.differences.push(self.difference(place, text));
         } else {
-            self.more += 1;
+            self.omitted_differences += 1;
         }
         self.cluster_view.tell(&Fact::Unobserved { server });
     }
 
-    /// Attributes the first violation to the current record of this server.
+    /// If the monitor has just found its first violation, attributes it to the current record of
+    /// the server at `place`.
     fn note_violation(&mut self, place: usize) {
         if let (None, Some(violation)) = (&self.violation, &self.cluster_view.violation) {
             self.violation = Some(self.difference(place, violation.to_string()));
@@ -483,6 +534,7 @@ impl Join<'_> {
         Difference { server, at: self.cluster_view.elapsed(), file, record, text }
     }
 
+    /// Builds the final report, after all recordings have ended.
     fn report(mut self) -> Report {
         // Note what could not be checked, and whether the trace is incomplete.
         let mut notes = Vec::new();
@@ -498,24 +550,22 @@ impl Join<'_> {
             );
         }
 
-        let members = self.participants.iter().filter_map(|it| it.replayer.as_ref());
-        let members = members.flat_map(|replayer| replayer.node.configuration().members());
-        let recorded =
+        let replayers = self.participants.iter().filter_map(|it| it.replayer.as_ref());
+        let members = replayers.flat_map(|replayer| replayer.node.configuration().members());
+        let is_recorded =
             |id: ServerId| self.participants.iter().any(|participant| participant.server == id);
-        let members: BTreeSet<_> = members.filter(|id| !recorded(*id)).collect();
-        if !members.is_empty() {
-            let who = ServerId::comma_separated(&members);
+        let unrecorded: BTreeSet<_> = members.filter(|id| !is_recorded(*id)).collect();
+        if !unrecorded.is_empty() {
+            let who = ServerId::comma_separated(&unrecorded);
             notes.push(format!(
                 "there is no recording of {who}: they are assumed to have behaved correctly, and \
                  whether entries were on enough disks was not checked"
             ));
         }
 
-        let trace_failed = self.cluster_view.trace_failed.take();
-        notes.extend(
-            trace_failed
-                .map(|error| format!("cannot write the trace, so it is incomplete: {error}")),
-        );
+        if let Some(error) = self.cluster_view.trace_failed.take() {
+            notes.push(format!("cannot write the trace, so it is incomplete: {error}"));
+        }
 
         let server_reports = self.participants.into_iter().map(|participant| {
             let Participant { mut server_report, replayer, stream, .. } = participant;
@@ -526,7 +576,7 @@ impl Join<'_> {
         Report {
             server_reports: server_reports.collect(),
             differences: self.differences,
-            more: self.more,
+            more: self.omitted_differences,
             violation: self.violation,
             elapsed: self.cluster_view.elapsed(),
             messages: self.cluster_view.messages,
@@ -535,8 +585,8 @@ impl Join<'_> {
     }
 }
 
-/// Returns the message in a record, and its sender.
-fn sender(record: &Record) -> Option<(ServerId, &Message)> {
+/// Returns the sender and the message if the record is the receipt of a message.
+fn received_message(record: &Record) -> Option<(ServerId, &Message)> {
     match record {
         Record::Step(Step { input: RecordedInput::Message { from, message, .. }, .. }) => {
             Some((*from, message))

@@ -1,9 +1,13 @@
 //! A [`Lookahead`] reads ahead in the recording of a server, so that the replay can learn whether
 //! that server will send a certain message.
 //!
-//! After a gap, a message that has not been sent in the replay was either sent during the gap, or
-//! will be sent soon by a server whose clock is ahead. Waiting for a message of the first kind
-//! would shift all later events to the wrong time.
+//! Suppose that S1's recording has a gap, and shortly after it S2 receives a message from S1 whose
+//! sending the replay has not seen. There are two explanations:
+//!
+//! - S1's clock is ahead, so the sending comes a little later in S1's recording. The replay of S2
+//!   must wait for it.
+//! - S1 sent the message during the gap, so the sending will never appear. The replay of S2 must
+//!   not wait, because that would shift all of its later events to the wrong time.
 
 use jangada_raft::{Message, ServerId};
 
@@ -16,7 +20,7 @@ pub(super) struct Lookahead {
     server: ServerId,
     stream: Stream,
     replayer: Option<NodeReplayer>,
-    /// The Unix time that it has reached, in nanoseconds.
+    /// The Unix time that the lookahead has reached, in nanoseconds.
     reached: u64,
     /// A view without a monitor or a trace, which only notes the messages that are sent.
     view: ClusterView<'static>,
@@ -24,18 +28,22 @@ pub(super) struct Lookahead {
 
 impl Lookahead {
     pub(super) fn new(recording: &Recording) -> Self {
-        let server = recording.server();
-        let stream = recording.stream();
-        Self { server, stream, replayer: None, reached: 0, view: ClusterView::default() }
+        Self {
+            server: recording.server(),
+            stream: recording.stream(),
+            replayer: None,
+            reached: 0,
+            view: ClusterView::default(),
+        }
     }
 
-    /// Replays the recording until it has passed the Unix time `wall`. Files with a number below
-    /// `file` are skipped.
-    pub(super) fn advance(&mut self, file: u64, wall: u64) -> Result<(), RecordingError> {
-        while self.reached <= wall {
+    /// Replays the recording until it has passed the Unix time `until`. Files with a number below
+    /// `first_file` are skipped.
+    pub(super) fn advance(&mut self, first_file: u64, until: u64) -> Result<(), RecordingError> {
+        while self.reached <= until {
             match (self.stream.next()?, &mut self.replayer) {
                 (None, _) => break,
-                (Some(Event::Begin { header, .. }), _) if header.number < file => {
+                (Some(Event::Begin { header, .. }), _) if header.number < first_file => {
                     self.replayer = None;
                 }
                 (Some(Event::Begin { header, checkpoint, continues }), replayer) => {
@@ -51,7 +59,8 @@ impl Lookahead {
                 }
                 (Some(Event::Record(_, record)), Some(replayer)) => {
                     self.reached = replayer.wall_at(&record);
-                    // The main replay reports the difference, so it is ignored here.
+                    // If the core differs from the recording, skip to the next file. The main
+                    // replay will report the difference.
                     if replayer.play(&record, &mut self.view).is_err() {
                         self.replayer = None;
                     }
@@ -62,7 +71,8 @@ impl Lookahead {
         Ok(())
     }
 
-    /// Whether the server has sent this message, as far as the lookahead has come.
+    /// Returns whether the server has sent this message to `to`, in the part of the recording that
+    /// the lookahead has replayed.
     pub(super) fn has_seen(&self, to: ServerId, message: &Message) -> bool {
         self.view.was_sent(self.server, to, message)
     }

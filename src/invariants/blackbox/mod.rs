@@ -12,16 +12,21 @@
 //! must equal the replayed state. The replay also reports what each core does to the *monitor* of
 //! `invariants/`, which checks Raft's safety properties.
 //!
-//! **What is not recorded**: payloads. The core never sees them; for each there is its size and a
-//! hash, by which the monitor tells entries apart. Responses to clients and the state machine's
-//! actions are not recorded either, except for a periodic hash of the state, which must be equal on
-//! all servers.
+//! **What is not recorded.** The payloads of log entries are left out, because the core never sees
+//! them. The recording has only the size and a hash of each payload, by which the monitor tells
+//! entries apart. Responses to clients and the state machine's actions are not recorded either,
+//! except for a periodic hash of the state, which must be equal on all servers.
 //!
-//! **What may be missing.** Old files are deleted when the ring is full; records are left out when
-//! the disk does not keep up; the last tenth of a second or so of a process that was killed was
-//! never written; a file may be corrupted. During such a gap, the monitor trusts the server
-//! (`Fact::Unobserved`), and messages may arrive from it whose sending was not recorded. Each file
-//! begins with the whole state of the core, so that every file can be used.
+//! **What may be missing.** A recording can have *gaps*, for four reasons:
+//!
+//! - The oldest files are deleted when the ring is full.
+//! - Records are left out when the disk does not keep up.
+//! - A killed process never writes the records of its last tenth of a second or so.
+//! - A file may be corrupted.
+//!
+//! During a gap, the monitor assumes that the server behaved correctly (`Fact::Unobserved`), and
+//! other servers may receive messages whose sending was not recorded. The replay of the server
+//! resumes with the checkpoint at the start of its next file.
 //!
 //! `file.rs` and `record.rs` define the format, byte by byte; `tests/golden/blackbox/` has
 //! examples.
@@ -57,10 +62,10 @@ pub use report::Report;
 
 // The items below serve the other crates of the workspace, and are not part of the public API.
 
-/// The folder of a recording in a data directory.
+/// The name of the black box's folder inside a data directory.
 pub const FOLDER: &str = "blackbox";
 
-/// The smallest size of a recording, in bytes.
+/// The lowest size limit that a recording may be given, in bytes.
 pub const MIN_BYTES: u64 = 8 << 20;
 
 /// The metrics of a recording. Clones share their values.

@@ -73,7 +73,7 @@ pub(super) enum Event {
     Begin {
         header: Header,
         checkpoint: Box<Checkpoint>,
-        /// Whether nothing is missing before it.
+        /// Whether this file directly continues the previous file, without a gap in between.
         continues: bool,
     },
     /// The record with this number in the file.
@@ -85,7 +85,7 @@ pub(super) enum Event {
 /// Why a recording is interrupted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Gap {
-    /// The server stopped and recorded that, so nothing is missing.
+    /// The server stopped cleanly and wrote an `End` record, so no records were lost at the stop.
     Ended,
     /// The process was killed, and its last records were not written.
     Killed,
@@ -97,13 +97,14 @@ pub(super) enum Gap {
 
 /// Reads the files of a recording in order, one [`Event`] at a time.
 pub(super) struct Stream {
+    /// The files that have not been read yet.
     files: VecDeque<PathBuf>,
-    /// The current file, and its name.
-    open: Option<(Records, String)>,
+    /// The remaining records of the current file, and the name of that file.
+    current_file: Option<(Records, String)>,
     /// The header of the file that was opened last.
-    latest: Option<Header>,
+    last_header: Option<Header>,
     /// Whether a gap has been reported since the last file began, or no file has begun yet.
-    broken: bool,
+    in_gap: bool,
     /// The files that could not be used at all, and why.
     pub(super) unusable: Vec<String>,
 }
@@ -112,13 +113,13 @@ impl Recording {
     /// Opens the recording in a server's data directory, or in a folder of its own.
     ///
     /// # Errors
-    /// If there is none, or nothing of it can be used.
+    /// If there is no recording at `path`, or none of its files can be used.
     pub fn open(path: &Path) -> Result<Self, RecordingError> {
-        let inner = path.join(FOLDER);
-        let folder = if inner.is_dir() { inner } else { path.to_owned() };
-        let io = |path: &Path, error| RecordingError::Io { path: path.to_owned(), error };
-        let all = files_in(&folder).map_err(|error| io(&folder, error))?;
-        if all.is_empty() {
+        let subfolder = path.join(FOLDER);
+        let folder = if subfolder.is_dir() { subfolder } else { path.to_owned() };
+        let io_error = |path: &Path, error| RecordingError::Io { path: path.to_owned(), error };
+        let all_files = files_in(&folder).map_err(|error| io_error(&folder, error))?;
+        if all_files.is_empty() {
             return Err(RecordingError::None(path.to_owned()));
         }
 
@@ -126,10 +127,11 @@ impl Recording {
         let mut files = VecDeque::new();
         let mut unusable = Vec::new();
         let mut owner = None;
-        for (_, file) in all {
-            match header_of(&file).map_err(|error| io(&file, error))? {
+        for (_, file) in all_files {
+            match header_of(&file).map_err(|error| io_error(&file, error))? {
                 Ok(Header { server, cluster, .. }) => {
-                    if *owner.get_or_insert((server, cluster)) != (server, cluster) {
+                    let first_owner = *owner.get_or_insert((server, cluster));
+                    if first_owner != (server, cluster) {
                         return Err(RecordingError::Mixed { path: file, server, cluster });
                     }
                     files.push_back(file);
@@ -164,14 +166,20 @@ impl Recording {
         &self.folder
     }
 
+    /// Returns a stream of the recording's events, from its beginning.
     pub(super) fn stream(&self) -> Stream {
-        let files = self.files.clone();
-        let unusable = self.unusable.clone();
-        Stream { files, open: None, latest: None, broken: true, unusable }
+        Stream {
+            files: self.files.clone(),
+            current_file: None,
+            last_header: None,
+            in_gap: true,
+            unusable: self.unusable.clone(),
+        }
     }
 }
 
-/// Reads the header of a file, or returns why it is invalid.
+/// Reads the header of a file. The outer error is a failure to read, and the inner error says why
+/// the header is invalid.
 fn header_of(path: &Path) -> io::Result<Result<Header, FileError>> {
     let mut head = Vec::with_capacity(HEADER_BYTES);
     fs::File::open(path)?.take(HEADER_BYTES as u64).read_to_end(&mut head)?;
@@ -189,7 +197,7 @@ impl Stream {
     /// If a file cannot be read at all.
     pub(super) fn next(&mut self) -> Result<Option<Event>, RecordingError> {
         // Continue in the current file, up to its end or its first unusable record.
-        if let Some((records, name)) = &mut self.open {
+        if let Some((records, name)) = &mut self.current_file {
             let gap = match records.next() {
                 Some(Ok((_, Record::End))) => Some(Gap::Ended),
                 Some(Ok((number, record))) => return Ok(Some(Event::Record(number, record))),
@@ -199,9 +207,9 @@ impl Stream {
                 }
                 None => None,
             };
-            self.open = None;
+            self.current_file = None;
             if let Some(gap) = gap {
-                self.broken = true;
+                self.in_gap = true;
                 return Ok(Some(Event::Gap(gap)));
             }
         }
@@ -227,37 +235,40 @@ impl Stream {
                 _ => continue,
             };
 
-            let previous = self.latest.replace(header.clone());
-            if !self.broken
+            // If there is an unreported gap before this file, report it first. Put the file back,
+            // so that the next call opens it again.
+            let previous = self.last_header.replace(header.clone());
+            if !self.in_gap
                 && let Some(previous) = previous
-                && let Some(gap) = gap(&previous, &header)
+                && let Some(gap) = gap_between(&previous, &header)
             {
-                // Report the gap first, and begin this file after that.
                 self.files.push_front(path);
-                self.broken = true;
+                self.in_gap = true;
                 return Ok(Some(Event::Gap(gap)));
             }
 
-            self.open = Some((records, name(&path)));
-            let continues = !self.broken;
-            self.broken = false;
+            self.current_file = Some((records, name(&path)));
+            let continues = !self.in_gap;
+            self.in_gap = false;
             return Ok(Some(Event::Begin { header, checkpoint, continues }));
         }
 
-        // A recording that ends without an `End` record, or another gap, means that the process was
-        // killed.
-        let killed = !self.broken;
-        self.broken = true;
-        Ok(killed.then_some(Event::Gap(Gap::Killed)))
+        // There are no more files. If the last file ended with neither an `End` record nor another
+        // gap, the process was killed.
+        if self.in_gap {
+            return Ok(None);
+        }
+        self.in_gap = true;
+        Ok(Some(Event::Gap(Gap::Killed)))
     }
 
     /// Decides what an unreadable record means. A process that was killed leaves a truncated record
     /// at the end of the last file of its run. Everything else is corruption.
     fn classify_corruption(&self, fault: &FileError, text: String) -> Gap {
-        // `life` identifies one run of the server.
-        let life = |path: &PathBuf| header_of(path).ok()?.ok().map(|header| header.life);
-        let next_life = self.files.front().and_then(life);
-        let current_life = self.latest.as_ref().map(|latest| latest.life);
+        // A header's `life` identifies one run of the server, from a start to the next stop.
+        let life_of = |path: &PathBuf| header_of(path).ok()?.ok().map(|header| header.life);
+        let next_life = self.files.front().and_then(life_of);
+        let current_life = self.last_header.as_ref().map(|header| header.life);
         let run_continues = next_life.is_some() && next_life == current_life;
         match fault {
             FileError::Torn(_) if !run_continues => Gap::Killed,
@@ -266,9 +277,11 @@ impl Stream {
     }
 }
 
-/// Returns what is missing between two files, if anything is.
-fn gap(before: &Header, after: &Header) -> Option<Gap> {
+/// Returns the gap between two consecutive files, if there is one. The first file must have ended
+/// without an `End` record.
+fn gap_between(before: &Header, after: &Header) -> Option<Gap> {
     if before.life != after.life {
+        // The server was restarted, although it had not stopped cleanly.
         Some(Gap::Killed)
     } else if after.lost > 0 {
         Some(Gap::Lost(after.lost))

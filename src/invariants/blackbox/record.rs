@@ -1,5 +1,8 @@
-//! A recording consists of records: the inputs of the core, and the checkpoints and summaries of
-//! its state with which a replay is compared. This module defines them for formats 2 and 3.
+//! Defines the records of a black box recording, in file formats 2 and 3.
+//!
+//! Most records are *steps*: one input to the Raft core (`Node`) each, which a replay gives to the
+//! core again. *Checkpoints* and summaries record the core's state, and the replay compares its own
+//! state with them.
 //!
 //! A record is a [`Record`] in the wire format of postcard; the order of the variants and of their
 //! fields is the format. `file.rs` defines how records are stored in a file.
@@ -27,13 +30,14 @@ pub(super) enum Record {
     Durable(u64),
     /// The state machine has applied every entry up to this one.
     Applied(Index),
-    /// The hash of the state after this entry.
+    /// The hash of the state machine after it has applied the entry at this index.
     State(Index, u64),
     /// One input to the core.
     Step(Step),
     /// A periodic summary, which lets a replay notice a difference before the next checkpoint.
     StateSummary(StateSummary),
-    /// The server stopped, and nothing is missing since it started.
+    /// The server stopped cleanly. This is the last record of its run, so none were lost at the
+    /// stop.
     End,
 }
 
@@ -41,6 +45,7 @@ pub(super) enum Record {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     pub(super) node: Node,
+    /// The hash of the payload of each entry in the core's log.
     pub(super) hashes: Hashes,
     /// How many writes the core has asked for since it started, and how many of them are durable.
     pub(super) writes: u64,
@@ -50,13 +55,13 @@ pub(super) struct Checkpoint {
 /// One input to the core, with what is needed to repeat it and to check its effects.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Step {
-    /// The time by the server's clock, in nanoseconds since the previous step in the same file. For
-    /// the first one, it counts from the time in the header.
+    /// The nanoseconds since the previous step in the same file, by the server's clock. For the
+    /// first step of a file, they count from the time in the file's header.
     pub(super) delta: i64,
     pub(super) input: RecordedInput,
-    /// The random numbers that it drew.
+    /// The random numbers that the core drew during the step.
     pub(super) draws: Vec<u64>,
-    /// The digest of its effects; `None` if it panicked.
+    /// A hash of the effects that the core returned; `None` if the core panicked.
     pub(super) digest: Option<Digest>,
 }
 
@@ -64,7 +69,10 @@ pub(super) struct Step {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Digest(#[serde(with = "postcard::fixint::le")] pub(super) u32);
 
-/// An [`Input`], without the payloads.
+/// An [`Input`] in a form that owns its data, with only the size and a hash of each payload.
+///
+/// The variants mirror those of `Input`. Four have other names there: `Retime` is `SetTiming`,
+/// `Fetching` is `SnapshotFetching`, `Fetched` is `SnapshotFetched`, and `Gone` is `PeerGone`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum RecordedInput {
     Message { from: ServerId, message: Message, entries: Vec<LoggedEntry> },
@@ -101,18 +109,21 @@ pub(super) enum PayloadDigest {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Command {
     pub(super) bytes: u32,
-    /// The lower half of its xxh3 hash. It tells commands apart, but does not resist forgery.
+    /// The lower 32 bits of the command's xxh3 hash. It tells commands apart, but does not resist
+    /// forgery.
     #[serde(with = "postcard::fixint::le")]
     pub(super) hash: u32,
 }
 
-/// A summary of a core's state, in the terms of the paper.
+/// A summary of a core's state, in the terms of the Raft paper.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct StateSummary {
     pub(super) role: RoleKind,
     pub(super) term: Term,
     pub(super) voted_for: Option<ServerId>,
+    /// The position just before the first entry of the log.
     pub(super) base: Position,
+    /// The position of the last entry of the log.
     pub(super) last: Position,
     pub(super) durable: Index,
     pub(super) commit: Index,
@@ -137,6 +148,7 @@ impl Command {
 }
 
 impl LoggedEntry {
+    /// Returns the entry as the Raft core sees it: its term, its size, and any configuration.
     fn meta(&self) -> EntryMeta {
         match &self.payload {
             PayloadDigest::Command(command) => EntryMeta::new(self.term, command.bytes),
@@ -173,7 +185,8 @@ pub(super) fn configuration_hash(configuration: &Configuration) -> u32 {
     xxh3_64(configuration.to_string().as_bytes()) as u32
 }
 
-/// Returns an entry as the monitor knows it.
+/// Returns the term and the payload hash of an entry, in the form that the monitor of Raft's safety
+/// invariants takes.
 pub(super) fn entry_digest(term: Term, hash: u32) -> EntryDigest {
     EntryDigest { term, payload: u64::from(hash) }
 }
@@ -188,7 +201,8 @@ impl RecordedInput {
             Input::Propose { .. } => Self::Propose(Vec::new()),
             Input::Read { ticket, lease } => Self::Read { ticket, lease },
             Input::Persisted { term, last } => Self::Persisted { term, last },
-            // The applied index has a record of its own.
+            // `Input::Applied` is recorded as `Record::Applied` rather than as a step, so
+            // `Deadline` is only a placeholder for it.
             Input::Deadline | Input::Applied(_) => Self::Deadline,
             Input::Campaign => Self::Campaign,
             Input::SetTiming(timing) => Self::Retime(timing),
@@ -212,7 +226,8 @@ impl RecordedInput {
         }
     }
 
-    /// Rebuilds the core's [`Input`], which borrows temporary lists, and calls `step` with it.
+    /// Rebuilds the core's [`Input`], and calls `step` with it. The input cannot be returned
+    /// instead, because it borrows lists that this function creates.
     pub(super) fn with<T>(&self, step: impl FnOnce(Input<'_>) -> T) -> T {
         match self {
             Self::Message { from, message, entries } => {
@@ -254,7 +269,8 @@ impl StateSummary {
         }
     }
 
-    /// Describes how a replayed summary differs from a recorded one; empty if they are equal.
+    /// Returns a description of each field in which `self`, the replayed summary, differs from
+    /// `other`, the recorded summary.
     pub(super) fn differences(&self, other: &Self) -> Vec<String> {
         let vote = |vote: Option<ServerId>| vote.map_or("nobody".to_owned(), |it| it.to_string());
         let pairs = [
@@ -267,18 +283,21 @@ impl StateSummary {
             ("commit_index", self.commit.to_string(), other.commit.to_string()),
             ("the applied index", self.applied.to_string(), other.applied.to_string()),
         ];
-        let differs = pairs.into_iter().filter(|(_, replayed, recorded)| replayed != recorded);
-        let words = |(what, replayed, recorded)| format!("{what} {replayed}, recorded {recorded}");
-        differs.map(words).collect()
+        pairs
+            .into_iter()
+            .filter(|(_, replayed, recorded)| replayed != recorded)
+            .map(|(what, replayed, recorded)| format!("{what} {replayed}, recorded {recorded}"))
+            .collect()
     }
 }
 
-/// Adds a number of nanoseconds, which may be negative, because clocks can go back.
+/// Returns the time `delta` nanoseconds after `before`. `delta` may be negative, because clocks can
+/// go back.
 pub(super) fn offset_by(before: Time, delta: i64) -> Time {
     Time::from_nanos(before.as_nanos().saturating_add_signed(delta))
 }
 
-/// Returns how much later than `before` it is now, in nanoseconds.
+/// Returns the nanoseconds from `before` to `now`, which are negative if the clock went back.
 #[inline]
 pub(super) fn delta(now: Time, before: Time) -> i64 {
     now.as_nanos().wrapping_sub(before.as_nanos()) as i64

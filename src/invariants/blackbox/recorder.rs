@@ -1,5 +1,10 @@
 //! [`BlackBox`] wraps each step of a server's Raft core, and records its input. It runs on the
 //! core's thread and only encodes into memory, so it never waits for the disk.
+//!
+//! The records are collected in a *block*, which is handed to the writer thread from time to time.
+//! Each file begins with a *checkpoint*, the whole state of the core. If the writer cannot take a
+//! block, the recording has a *gap*: records are discarded until the writer has room again, and
+//! then a new file begins.
 
 use std::io;
 use std::path::Path;
@@ -22,12 +27,13 @@ use super::{RecordingMetrics, encode};
 
 /// Records the inputs of a server's core, into files of its own.
 ///
-/// It encodes into memory; a thread writes. If the thread or the disk does not keep up, records are
-/// left out and counted. When there is room again, the recording restarts with the whole state of
-/// the core.
+/// It encodes the records into memory, and another thread writes them. If the thread or the disk
+/// does not keep up, records are left out and counted. When there is room again, the recording
+/// restarts with the whole state of the core.
 pub struct BlackBox {
     writer: WriterHandle,
-    /// After how many bytes a file is full, not counting its checkpoint.
+    /// After how many bytes a file is full, not counting its checkpoint. This is an eighth of the
+    /// limit for the whole recording.
     file_bytes: u64,
     cluster: Uuid,
     /// Identifies this run of the server.
@@ -38,12 +44,13 @@ pub struct BlackBox {
     next_file: u64,
     /// The position of the next file within this run, from 0.
     part: u64,
-    /// The number of the next record.
-    number: u64,
+    /// The number of the next record within the current file.
+    next_record: u64,
     /// How many bytes the current file has after its checkpoint.
-    bytes: u64,
+    bytes_since_checkpoint: u64,
     /// The time of the previous step.
-    before: Time,
+    previous_step_at: Time,
+    /// The hash of the payload of each entry in the core's log.
     hashes: Hashes,
     /// How many writes the core has asked for since it started, and how many of them are durable.
     writes: u64,
@@ -56,15 +63,15 @@ pub struct BlackBox {
     lost: u64,
     /// Whether the recording has a gap, so that nothing is recorded until the next checkpoint.
     pub(super) broken: bool,
-    /// The hashes of the payloads that came with the latest input, and the random numbers that it
-    /// drew. The buffers are reused.
-    given: Vec<u32>,
+    /// The hashes of the payloads that came with the latest input. The buffer is reused.
+    input_hashes: Vec<u32>,
+    /// The random numbers that the core drew in the latest step. The buffer is reused.
     draws: Vec<u64>,
     /// Records that have not been handed to the writer yet.
     block: Block,
     flushed_at: Time,
     /// The last log index at which a hash of the state machine was due to be recorded.
-    state: Index,
+    last_state_hash_index: Index,
 }
 
 /// Records are handed to the writer in batches, after this much time or this many bytes, because
@@ -72,7 +79,7 @@ pub struct BlackBox {
 /// over are lost.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 const FLUSH_BYTES: usize = 256 << 10;
-/// Records between two [`StateSummary`]s.
+/// The number of records between two [`StateSummary`]s.
 const SUMMARY_INTERVAL: u64 = 512;
 /// The hash of the state is recorded after entries whose index is a multiple of this.
 const STATE_HASH_INTERVAL: u64 = 256;
@@ -100,9 +107,9 @@ impl BlackBox {
             wall: |_| unix_time(),
             next_file,
             part: 0,
-            number: 0,
-            bytes: 0,
-            before: Time::default(),
+            next_record: 0,
+            bytes_since_checkpoint: 0,
+            previous_step_at: Time::default(),
             hashes: Hashes::default(),
             writes: 0,
             durable: 0,
@@ -110,69 +117,76 @@ impl BlackBox {
             stepping: false,
             lost: 0,
             broken: true,
-            given: Vec::new(),
+            input_hashes: Vec::new(),
             draws: Vec::new(),
             block: Block::default(),
             flushed_at: Time::default(),
-            state: Index(0),
+            last_state_hash_index: Index(0),
         }
     }
 
-    /// Returns its metrics.
+    /// Returns the metrics of the recording.
     pub fn metrics(&self) -> RecordingMetrics {
         self.writer.metrics()
     }
 
+    /// Adds one record, which `encode` appends to the given buffer.
     fn write(&mut self, now: Time, node: &Node, encode: impl FnOnce(&mut Vec<u8>)) {
-        let before = self.block.len();
+        let record_start = self.block.len();
         encode(self.block.records());
-        self.wrote_record(before, now, node);
+        self.finish_record(record_start, now, node);
     }
 
-    /// Completes the record that was just encoded, or discards it during a gap. `before` is the
-    /// length of the block without that record.
-    fn wrote_record(&mut self, before: usize, now: Time, node: &Node) {
+    /// Completes the record that was just encoded at the offset `record_start` in the block, or
+    /// discards it during a gap. Then adds a summary of the core's state, and flushes the block, if
+    /// either is due.
+    fn finish_record(&mut self, record_start: usize, now: Time, node: &Node) {
         if self.broken {
-            self.block.cut(before);
-            return self.lose(1);
+            self.block.cut(record_start);
+            return self.count_lost(1);
         }
-        self.count(before);
-        if self.number.is_multiple_of(SUMMARY_INTERVAL) {
-            let before = self.block.len();
+
+        self.count_record(record_start);
+        if self.next_record.is_multiple_of(SUMMARY_INTERVAL) {
+            let summary_start = self.block.len();
             encode::record(self.block.records(), &Record::StateSummary(StateSummary::of(node)));
-            self.count(before);
+            self.count_record(summary_start);
         }
         self.flush(now);
     }
 
-    /// Counts the record that begins at the offset `before` in the block.
-    fn count(&mut self, before: usize) {
-        self.bytes += (self.block.len() - before) as u64;
+    /// Counts the record that begins at the offset `record_start` in the block.
+    fn count_record(&mut self, record_start: usize) {
+        self.bytes_since_checkpoint += (self.block.len() - record_start) as u64;
         self.block.count += 1;
-        self.number += 1;
+        self.next_record += 1;
     }
 
     /// Hands the records to the writer if there are enough of them, or after a while.
     fn flush(&mut self, now: Time) {
-        let enough = self.block.len() >= FLUSH_BYTES;
-        if !enough && now.since(self.flushed_at) < FLUSH_INTERVAL {
+        let is_full = self.block.len() >= FLUSH_BYTES;
+        if !is_full && now.since(self.flushed_at) < FLUSH_INTERVAL {
             return;
         }
+
         self.flushed_at = now;
-        if !self.writer.take(&mut self.block, now) {
-            // The file ends here, because later records are useless without these.
+        let is_queued = self.writer.take(&mut self.block, now);
+        if !is_queued {
+            // The writer's queue is full, or the disk has failed, so these records are lost. The
+            // file ends here, because a replay cannot use later records without them.
             self.broken = true;
             let records = self.block.clear();
-            self.lose(records);
+            self.count_lost(records);
         }
     }
 
-    fn lose(&mut self, records: u64) {
+    /// Counts discarded records, for the header of the next file and for the metrics.
+    fn count_lost(&mut self, records: u64) {
         self.lost += records;
         self.writer.lost(records);
     }
 
-    /// Begins another file with the current state.
+    /// Begins a new file with a checkpoint of the core's current state. This also ends a gap.
     fn checkpoint(&mut self, now: Time, node: &Node) {
         let header = Header {
             cluster: self.cluster,
@@ -193,17 +207,19 @@ impl BlackBox {
             durable: self.durable,
         });
         self.writer.begin(&mut self.block, Start { header, checkpoint });
-        self.number = 1;
-        self.bytes = 0;
+
+        // The checkpoint is record 0 of the new file.
+        self.next_record = 1;
+        self.bytes_since_checkpoint = 0;
         self.broken = false;
         self.lost = 0;
-        self.before = now;
+        self.previous_step_at = now;
         self.next_file += 1;
         self.part += 1;
     }
 }
 
-/// The methods of [`BlackBox`] that are for the other crates, and not for programs.
+/// The methods of [`BlackBox`] for the other crates of the workspace. Not part of the public API.
 #[ext(BlackBoxExt)]
 pub impl BlackBox {
     /// Opens a ring in a simulated folder at `path`. It uses neither a thread nor the wall clock.
@@ -227,7 +243,7 @@ pub impl BlackBox {
         let hash = |entry: &Entry| PayloadDigest::of(&entry.payload).hash();
         let hashes = log.flat_map(|batch| batch.iter().map(hash).collect::<Vec<_>>());
         self.hashes = Hashes::new(node.log_base().index, hashes);
-        self.state = node.applied();
+        self.last_state_hash_index = node.applied();
         self.checkpoint(now, node);
     }
 
@@ -245,41 +261,45 @@ pub impl BlackBox {
     ) {
         // Begin a new file if the current one is full, or if the recording can resume after a gap.
         // This is a safe point, because all effects of earlier steps have been carried out.
-        let due =
-            if self.broken { self.writer.has_room(now) } else { self.bytes >= self.file_bytes };
-        if due {
+        let needs_new_file = if self.broken {
+            self.writer.has_room(now)
+        } else {
+            self.bytes_since_checkpoint >= self.file_bytes
+        };
+        if needs_new_file {
             self.checkpoint(now, node);
         }
 
-        let before = self.block.len();
-        let delta = delta(now, self.before);
-        encode::step_begins(self.block.records(), delta, &input, payloads, &mut self.given);
+        // Encode the input before the core consumes it.
+        let record_start = self.block.len();
+        let delta = delta(now, self.previous_step_at);
+        encode::step_begins(self.block.records(), delta, &input, payloads, &mut self.input_hashes);
 
         // Run the core, and capture the random numbers that it draws.
         self.draws.clear();
         let earlier_effects = effects.len();
-        let mut drawing = || {
+        let mut recording_rng = || {
             let drawn = rng.next_u64();
             self.draws.push(drawn);
             drawn
         };
         // If the core panics, `drop` sees this flag and completes the record of the input.
         self.stepping = true;
-        node.step(now, input, &mut drawing, effects);
+        node.step(now, input, &mut recording_rng, effects);
         self.stepping = false;
 
         // Complete the record with a digest of the effects, which the replay must reproduce.
         let new_effects = &effects[earlier_effects..];
-        follow(&mut self.hashes, new_effects, &self.given, node);
+        follow(&mut self.hashes, new_effects, &self.input_hashes, node);
         encode::step_ends(self.block.records(), &self.draws, Some(digest(new_effects)));
         if !self.broken {
-            self.before = now;
+            self.previous_step_at = now;
         }
-        self.wrote_record(before, now, node);
+        self.finish_record(record_start, now, node);
     }
 
-    /// Records that the core was told the applied index. `hash` returns the state machine's hash at
-    /// a recent index, if it is known.
+    /// Records the applied index that the core has just been given. `hash` returns the state
+    /// machine's hash at a recent index, if it is known.
     fn applied(&mut self, now: Time, node: &Node, hash: impl FnOnce(Index) -> Option<u64>) {
         let applied = node.applied();
         self.write(now, node, |out| encode::applied(out, applied));
@@ -287,8 +307,8 @@ pub impl BlackBox {
         // All servers record the state's hash at the same indexes, so that a replay can compare
         // them.
         let hashed_index = Index(applied.0 - applied.0 % STATE_HASH_INTERVAL);
-        if hashed_index > self.state {
-            self.state = hashed_index;
+        if hashed_index > self.last_state_hash_index {
+            self.last_state_hash_index = hashed_index;
             if let Some(hash) = hash(hashed_index) {
                 let record = Record::State(hashed_index, hash);
                 self.write(now, node, |out| encode::record(out, &record));
@@ -296,32 +316,35 @@ pub impl BlackBox {
         }
     }
 
-    /// Records the number that the storage gave to a write of the core.
+    /// Notes that a write that the core asked for was passed to the storage, which numbered it
+    /// `write`.
     fn wrote(&mut self, write: u64) {
         self.writes += 1;
         self.unsynced.push_back(write);
     }
 
-    /// Records that every write up to the one with this number is durable.
+    /// Records that every write up to the storage's number `write` is durable. The record does not
+    /// have that number, but the count of the core's durable writes, which a replay can reproduce.
     fn synced(&mut self, now: Time, node: &Node, write: u64) {
-        let done = self.unsynced.partition_point(|it| *it <= write);
-        if done > 0 {
-            self.unsynced.drain(..done);
-            self.durable += done as u64;
+        let newly_durable = self.unsynced.partition_point(|number| *number <= write);
+        if newly_durable > 0 {
+            self.unsynced.drain(..newly_durable);
+            self.durable += newly_durable as u64;
             let durable = self.durable;
             self.write(now, node, |out| encode::durable(out, durable));
         }
     }
 }
 
-/// Updates the hashes of a log after a step with these effects. `given` has the hashes of the
-/// payloads that came with its input.
-pub(super) fn follow(hashes: &mut Hashes, effects: &[Effect], given: &[u32], node: &Node) {
+/// Keeps `hashes` in line with the log of `node`, after a step with these effects. `input_hashes`
+/// has the hashes of the payloads that came with the step's input.
+pub(super) fn follow(hashes: &mut Hashes, effects: &[Effect], input_hashes: &[u32], node: &Node) {
     for effect in effects {
         match effect {
             Effect::Append { first, entries } => {
-                let new = given.get(entries.clone()).unwrap_or_default();
-                hashes.replace(*first, new);
+                // `entries` is a range within the input's entries or commands.
+                let appended = input_hashes.get(entries.clone()).unwrap_or_default();
+                hashes.replace(*first, appended);
             }
             Effect::AppendNoOp { position } => {
                 hashes.replace(position.index, &[0]);
@@ -340,7 +363,9 @@ impl Drop for BlackBox {
     /// Ends the recording. If the core has panicked, the last record is its last input.
     fn drop(&mut self) {
         if self.broken {
-            // Without the records before it, the last input is useless, and it is incomplete.
+            // During a gap, the block holds at most the half-encoded record of a step that
+            // panicked. Discard it, because a replay could not use it without the lost records
+            // before it.
             self.block.clear();
         } else {
             let out = self.block.records();
@@ -355,6 +380,8 @@ impl Drop for BlackBox {
     }
 }
 
+/// Returns the current Unix time in nanoseconds. It serves only to align the recordings of several
+/// servers.
 #[expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,

@@ -24,19 +24,21 @@ use super::recorder::follow;
 use crate::fact::{EntryDigest, Fact};
 use crate::violation::panic_message;
 
-/// A server's core, and the state around it.
+/// A server's Raft core, with a model of the server around it: its disk writes, its held-back
+/// messages and its state machine's progress.
 pub(super) struct NodeReplayer {
     pub(super) node: Node,
+    /// The hash of the payload of each entry in the core's log.
     pub(super) hashes: Hashes,
     /// How many writes the core has asked for, and how many of them are durable.
     writes: u64,
     durable: u64,
-    /// The number of a write that must be durable before messages may be sent: that of a vote, or
-    /// of the end of a recovery.
-    gate: Option<u64>,
+    /// The number of a write that must be durable before any more messages are sent. Such a write
+    /// stores a vote, or the fact that the server has recovered from the loss of its disk.
+    blocking_write: Option<u64>,
     /// The messages that wait for that write.
     outbox: Vec<(ServerId, Message)>,
-    /// The applied index that the monitor knows.
+    /// The last applied index that was reported to the monitor.
     pub(super) applied: Index,
     /// The index of an installed snapshot that is not in the state machine yet.
     restoring: Option<Index>,
@@ -44,35 +46,45 @@ pub(super) struct NodeReplayer {
     pub(super) now: Time,
     /// The start of the current file, in nanoseconds of Unix time and by the server's clock. It
     /// serves to convert between the two.
-    wall: (u64, Time),
+    file_start: (u64, Time),
 }
 
 /// A difference between the replayed core and the recorded one.
 pub(super) struct Divergence(pub(super) String);
 
 impl NodeReplayer {
+    /// Starts a replay from the checkpoint at the beginning of a file.
     pub(super) fn new(header: &Header, checkpoint: Checkpoint) -> Self {
         let Checkpoint { node, hashes, writes, durable } = checkpoint;
         let applied = node.applied();
-        let gate = None;
-        let outbox = Vec::new();
-        let restoring = None;
-        let now = header.local;
-        let wall = (header.wall, header.local);
-        Self { node, hashes, writes, durable, gate, outbox, applied, restoring, now, wall }
+        Self {
+            node,
+            hashes,
+            writes,
+            durable,
+            blocking_write: None,
+            outbox: Vec::new(),
+            applied,
+            restoring: None,
+            now: header.local,
+            file_start: (header.wall, header.local),
+        }
     }
 
     /// Returns the checkpoint of a file that would begin here.
     #[cfg(test)]
     pub(super) fn checkpoint(&self) -> Checkpoint {
         let Self { node, hashes, writes, durable, .. } = self;
-        let node = node.clone();
-        let hashes = hashes.clone();
-        Checkpoint { node, hashes, writes: *writes, durable: *durable }
+        Checkpoint {
+            node: node.clone(),
+            hashes: hashes.clone(),
+            writes: *writes,
+            durable: *durable,
+        }
     }
 
-    /// Adds to the trace which members and which leader the server knows. It may have learnt of
-    /// them long before its recording begins.
+    /// Adds to the trace which members and which leader the server knows. The trace would otherwise
+    /// lack them, because the server may have learnt of them long before its recording begins.
     pub(super) fn trace_state(&self, cluster: &mut ClusterView<'_>) {
         let role = self.node.role();
         let term = self.node.term();
@@ -90,7 +102,8 @@ impl NodeReplayer {
         }
     }
 
-    /// Returns what must survive a restart: term, vote and log.
+    /// Returns what must survive a restart: the term, the vote, the position of the last log entry,
+    /// and the hashes of all entries.
     pub(super) fn persistent_state(&self) -> (Term, Option<ServerId>, Position, &Hashes) {
         let Self { node, hashes, .. } = self;
         (node.term(), node.voted_for(), node.last_log(), hashes)
@@ -117,26 +130,29 @@ impl NodeReplayer {
 
     /// Converts a time by the server's clock into nanoseconds of Unix time.
     fn wall_of(&self, local: Time) -> u64 {
-        let (wall, begun) = self.wall;
-        let since = local.as_nanos() as i64 - begun.as_nanos() as i64;
-        wall.saturating_add_signed(since)
+        let (wall_start, local_start) = self.file_start;
+        let elapsed = local.as_nanos() as i64 - local_start.as_nanos() as i64;
+        wall_start.saturating_add_signed(elapsed)
     }
 
-    /// Compares the state with the checkpoint of the next file. Nothing may be missing between the
-    /// two.
+    /// Moves on to the next file, and checks that its checkpoint equals the replayed state. Call
+    /// this only if no records are missing before that file.
     pub(super) fn check_checkpoint(
         &mut self,
         header: &Header,
         checkpoint: &Checkpoint,
     ) -> Result<(), Divergence> {
         self.now = header.local;
-        self.wall = (header.wall, header.local);
+        self.file_start = (header.wall, header.local);
+
+        // Compare the summaries and the entries first, because they give the more precise message.
         let replayed = StateSummary::of(&self.node);
         let recorded = StateSummary::of(&checkpoint.node);
-        same(&replayed, &recorded)?;
+        compare_summaries(&replayed, &recorded)?;
         if let Some(index) = self.hashes.difference(&checkpoint.hashes) {
             return Err(Divergence(format!("entry {index} differs from the recorded one")));
         }
+
         let has_same_counts =
             self.writes == checkpoint.writes && self.durable == checkpoint.durable;
         if !has_same_counts || self.node != checkpoint.node || self.hashes != checkpoint.hashes {
@@ -161,13 +177,16 @@ impl NodeReplayer {
                 Ok(())
             }
             Record::State(index, hash) => {
+                // The monitor takes a digest of 32 bytes, so pad the recorded hash with zeros.
                 let mut digest = [0; 32];
                 digest[..8].copy_from_slice(&hash.to_le_bytes());
                 cluster.tell(&Fact::Digest { server: self.node.id(), index: *index, digest });
                 Ok(())
             }
             Record::Step(step) => self.step(step, cluster),
-            Record::StateSummary(summary) => same(&StateSummary::of(&self.node), summary),
+            Record::StateSummary(summary) => {
+                compare_summaries(&StateSummary::of(&self.node), summary)
+            }
         }
     }
 
@@ -180,8 +199,9 @@ impl NodeReplayer {
         }
         self.durable = writes;
         cluster.tell(&Fact::Durable { server: self.node.id(), write: writes });
-        if self.gate.is_some_and(|vote| vote <= writes) {
-            self.gate = None;
+
+        if self.blocking_write.is_some_and(|blocking| blocking <= writes) {
+            self.blocking_write = None;
             for (to, message) in std::mem::take(&mut self.outbox) {
                 cluster.tell(&Fact::Sent { server: self.node.id(), to, message });
             }
@@ -193,20 +213,32 @@ impl NodeReplayer {
     fn step_applied(&mut self, index: Index, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
         self.node.step(self.now, Input::Applied(index), &mut || 0, &mut Vec::new());
-        if let Some(restored) = self.restoring.take_if(|restored| *restored <= index) {
+
+        // If the applied index has reached an installed snapshot, the state machine has loaded it.
+        if let Some(restored) = self.restoring
+            && restored <= index
+        {
+            self.restoring = None;
             cluster.tell(&Fact::Restored { server, index: restored, digest: None });
             self.applied = restored;
         }
+
         while self.applied < index {
             let next = self.applied.next();
             match self.entry_digest_at(next) {
                 Some(entry) => {
-                    let answer = &[][..];
-                    let request = None;
-                    cluster.tell(&Fact::Applied { server, index: next, entry, answer, request });
+                    // The recording has neither the client's request nor the response.
+                    cluster.tell(&Fact::Applied {
+                        server,
+                        index: next,
+                        entry,
+                        answer: &[],
+                        request: None,
+                    });
                     self.applied = next;
                 }
-                // The log no longer reaches that far back.
+                // The entry is no longer in the log, so it cannot be reported. Report a jump to
+                // `index` instead, as if the state had been restored from a snapshot.
                 None => {
                     cluster.tell(&Fact::Restored { server, index, digest: None });
                     self.applied = index;
@@ -220,6 +252,7 @@ impl NodeReplayer {
         Some(entry_digest(self.node.term_at(index)?, hash))
     }
 
+    /// Returns the term and the payload hash of each entry in the log.
     pub(super) fn entry_digests(&self) -> Vec<EntryDigest> {
         self.node
             .log_terms()
@@ -256,13 +289,13 @@ impl NodeReplayer {
         // that was recorded without a digest has panicked.
         match (stepped, step.digest) {
             (Err(panic), recorded) => {
-                let as_then = if recorded.is_none() {
+                let comparison = if recorded.is_none() {
                     "as in the recording"
                 } else {
                     "unlike in the recording"
                 };
                 let text = panic_message(&*panic).unwrap_or("without a message");
-                return Err(Divergence(format!("the core panics, {as_then}: {text}")));
+                return Err(Divergence(format!("the core panics, {comparison}: {text}")));
             }
             (Ok(()), None) => {
                 return Err(Divergence(
@@ -272,11 +305,11 @@ impl NodeReplayer {
             (Ok(()), Some(recorded)) => {
                 let has_same_draws = !ran_out_of_draws && draws.next().is_none();
                 if !has_same_draws || digest(&effects) != recorded.0 {
-                    let given = step.input.with(|input| described(&input));
-                    let all = effects.iter().map(|effect| format!("{effect:?}"));
-                    let all = all.collect::<Vec<_>>().join(", ");
+                    let given = step.input.with(|input| describe_input(&input));
+                    let texts = effects.iter().map(|effect| format!("{effect:?}"));
+                    let effect_list = texts.collect::<Vec<_>>().join(", ");
                     return Err(Divergence(format!(
-                        "given {given}, its effects differ from the recorded ones: [{all}]"
+                        "given {given}, its effects differ from the recorded ones: [{effect_list}]"
                     )));
                 }
             }
@@ -290,21 +323,25 @@ impl NodeReplayer {
     }
 
     /// Reports an effect of the core to the monitor, as the server would have carried it out.
-    fn perform(&mut self, effect: &Effect, given: &RecordedInput, cluster: &mut ClusterView<'_>) {
+    /// `input` is the input that caused the effect.
+    fn perform(&mut self, effect: &Effect, input: &RecordedInput, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
         self.trace(effect, cluster);
 
         match effect {
             Effect::SaveVote { term, voted_for } => {
-                let write = self.write();
-                let term = *term;
-                let voted_for = *voted_for;
-                cluster.tell(&Fact::WroteVote { server, write, term, voted_for });
-                self.gate = Some(write);
+                let write = self.count_write();
+                cluster.tell(&Fact::WroteVote {
+                    server,
+                    write,
+                    term: *term,
+                    voted_for: *voted_for,
+                });
+                self.blocking_write = Some(write);
             }
             Effect::SaveRecovered => self.save_recovered(cluster),
             Effect::Append { first, entries } => {
-                let (entry_digests, configurations) = self.appended(given, *first, entries.clone());
+                let (entry_digests, configurations) = self.appended(input, *first, entries.clone());
                 self.append(*first, &entry_digests, &configurations, cluster);
             }
             Effect::AppendNoOp { position } => {
@@ -312,12 +349,12 @@ impl NodeReplayer {
             }
             Effect::AppendConfiguration { position, configuration } => {
                 let entry = entry_digest(position.term, configuration_hash(configuration));
-                let placed = [(position.index, configuration.clone())];
-                self.append(position.index, &[entry], &placed, cluster);
+                let configurations = [(position.index, configuration.clone())];
+                self.append(position.index, &[entry], &configurations, cluster);
             }
             Effect::Install(meta) => self.install(meta, cluster),
             // Like the server, hold messages back until the vote or the recovery is durable.
-            Effect::Send { to, message } if self.gate.is_some() => {
+            Effect::Send { to, message } if self.blocking_write.is_some() => {
                 self.outbox.push((*to, *message));
             }
             Effect::Send { to, message } => {
@@ -354,21 +391,23 @@ impl NodeReplayer {
         }
     }
 
+    /// Reports the write with which a server that started with an empty disk ends its recovery.
     fn save_recovered(&mut self, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
-        let write = self.write();
+        let write = self.count_write();
         cluster.tell(&Fact::WroteRecovered { server, write });
         if self.node.has_bootstrapped() {
             cluster.line(format_args!("{server} founds a new cluster"));
         } else {
             cluster.line(format_args!("{server} recovered from a quorum"));
         }
-        self.gate = Some(write);
+        self.blocking_write = Some(write);
     }
 
+    /// Reports that the server writes a snapshot from the leader to its disk.
     fn install(&mut self, meta: &SnapshotMeta, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
-        let write = self.write();
+        let write = self.count_write();
         let last_included = meta.last_included;
         let configuration = (meta.configured_at, &meta.configuration);
         let fact = Fact::WroteSnapshot { server, write, last_included, configuration };
@@ -377,21 +416,23 @@ impl NodeReplayer {
         self.restoring = Some(last_included.index);
     }
 
-    /// Returns the digests of the entries in `range` of the input `given`, which are appended at
-    /// the index `first`, and the configurations among them.
+    /// Looks up the entries that an `Effect::Append` writes to the log, starting at the index
+    /// `first`. They are the `range` of the entries or commands in `input`.
+    ///
+    /// Returns the digests of these entries, and the configurations among them with their indexes.
     fn appended(
         &self,
-        given: &RecordedInput,
+        input: &RecordedInput,
         first: Index,
         range: Range<usize>,
     ) -> (Vec<EntryDigest>, Vec<(Index, Arc<Configuration>)>) {
-        match given {
+        match input {
             RecordedInput::Message { entries, .. } => {
                 let new = entries.get(range).unwrap_or_default();
                 let entry_digests =
                     new.iter().map(|entry| entry_digest(entry.term, entry.payload.hash()));
-                let placed = (first.0..).map(Index).zip(new);
-                let configurations = placed.filter_map(|(at, entry)| match &entry.payload {
+                let indexed = (first.0..).map(Index).zip(new);
+                let configurations = indexed.filter_map(|(at, entry)| match &entry.payload {
                     PayloadDigest::Configuration(configuration) => {
                         Some((at, configuration.clone()))
                     }
@@ -409,11 +450,13 @@ impl NodeReplayer {
     }
 
     /// Counts a write to the disk, and returns its number.
-    fn write(&mut self) -> u64 {
+    fn count_write(&mut self) -> u64 {
         self.writes += 1;
         self.writes
     }
 
+    /// Reports that the server writes `entries` to its log, starting at the index `first`.
+    /// `configurations` lists the configurations among those entries.
     fn append(
         &mut self,
         first: Index,
@@ -422,7 +465,7 @@ impl NodeReplayer {
         cluster: &mut ClusterView<'_>,
     ) {
         let server = self.node.id();
-        let write = self.write();
+        let write = self.count_write();
         cluster.tell(&Fact::WroteEntries { server, write, first, entries });
         for (at, configuration) in configurations {
             cluster.tell(&Fact::AppendedConfiguration { server, at: *at, configuration });
@@ -431,12 +474,13 @@ impl NodeReplayer {
 }
 
 /// Fails with a list of the differences if the two summaries are not equal.
-fn same(replayed: &StateSummary, recorded: &StateSummary) -> Result<(), Divergence> {
+fn compare_summaries(replayed: &StateSummary, recorded: &StateSummary) -> Result<(), Divergence> {
     let differences = replayed.differences(recorded);
     if differences.is_empty() { Ok(()) } else { Err(Divergence(differences.join("; "))) }
 }
 
-fn described(input: &Input<'_>) -> String {
+/// Describes an input for the message about a divergence.
+fn describe_input(input: &Input<'_>) -> String {
     match input {
         Input::Message { from, message, .. } => format!("{message} from {from}"),
         Input::Propose { sizes } => format!("{} proposals", sizes.len()),
