@@ -1,33 +1,37 @@
 //! Compares and limits the public access of buckets, and records how that access came about.
 //! Changes of settings, restores and recoveries all use these methods.
 //!
-//! Public access can be changed by a command, or be *declared* in the servers' configuration
-//! setting `buckets`. *Marks* record which of the two happened. The marks are entries of
-//! [`s3_wording`](BucketSettings::s3_wording), so their names are a stored format.
+//! Public access changes in two ways: a client sends a command, or the operator *declares* the
+//! access in the option `buckets` of the servers' configuration. The configuration must not make a
+//! bucket public again after a command has made it private, so *marks* record which of the two made
+//! a change. A mark is an entry in the bucket's [`s3_wording`](BucketSettings::s3_wording), a map
+//! of strings that has no other effect on the store. The names of the marks are a stored format.
 //!
-//! A bucket without any settings would vanish with its last file, and a restore would mistake it
-//! for a deleted public bucket. The mark for removed access keeps such a bucket in existence.
+//! The mark `REMOVED` has a second purpose. A bucket exists only while it has files or settings, so
+//! a bucket that was made private could vanish with its last file, and a restore would then mistake
+//! it for a deleted public bucket. The mark counts as a setting, and keeps the bucket in existence.
 
 use easy_ext::ext;
 
 use super::bucket::{BucketChange, BucketSettings, DELETED};
 
-/// Marks a bucket that has lost all its public access.
+/// Marks a bucket that has lost all its public access. The value of this mark is `DELETED`, the
+/// only value that `s3_wording` keeps when a bucket has no other settings.
 const REMOVED: &str = "publicAccess";
-/// Marks, in addition to `REMOVED`, that the setting `buckets` removed the access, and not a
-/// command.
+/// Accompanies `REMOVED` if the access was removed by the configuration, and not by a command.
 const DECLARED_PRIVATE: &str = "declaredPrivate";
-/// Marks a bucket that the servers' setting `buckets` has made public.
+/// Marks a bucket that the configuration has made public.
 const DECLARED_PUBLIC: &str = "declaredPublic";
 
 /// The methods of [`BucketSettings`] that are for the other crates, and not for programs.
 #[ext(BucketSettingsExt)]
 pub impl BucketSettings {
-    /// Extends a change to these settings, so that it sets the mark for removed access if it makes
-    /// the bucket private, or clears the marks if the bucket ends up public.
+    /// Returns `change`, extended so that it also updates the marks of these settings. If the
+    /// change makes a public bucket private, it sets the mark `REMOVED`. If the bucket ends up
+    /// public, it clears `REMOVED` and `DECLARED_PRIVATE`.
     ///
-    /// The settings must come from a linearizable read: stale ones may lack the public access that
-    /// the change removes.
+    /// `self` must come from a linearizable read. Stale settings may lack the public access that
+    /// the change removes, and the mark would then not be set.
     fn with_private_mark(&self, mut change: BucketChange) -> BucketChange {
         let Ok(new) = self.clone().changed(change.clone()) else { return change };
         if new.is_public() {
@@ -43,7 +47,7 @@ pub impl BucketSettings {
         change
     }
 
-    /// Removes the marks of a removal, and returns whether there were any.
+    /// Clears the marks `REMOVED` and `DECLARED_PRIVATE`. Returns whether `REMOVED` was set.
     fn take_private_mark(&mut self) -> bool {
         self.s3_wording.remove(DECLARED_PRIVATE);
         self.s3_wording.remove(REMOVED).is_some()
@@ -54,13 +58,14 @@ pub impl BucketSettings {
         self.s3_wording.contains_key(REMOVED) && !self.s3_wording.contains_key(DECLARED_PRIVATE)
     }
 
-    /// Returns whether the setting `buckets` has made the bucket public. A command may have limited
+    /// Returns whether the configuration has made the bucket public. A command may have limited
     /// that access since.
     fn was_declared_public(&self) -> bool {
         self.s3_wording.contains_key(DECLARED_PUBLIC)
     }
 
-    /// Returns the change with which the setting `buckets` makes the bucket public.
+    /// Returns the change to apply if the configuration declares the bucket public. The change lets
+    /// everybody read every file.
     fn declare_public(&self) -> BucketChange {
         let mut change =
             BucketChange { public_read: Some(vec![String::new()]), ..BucketChange::default() };
@@ -68,15 +73,18 @@ pub impl BucketSettings {
         self.with_private_mark(change)
     }
 
-    /// Returns the change with which the setting `buckets` makes the bucket private.
+    /// Returns the change to apply if the configuration declares the bucket private, or no longer
+    /// declares it public.
     fn declare_private(&self) -> BucketChange {
         let mut change = self.limit_access_to(&BucketSettings::default());
+        // An empty value removes the mark.
         change.s3_wording.insert(DECLARED_PUBLIC.to_owned(), String::new());
 
-        // The setting may later undo a removal that it made itself, but not one that a command
-        // made.
-        let was_limited = self.was_declared_public() && !self.lets_everybody_read("");
-        if self.is_public() && !was_limited {
+        // `DECLARED_PRIVATE` allows the configuration to make the bucket public again later. Omit
+        // that mark if a command has already removed some or all of the access, because the
+        // configuration must never undo a command.
+        let was_limited_by_command = self.was_declared_public() && !self.lets_everybody_read("");
+        if self.is_public() && !was_limited_by_command {
             change.s3_wording.insert(DECLARED_PRIVATE.to_owned(), DELETED.to_owned());
         }
         change
@@ -84,14 +92,18 @@ pub impl BucketSettings {
 
     /// Returns whether these settings let everybody read or list something that `others` do not.
     fn grants_more_than(&self, others: &BucketSettings) -> bool {
-        !self.public_read.iter().all(|prefix| others.lets_everybody_read(prefix))
-            || !self.public_list.iter().all(|prefix| others.lets_everybody_list(prefix))
-            || (self.public_acls && !others.public_acls)
-            || (self.lets_everybody_list("") && !others.lets_everybody_list(""))
+        let reads_more = !self.public_read.iter().all(|prefix| others.lets_everybody_read(prefix));
+        let lists_more = !self.public_list.iter().all(|prefix| others.lets_everybody_list(prefix));
+        let adds_acls = self.public_acls && !others.public_acls;
+        // The bucket's own ACL can make all of it listable, without any prefix in `public_list`.
+        let adds_full_listing = self.lets_everybody_list("") && !others.lets_everybody_list("");
+        reads_more || lists_more || adds_acls || adds_full_listing
     }
 
     /// Returns the change that keeps only the public access which `others` grant too.
     fn limit_access_to(&self, others: &BucketSettings) -> BucketChange {
+        // Keep the prefixes that both sides let everybody list. If one side lets everybody list the
+        // whole bucket, for example through the bucket's ACL, keep the other side's prefixes.
         let lists_by_acl = self.public_acls && self.has_public_acl;
         let mut public_list = common_prefixes(&self.public_list, &others.public_list);
         if others.lets_everybody_list("") {
@@ -110,13 +122,14 @@ pub impl BucketSettings {
     }
 }
 
-/// Returns prefixes that select only the keys which both lists select.
-fn common_prefixes(ones: &[String], others: &[String]) -> Vec<String> {
+/// Returns the intersection of two lists of prefixes: prefixes that select only the keys which both
+/// lists select. For `["a/"]` and `["a/b/", "c/"]`, the result is `["a/b/"]`.
+fn common_prefixes(left: &[String], right: &[String]) -> Vec<String> {
     let is_within = |prefix: &String, list: &[String]| list.iter().any(|it| prefix.starts_with(it));
 
-    let mut common = Vec::from_iter(ones.iter().filter(|it| is_within(it, others)).cloned());
-    for prefix in others {
-        if is_within(prefix, ones) && !is_within(prefix, &common) {
+    let mut common = Vec::from_iter(left.iter().filter(|prefix| is_within(prefix, right)).cloned());
+    for prefix in right {
+        if is_within(prefix, left) && !is_within(prefix, &common) {
             common.push(prefix.clone());
         }
     }

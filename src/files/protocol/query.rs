@@ -19,8 +19,11 @@ use super::refusal::Refusal;
 use super::scope::Scope;
 use super::timestamp::Timestamp;
 
-/// A query to [`FileStore::query`](crate::FileStore::query). `file` is a reference as in
-/// [`Command`](crate::Command). New variants are only ever added at the end.
+/// A query to [`FileStore::query`](crate::FileStore::query). Each variant names the variant of
+/// `Answer` that it is answered with. New variants are only ever added at the end.
+///
+/// A field `file` refers to a file as in [`Command`](crate::Command): by its name, its uuid, or the
+/// beginning of its uuid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Query {
@@ -31,15 +34,17 @@ pub enum Query {
     },
     /// The files by name, page by page; answered with `List`.
     List {
-        /// Only names after this text: the last name of the previous page, to continue.
+        /// Lists only the names after this one. To continue, pass the previous page's last name.
         after: Option<String>,
         /// At most this many files, and at most [`MAX_PAGE`](crate::MAX_PAGE).
         limit: u64,
     },
-    /// Part of a file's content; answered with `Content`, which has fewer bytes at the end, and
-    /// none beyond it. The file is identified by its uuid, so that all pages are of the same one. A
-    /// client that has begun to read it can continue even if it is deleted or replaced, as long as
-    /// it reads at least once a minute.
+    /// Part of a file's content; answered with `Content`. The answer is shorter than `limit` at the
+    /// end of the file, and empty beyond the end.
+    ///
+    /// The file is identified by its uuid, so that all pages come from the same file. A client that
+    /// has begun to read can continue even if the file is deleted or replaced, as long as the
+    /// client reads at least once a minute.
     Read {
         /// Which file.
         uuid: Uuid,
@@ -56,8 +61,8 @@ pub enum Query {
     Changes {
         /// Only changes of entries after this log index.
         after: u64,
-        /// At most this many changes, and at most [`MAX_PAGE`](crate::MAX_PAGE); but those of one
-        /// entry are never split.
+        /// At most this many changes, and at most [`MAX_PAGE`](crate::MAX_PAGE). However, the
+        /// changes of one log entry are never split between pages.
         limit: u64,
     },
     /// The metadata of a file as it was when the entry at an index had been applied; answered with
@@ -70,7 +75,7 @@ pub enum Query {
         index: u64,
     },
     /// Part of a file's content as it was when the entry at an index had been applied; answered
-    /// with `Content`. All pages of one index are of one version.
+    /// with `Content`. All pages that are read with the same index come from the same version.
     ReadAt {
         /// Which file. The reference is resolved as of that index.
         file: String,
@@ -81,7 +86,7 @@ pub enum Query {
         /// At most this many bytes, and at most [`MAX_READ`](crate::MAX_READ).
         limit: u64,
     },
-    /// Part of a file's content at one revision, so that all pages are of one version; answered
+    /// Part of a file's content at one revision, so that all pages come from one version; answered
     /// with `Content`. Refused if the file has another revision by now, and the history does not
     /// reach back that far.
     ReadRevision {
@@ -103,37 +108,39 @@ pub enum Query {
         /// At most this many bytes, and at most [`MAX_READ`](crate::MAX_READ).
         limit: u64,
     },
-    /// The sessions that have uploads which were not used yet; answered with `Uploads`.
+    /// The sessions with staged uploads that no command has consumed yet; answered with `Uploads`.
     Uploads,
     /// The feature level; answered with `Level`.
     Level,
-    /// A `Stat`, `StatAt`, `List` or `Fetch`, and which of the files in its answer are locks;
-    /// answered with `WithLocks`, or refused as that query is.
+    /// Wraps a `Stat`, `StatAt`, `List` or `Fetch`, and also asks which of the files in its answer
+    /// are locks; answered with `WithLocks`, or with the refusal of the wrapped query.
     WithLocks {
         /// The query.
         #[serde(deserialize_with = "nested::deserialize")]
         query: Box<Query>,
     },
-    /// Whether to try to [acquire](crate::Command::Acquire) a lock now; answered with `Turn`. A
-    /// server holds the answer back until no file has the name and no other client has waited
-    /// longer, so a release wakes only one client. If that client does not take the lock at once,
-    /// the next one is woken.
+    /// Waits for the client's turn to [acquire](crate::Command::Acquire) a lock; answered with
+    /// `Turn`.
+    ///
+    /// This is a long poll. The server delays the answer until no file has the lock's name and no
+    /// other client has waited longer, so releasing a lock wakes only one client. If that client
+    /// does not take the lock at once, the server wakes the next client.
     Turn {
-        /// The exact name.
+        /// The exact name of the lock.
         name: String,
         /// The client's place in the queue, from the previous answer; `None` at first.
         place: Option<u64>,
-        /// How long the answer may be held back. A server does so for a second at most.
+        /// How long the server may delay the answer. It waits for one second at most.
         wait: Duration,
     },
-    /// All that is known about a file, and the first bytes of a span of it; answered with
-    /// `Excerpt`. `Read` returns the remaining bytes.
+    /// A file's metadata and attributes, and the first bytes of a range of its content; answered
+    /// with `Excerpt`. `Read` returns the remaining bytes.
     Get {
         /// The file: a name, a uuid, or the beginning of a uuid.
         file: String,
-        /// Which of its bytes.
+        /// The range of the content that the client wants.
         span: Span,
-        /// At most this many, and at most [`MAX_READ`](crate::MAX_READ).
+        /// At most this many bytes, and at most [`MAX_READ`](crate::MAX_READ).
         limit: u64,
     },
     /// What `StatAt` returns, and the attributes; answered with `VersionAttributes`.
@@ -145,9 +152,9 @@ pub enum Query {
     },
     /// Files with their attributes, and folders, page by page; answered with `Listing`.
     Browse(Selection),
-    /// Another query, if a [bucket](crate::Condition::Bucket) exists; answered as that query is.
+    /// Checks that a [bucket](crate::Condition::Bucket) exists, and then answers the wrapped query.
     InBucket {
-        /// Its name, without a `/`.
+        /// The name of the bucket, without a `/`.
         bucket: String,
         /// The query.
         #[serde(deserialize_with = "nested::deserialize")]
@@ -165,12 +172,12 @@ pub enum Query {
     Parts {
         /// The upload.
         upload: Multipart,
-        /// Only those with higher numbers.
+        /// Lists only the parts with a higher number than this.
         after: u32,
-        /// At most this many.
+        /// At most this many parts.
         limit: u64,
     },
-    /// The parts that a file was joined from; answered with `Layout`.
+    /// The parts of the multipart upload that created a file; answered with `Layout`.
     Layout {
         /// Which file.
         uuid: Uuid,
@@ -179,24 +186,25 @@ pub enum Query {
     Usage,
     /// Access keys; answered with `AccessKeys`.
     AccessKeys {
-        /// Only the one with this ID.
+        /// The ID of the key to return, or `None` for all keys.
         id: Option<String>,
     },
-    /// Another query, if an access key [has a right](crate::Condition::Granted); answered as that
-    /// query is.
+    /// Checks that an access key [has a permission](crate::Condition::Granted) in a bucket, and
+    /// then answers the wrapped query.
     Granted {
         /// The ID of the key.
         key: String,
         /// The bucket, which need not exist.
         bucket: String,
-        /// What the key must be allowed there.
+        /// The permission that the key must have in the bucket.
         access: Access,
         /// The query.
         #[serde(deserialize_with = "nested::deserialize")]
         query: Box<Query>,
     },
-    /// The answer that a request with this key would get without being executed, or `Unanswered`.
-    /// Unlike a retry, this needs no space in the log.
+    /// The answer that a retry with this idempotency key would get from the store's records, or
+    /// `Unanswered` if the request would be executed. Unlike a retry, this needs no space in the
+    /// log.
     RecallKey(IdempotencyKey),
     /// The stored answer to a request in a session; answered with `Unanswered` if there is none.
     RecallSerial {
@@ -205,7 +213,7 @@ pub enum Query {
         /// The serial number of the request.
         serial: u64,
     },
-    /// The parts that a file was joined from, as of an index; answered with `Layout`.
+    /// Like `Layout`, for the file as it was at a log index; answered with `Layout`.
     LayoutAt {
         /// Which file. The reference is resolved as of that index.
         file: String,
@@ -226,13 +234,13 @@ pub enum Query {
     FolderSize {
         /// The beginning of their names.
         prefix: String,
-        /// Also measure the folders after this text: at first the empty one, then the last answer's
-        /// `next`.
+        /// If given, the answer also has the sizes of a page of subfolders, whose names sort after
+        /// this text. Pass the empty string for the first page, and then the last answer's `next`.
         after: Option<String>,
     },
     /// The locks that are held, the oldest first, page by page; answered with `Locks`.
     Locks {
-        /// Only those whose tokens have a higher index.
+        /// Lists only the locks that were acquired after this log index.
         after: u64,
     },
     /// Like `Changes`, but also returns the author of each change, and any changes of settings in
@@ -252,13 +260,14 @@ pub enum Query {
     },
     /// The tokens of the HTTP API; answered with `Tokens`.
     Tokens {
-        /// The checksum of an earlier answer. If it is still right, the tokens are left out.
+        /// The checksum of an earlier answer. If it still matches, the answer omits the tokens.
         known: Option<u64>,
     },
     /// The files that the asked server knows to be corrupted, page by page; answered with
     /// `Corrupted`. Other servers may answer differently.
     Corrupted {
-        /// The first name to look at: the empty one, and then the last answer's `next`.
+        /// The file name at which to start: at first the empty string, then the last answer's
+        /// `next`.
         from: String,
     },
     /// Makes the asked server read a part of a file from its disk, and repair it if necessary;
@@ -268,13 +277,17 @@ pub enum Query {
         file: String,
         /// The bytes that remain to be verified. The range may end beyond the file.
         range: Range<u64>,
-        /// Roughly how many of those bytes to read, and at most 4 MiB. With 0, the server reads
-        /// only the bytes that an append would be joined to. The query is also refused if the
-        /// server already knows that the other bytes are corrupted.
+        /// Roughly how many bytes of the range to read, and at most 4 MiB. With 0, the server reads
+        /// only the file's tail: the bytes after its last piece, which an append would extend.
+        /// Whatever the limit, the query is refused if the server already knows that any byte of
+        /// the range is corrupted.
         limit: u64,
     },
-    /// Makes the asked server read those parts of an upload from its disk that were sent before a
-    /// pause or a restart; answered with `Verified`, or refused with `NoSuchPart`.
+    /// Makes the asked server verify the older parts of a multipart upload by reading them from its
+    /// disk; answered with `Verified`, or refused with `NoSuchPart` if a part is corrupted.
+    ///
+    /// A part is *recent*, and is not read, if it arrived after the last pause in the upload and
+    /// the server has not restored the upload from a snapshot, as it does after a restart.
     VerifyParts {
         /// The upload.
         upload: Multipart,
@@ -283,7 +296,8 @@ pub enum Query {
         numbers: Vec<u32>,
         /// The current time, which determines the recent parts. Without it, all parts are read.
         now: Option<Timestamp>,
-        /// The offset in these parts at which to continue: 0, and then the last answer's `next`.
+        /// The offset at which to start, in the concatenation of these parts: at first 0, then the
+        /// last answer's `next`.
         from: u64,
     },
     /// The files whose last bytes are stored in one of these snapshot blocks, and are unreadable on
@@ -291,10 +305,12 @@ pub enum Query {
     UnreadableTails {
         /// The IDs of the blocks.
         blocks: BTreeSet<ContentHash>,
-        /// The first name to look at: the empty one, and then the last answer's `next`.
+        /// The file name at which to start: at first the empty string, then the last answer's
+        /// `next`.
         from: String,
     },
-    /// The unfinished procedures; answered with `Procedures`.
+    /// The operators' multi-step commands, such as restores, that have not finished; answered with
+    /// `Procedures`.
     Procedures,
     /// The access keys and the public access that were revoked; answered with `Revocations`.
     Revocations,
@@ -305,7 +321,7 @@ const TURN: u8 = 12;
 
 /// Returns the `name` and the `wait` of an encoded [`Query::Turn`], or `None` for any other bytes.
 pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
-    let (_, query) = Scope::of_query(query);
+    let (_scope, query) = Scope::of_query(query);
     if query.first() != Some(&TURN) {
         return None;
     }
@@ -321,7 +337,8 @@ pub fn reads_tokens(query: &[u8]) -> bool {
 }
 
 impl Query {
-    /// Decodes a query, and removes the queries that only wrap it.
+    /// Decodes a query, and returns the query inside any wrappers (`WithLocks`, `InBucket` and
+    /// `Granted`). Returns `None` if the bytes are not a query.
     pub(super) fn innermost(query: &[u8]) -> Option<Self> {
         let mut query = Self::decode(query).ok()?;
         while let Self::WithLocks { query: inner }

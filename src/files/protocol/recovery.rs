@@ -27,7 +27,8 @@ pub struct Procedure {
     pub failures: u64,
 }
 
-/// Access that was removed, and that a restore or a setting must not grant again automatically.
+/// Access that was removed, and that neither a restore nor the servers' configuration may grant
+/// again automatically.
 /// Revoked tokens are not recorded here: they stay in the token table, marked as revoked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -37,13 +38,13 @@ pub enum Revocation {
     /// The bucket with this name was made private, but no bucket settings record that, because the
     /// bucket was deleted or belonged to an earlier cluster.
     PublicAccess(String),
-    /// An earlier cluster has limited the access that `NAME:public` in the setting `buckets` had given to
-    /// the bucket with this name.
+    /// The servers' configuration made the bucket with this name public (`NAME:public` in the
+    /// option `buckets`), and that access was then limited in an earlier cluster.
     PublicSetting(String),
 }
 
 impl Procedure {
-    /// Returns the record of a procedure that begins.
+    /// Returns the record for a procedure that is about to start.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }

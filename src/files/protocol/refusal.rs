@@ -272,13 +272,14 @@ pub enum Refusal {
         /// The maximum number of versions.
         limit: u64,
     },
-    /// The key was used before for another request.
+    /// The idempotency key was used before for a different request.
     #[error("this key was used for a different request: generate a new key for each request")]
     KeyReused {
         /// The serial number of the key.
         serial: u64,
     },
-    /// The key is so far below the client's highest one that its answer has been forgotten.
+    /// The serial number of the idempotency key is so far below the client's highest serial number
+    /// that the store has forgotten the answer.
     #[error(
         "the outcome of request {serial} of this client is forgotten, as of all below {first}: \
          check whether it was applied"
@@ -314,12 +315,12 @@ pub enum Refusal {
          servers, then run `jangada upgrade --raise`"
     )]
     NeedsLevel {
-        /// The level that brings the feature.
+        /// The level that introduces the feature.
         needed: FeatureLevel,
         /// The level of the cluster.
         level: FeatureLevel,
     },
-    /// The feature level is one of a later version.
+    /// The requested feature level is known only to a later release than this server's.
     #[error("this server knows feature levels up to {newest}, not {level}: upgrade it first")]
     UnknownLevel {
         /// The level that was asked for.
@@ -384,7 +385,7 @@ pub enum Refusal {
         /// Its name.
         bucket: String,
     },
-    /// The bucket has files besides its record.
+    /// The bucket has files other than its own marker file, `NAME/`.
     #[error("the bucket `{}` is not empty: delete its files and folders first", printable(bucket))]
     BucketNotEmpty {
         /// Its name.
@@ -396,7 +397,7 @@ pub enum Refusal {
         /// Its ID.
         id: Uuid,
     },
-    /// There is no part with this number, or it has another ETag.
+    /// There is no part with this number, or the part's ETag is not the expected one.
     #[error("part {number} is missing, or is another one than expected")]
     NoSuchPart {
         /// Its number.
@@ -405,7 +406,8 @@ pub enum Refusal {
     /// The list of parts to join is empty, or its part numbers are not strictly ascending.
     #[error("name at least one part, and each once, in ascending order")]
     PartsOutOfOrder,
-    /// A part other than the last is smaller than the completion allows.
+    /// A part other than the last is below the minimum size that the command to complete the upload
+    /// specifies.
     #[error("part {number} has {size} bytes; all but the last need {}", ByteSize(*least))]
     PartTooSmall {
         /// Its number.
@@ -432,14 +434,15 @@ pub enum Refusal {
     /// An attribute, a part label, a field of an access key or a limit has an invalid value.
     #[error("{reason}")]
     BadValue {
-        /// Which, and why. Servers store and compare this text, so it never changes.
+        /// Says which value is invalid, and why. Servers store and compare this text, so a later
+        /// release must not reword it.
         reason: String,
     },
     /// There would be too many of something.
     #[error("too many {what}: the limit is {limit}")]
     TooMany {
-        /// What there would be too many of. Servers store and compare this text, so it never
-        /// changes.
+        /// What there would be too many of. Servers store and compare this text, so a later release
+        /// must not reword it.
         what: String,
         /// The maximum number.
         limit: u64,
@@ -468,7 +471,7 @@ pub enum Refusal {
     Declined {
         /// The code of the error, in the protocol of that client.
         code: String,
-        /// What the client was told.
+        /// The error message that the client received.
         detail: String,
     },
     /// The bucket would exceed its quota.
@@ -482,9 +485,9 @@ pub enum Refusal {
         bucket: String,
         /// Bytes to be added.
         bytes: u64,
-        /// Bytes that it has.
+        /// Bytes that the bucket already uses.
         used: u64,
-        /// The most bytes that it may have.
+        /// The bucket's quota, in bytes.
         quota: u64,
     },
     /// The asked server cannot read the content of a file, and has found no intact copy of it.
@@ -528,6 +531,7 @@ impl Refusal {
     }
 }
 
+/// Formats the message of `Refusal::OtherVersion`.
 fn other_version(file: &str, found: Option<(Uuid, u64)>) -> String {
     let file = printable(file.strip_prefix('/').unwrap_or(file));
     match found {
@@ -538,6 +542,7 @@ fn other_version(file: &str, found: Option<(Uuid, u64)>) -> String {
     }
 }
 
+/// Formats the message of `Refusal::RevisionChanged`. Revision 0 stands for a missing file.
 fn revision_changed(file: &str, expected: u64, found: u64) -> String {
     let file = printable(file);
     match (expected, found) {
@@ -551,6 +556,7 @@ fn revision_changed(file: &str, expected: u64, found: u64) -> String {
     }
 }
 
+/// Formats the candidates of `Refusal::Ambiguous`, followed by an ellipsis if there are `more`.
 fn listed(candidates: &[(Uuid, FileName)], more: bool) -> String {
     let shown: Vec<_> = candidates.iter().map(|(uuid, name)| format!("{uuid} `{name}`")).collect();
     shown.join(", ") + if more { ", …" } else { "" }

@@ -30,7 +30,7 @@ use super::tokens::BearerToken;
 /// The outcome of a command or a query, encoded with postcard.
 pub type Reply = Result<Answer, Refusal>;
 
-/// What was done, or what was queried. New variants are only ever added at the end.
+/// The result of a successful command or query. New variants are only ever added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Answer {
@@ -146,7 +146,7 @@ pub enum Answer {
         /// Its bytes.
         bytes: Bytes,
     },
-    /// The sessions that have uploads which were not used yet.
+    /// The sessions with staged uploads that no command has consumed yet.
     Uploads(Vec<PendingUploads>),
     /// All files in the folder were renamed.
     FolderRenamed,
@@ -163,10 +163,10 @@ pub enum Answer {
     },
     /// The lock is still held, and its time to live has begun anew.
     Renewed(LockInfo),
-    /// The leader's entry that reports or expires old locks, files or multipart uploads was
-    /// applied.
+    /// One of the leader's housekeeping entries was applied. Such an entry either deletes expired
+    /// locks, files or multipart uploads, or only reports the ages of the locks.
     Expired {
-        /// How many of these the entry deleted.
+        /// How many locks, files and uploads the entry deleted.
         files: u64,
     },
     /// The answer to a query, and the locks among its files.
@@ -177,9 +177,9 @@ pub enum Answer {
         /// The locks, in the order of the files.
         locks: Vec<LockInfo>,
     },
-    /// Whether it is the client's turn to acquire a name.
+    /// Whether it is the client's turn to acquire a lock.
     Turn {
-        /// Whether to try now. Otherwise, ask again.
+        /// Whether the client should try to acquire the lock now. Otherwise it repeats the query.
         free: bool,
         /// The client's position in the queue, which is valid at any server: the last applied log
         /// index at the time of the client's first request.
@@ -217,7 +217,8 @@ pub enum Answer {
     Layout(Vec<JoinedPart>),
     /// Access keys, by ID.
     AccessKeys(Vec<AccessKey>),
-    /// No answer to the request is remembered.
+    /// The store has no stored answer for the request that `RecallKey` or `RecallSerial` asks
+    /// about.
     Unanswered,
     /// A bucket.
     Bucket(Box<Bucket>),
@@ -232,7 +233,7 @@ pub enum Answer {
     FolderSize(FolderSize),
     /// A page of locks.
     Locks {
-        /// Their files, each with its first 4 KiB.
+        /// The file of each lock, with the first 4 KiB of its content.
         locks: Vec<Excerpt>,
         /// Whether there are more after the last one.
         more: bool,
@@ -241,7 +242,7 @@ pub enum Answer {
     AttributedChanges {
         /// The changes, oldest first.
         changes: Vec<Change>,
-        /// The authors of the entries that name one, oldest first.
+        /// The author of each log entry whose author is known, oldest first.
         attributions: Vec<Attribution>,
         /// The index after which to continue.
         next: u64,
@@ -250,16 +251,17 @@ pub enum Answer {
     Author(Option<Box<Attribution>>),
     /// The tokens of the HTTP API.
     Tokens {
-        /// The valid and the revoked ones.
+        /// All tokens, both valid and revoked. Empty if the query already had the current checksum.
         tokens: Vec<BearerToken>,
-        /// A number that changes when they do.
+        /// A checksum of the tokens, which changes whenever a token does.
         checksum: u64,
     },
-    /// A page of corrupted files. It may be empty although more follow.
+    /// A page of corrupted files. One query scans a limited number of files, so a page may be empty
+    /// although more pages follow.
     Corrupted {
         /// The files, by name.
         files: Vec<CorruptedFile>,
-        /// The name at which to continue, unless all files were looked at.
+        /// The name at which to continue, or `None` if all files were scanned.
         next: Option<String>,
     },
     /// The beginning of a range of a file is intact.
@@ -271,21 +273,22 @@ pub enum Answer {
     UnreadableTails {
         /// The files, by name.
         tails: Vec<UnreadableTail>,
-        /// The name at which to continue, unless all files were looked at.
+        /// The name at which to continue, or `None` if all files were scanned.
         next: Option<String>,
     },
-    /// The unfinished procedures, by name.
+    /// The operators' multi-step commands, such as restores, that have not finished, by name.
     Procedures(Vec<Procedure>),
-    /// The latest revocations.
+    /// The access keys and the public access that were revoked. The store keeps only the latest
+    /// revocations.
     Revocations(Vec<Revocation>),
 }
 
-/// The uploads of a session that were not used yet.
+/// A summary of the uploads that one session has staged, and that no command has consumed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PendingUploads {
     /// The session.
     pub session: u64,
-    /// The log index of the last request that named it.
+    /// The log index of the session's last request.
     pub last_used: u64,
     /// How many uploads there are.
     pub uploads: u64,
@@ -310,12 +313,16 @@ impl Answer {
 /// The methods of [`Answer`] that are for the other crates, and not for programs.
 #[ext(AnswerExt)]
 pub impl Answer {
-    /// Decodes a reply as [`decode`](Answer::decode) does, without copying a page of a download.
+    /// Decodes a reply as [`decode`](Answer::decode) does, except that the bytes of a large
+    /// `Content` answer share the buffer of `reply` instead of being copied.
     ///
     /// # Errors
     /// The refusal, if the reply is one; [`Refusal::UnknownAnswer`] if it cannot be decoded.
     fn decode_shared(reply: &Bytes) -> Reply {
-        match reply.strip_prefix(&CONTENT).map(postcard::take_from_bytes::<(u64, u64, &[u8])>) {
+        // Decode the three fields of `Content` as a tuple, which borrows the page from `reply`.
+        let fields =
+            reply.strip_prefix(&CONTENT).map(postcard::take_from_bytes::<(u64, u64, &[u8])>);
+        match fields {
             Some(Ok(((offset, size, page), []))) if page.len() >= MIN_SHARED_BYTES => {
                 Ok(Self::Content { offset, size, bytes: reply.slice_ref(page) })
             }
@@ -350,12 +357,14 @@ pub(crate) fn encode_inline(reply: &Reply) -> EncodedReply {
 
 /// Encodes a reply, for [`Answer::decode`].
 pub fn encode(reply: &Reply) -> Bytes {
-    let content = match reply {
+    // Estimate the size, so that the buffer need not grow while file content is copied into it. An
+    // excerpt gets some extra room for the file's attributes.
+    let extra_bytes = match reply {
         Ok(Answer::Content { bytes, .. } | Answer::Fetched { bytes, .. }) => bytes.len(),
         Ok(Answer::Excerpt(excerpt)) => 2 * INLINE_BYTES + excerpt.bytes.len(),
         _ => 0,
     };
-    postcard::to_io(reply, Vec::with_capacity(INLINE_BYTES + content))
+    postcard::to_io(reply, Vec::with_capacity(INLINE_BYTES + extra_bytes))
         .expect("invariant: a vector grows, and answers serialize")
         .into()
 }

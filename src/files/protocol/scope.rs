@@ -22,10 +22,11 @@ const SCOPED_QUERY: u8 = 126;
 /// The part of the store that a client may use.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Scope<'a> {
-    /// The prefixes in ascending order, one per line. None of them begins with another.
+    /// The prefixes in ascending order, separated by newlines. No prefix begins with another one.
     prefixes: &'a str,
-    /// The client's token, if the client chooses its own session IDs and idempotency keys. See
-    /// `with_owner`.
+    /// The ID of the client's bearer token, if the client chooses its own session IDs and
+    /// idempotency keys. The store hashes those with this ID, so that one client cannot use
+    /// another's.
     owner: Option<TokenId>,
 }
 
@@ -38,7 +39,7 @@ impl<'a> Scope<'a> {
         Self { prefixes, owner: None }
     }
 
-    /// Checks prefixes, and returns the text for [`Scope::new`].
+    /// Validates `prefixes`, and joins them into the text that [`Scope::new`] takes.
     ///
     /// # Errors
     /// If there are too many prefixes, or if no file name can begin with one of them.
@@ -46,6 +47,9 @@ impl<'a> Scope<'a> {
         if prefixes.len() > MAX_PREFIXES {
             return Err(format!("a token can have at most {MAX_PREFIXES} prefixes"));
         }
+
+        // A trailing `*` looks like a wildcard, and `a/,b/` like a list of prefixes. Neither is
+        // supported, so reject them instead of taking them literally.
         let is_invalid = |prefix: &&String| {
             prefix.is_empty()
                 || prefix.contains(is_control)
@@ -61,6 +65,7 @@ impl<'a> Scope<'a> {
                 printable(prefix)
             ));
         }
+
         prefixes.sort();
         // Drop each prefix that a shorter one already covers.
         prefixes.dedup_by(|longer, shorter| longer.starts_with(&**shorter));
@@ -87,8 +92,8 @@ impl<'a> Scope<'a> {
 
     /// Returns whether a change renames a file into this scope or out of it.
     pub fn is_crossed_by(self, change: &Change) -> bool {
-        matches!(&change.kind, ChangeKind::Renamed { from }
-            if self.covers(from.as_str()) != self.covers(change.name.as_str()))
+        let ChangeKind::Renamed { from } = &change.kind else { return false };
+        self.covers(from.as_str()) != self.covers(change.name.as_str())
     }
 
     /// Returns `change` as a client with this scope sees it, or `None` if it is outside the scope.
@@ -112,7 +117,7 @@ impl<'a> Scope<'a> {
         [&header.expect("invariant: a scope serializes"), query].concat().into()
     }
 
-    /// Separates an encoded query from its scope, if it has one.
+    /// Splits an encoded query into its scope, if it has one, and the bytes of the query itself.
     pub(crate) fn of_query(query: &'a [u8]) -> (Option<Self>, &'a [u8]) {
         let scoped = query.strip_prefix(&[SCOPED_QUERY]).map(postcard::take_from_bytes);
         match scoped {
@@ -130,7 +135,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Fails if no name that begins with this prefix is in the scope.
+    /// Checks that at least some names with this prefix are in the scope. For example, the scope
+    /// `app/logs/` accepts the prefixes `app/` and `app/logs/old/`, but not `web/`.
     ///
     /// # Errors
     /// A refusal that names the prefixes of the scope.
@@ -156,14 +162,18 @@ impl<'a> Scope<'a> {
     /// that ID has the highest bit set. Other session IDs are log indexes, which never have that
     /// bit set, so the two kinds cannot collide.
     pub(crate) fn session(self, id: u64) -> u64 {
-        self.owner.map_or(id, |owner| owner.scramble(id) | 1 << 63)
+        let Some(owner) = self.owner else { return id };
+        owner.scramble(id) | (1 << 63)
     }
 
-    /// Returns the key under which the store keeps the response to a client's request.
+    /// Returns the idempotency key under which the store keeps the response to a client's request.
+    /// In a scope with an owner, the key's client ID is hashed with the owner's token.
     pub(crate) fn key(self, key: IdempotencyKey) -> IdempotencyKey {
-        const KIND: u64 = IdempotencyKey::ONE_SHOT;
-        // Scramble the client ID, but preserve the bit that marks a one-shot key.
-        let own = |owner: TokenId| owner.scramble(key.client) & !KIND | key.client & KIND;
-        IdempotencyKey { client: self.owner.map_or(key.client, own), ..key }
+        let Some(owner) = self.owner else { return key };
+
+        // The bit `ONE_SHOT` marks a client that makes only one request. Preserve that bit.
+        let one_shot_bit = key.client & IdempotencyKey::ONE_SHOT;
+        let scrambled = owner.scramble(key.client) & !IdempotencyKey::ONE_SHOT;
+        IdempotencyKey { client: scrambled | one_shot_bit, ..key }
     }
 }

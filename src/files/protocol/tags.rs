@@ -1,4 +1,5 @@
-//! The tags of a file, and its ACL `public-read`.
+//! Reads and writes a file's S3 tags, and its access control list (ACL). The only ACL that is
+//! stored is `public-read`.
 //!
 //! The encoding of [`Attributes`] cannot get new fields, so the tags and the ACL are stored as
 //! headers, under their S3 header names. Everything that preserves attributes therefore preserves
@@ -29,6 +30,8 @@ const ESCAPES: [(&str, &str); 4] = [("%", "%25"), ("&", "%26"), ("=", "%3D"), ("
 impl Attributes {
     /// Returns the tags of the file.
     pub fn tags(&self) -> Tags {
+        // Undo the escapes in reverse order, so that `%25` becomes `%` last. Otherwise `%2526`
+        // would become `&` instead of `%26`.
         let unescape = |text: &str| {
             ESCAPES.iter().rfold(text.to_owned(), |text, (plain, code)| text.replace(code, plain))
         };
@@ -52,7 +55,7 @@ impl Attributes {
         Ok(())
     }
 
-    /// Returns whether the file has the ACL `public-read`, which counts only in a bucket that
+    /// Returns whether the file has the ACL `public-read`, which takes effect only in a bucket that
     /// [allows it](crate::BucketSettings::public_acls).
     pub fn has_public_acl(&self) -> bool {
         self.headers.get(ACL).is_some_and(|acl| acl == PUBLIC_READ)
@@ -65,16 +68,19 @@ impl Attributes {
 
     /// Sets a header, or removes it if `value` is empty.
     fn set_header(&mut self, name: &str, value: &str) {
-        match value {
-            "" => self.headers.remove(name),
-            _ => self.headers.insert(name.to_owned(), value.to_owned()),
-        };
+        if value.is_empty() {
+            self.headers.remove(name);
+        } else {
+            self.headers.insert(name.to_owned(), value.to_owned());
+        }
     }
 }
 
 /// Checks that tags are valid, and that there are at most `limit` of them.
 pub fn check_tags(tags: &Tags, limit: usize) -> Result<(), Refusal> {
-    let fits = |text: &str, most| text.chars().count() <= most && !text.contains(char::is_control);
+    let fits = |text: &str, max_chars| {
+        text.chars().count() <= max_chars && !text.contains(char::is_control)
+    };
     let is_invalid =
         |(key, value): &(&String, &String)| key.is_empty() || !fits(key, 128) || !fits(value, 256);
     let reason = match tags.iter().find(is_invalid) {

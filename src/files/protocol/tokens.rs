@@ -28,7 +28,8 @@ pub struct BearerToken {
     pub rate: Option<u32>,
     /// When it was added. The store sets this, so it is `None` for a token from a token file.
     pub created: Option<Timestamp>,
-    /// Whether it has been revoked. Then no server accepts it, even if its token file has it.
+    /// Whether the token has been revoked. No server accepts a revoked token, even if the server's
+    /// token file lists it.
     pub is_revoked: bool,
 }
 
@@ -38,6 +39,8 @@ impl BearerToken {
         !self.is_revoked && self.roles.split(',').any(|role| role == "admin")
     }
 
+    /// Checks the text fields. From the feature level with scopes on, the list of roles may be
+    /// longer, because it also holds the prefixes of the scope.
     pub(crate) fn check_fields(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let max_roles = if level < FeatureLevel::SCOPES { 128 } else { MAX_ROLES_BYTES };
         check_text("the name", &self.name, 128)?;

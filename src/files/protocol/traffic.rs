@@ -31,21 +31,28 @@ pub struct SessionSerial {
 }
 
 impl Traffic {
-    /// Classifies the payload of a write. Also returns its serial number, if it has a session.
+    /// Classifies the payload of a write. Also returns the write's session and serial number, if it
+    /// is a request in a session.
     pub fn of_write(payload: &Bytes) -> (Self, Option<SessionSerial>) {
         // A lock renewal is latency-sensitive, and has no session.
         if renews(payload) {
             return (Self::Small, None);
         }
-        let operation = Operation::decode(payload).ok();
-        let Some((request, ..)) = operation.and_then(|(it, _)| it.into_request()) else {
+
+        let Ok((operation, _data)) = Operation::decode(payload) else {
             return (Self::Incidental, None);
         };
+        let Some((request, ..)) = operation.into_request() else {
+            return (Self::Incidental, None);
+        };
+
         let traffic = match request.command.innermost() {
             Command::Stage { .. } | Command::StagePart { .. } => Self::Bulk,
             Command::BeginMultipart { .. }
             | Command::CompleteMultipart { .. }
             | Command::Discard { .. } => Self::Incidental,
+            // A command that consumes a staged upload is the end of a transfer. A stand-in is a
+            // no-op that only records the refusal of another command (see `declined.rs`).
             command if is_stand_in(command) || !command.uploads().is_empty() => Self::Incidental,
             _ => Self::Small,
         };

@@ -35,15 +35,15 @@ pub struct Corruption {
     pub uploads: Vec<(Multipart, Vec<u32>)>,
     /// How many log entries after the snapshot are lost. It is unknown which writes they held.
     pub lost_entries: u64,
-    /// Whether idempotency keys may be lost, so that the retry of a write is applied again.
+    /// Whether idempotency keys may have been lost. If so, a retried write may be applied twice.
     pub may_lack_keys: bool,
     /// How many log entries after the snapshot may have had a different effect on replay than they
     /// had originally. The first such entry may depend on lost data, and the later ones on the
     /// first.
     pub uncertain_writes: u64,
-    /// The files that those entries have changed.
+    /// The files that the entries in `uncertain_writes` have changed.
     pub uncertain_files: BTreeSet<FileName>,
-    /// The descriptions of those entries that were refused.
+    /// A description of each entry in `uncertain_writes` that was refused on replay.
     pub uncertain_refusals: Vec<String>,
 }
 
@@ -56,7 +56,7 @@ pub struct Losses {
     pub names: Vec<FileName>,
     /// Whether some bucket settings, access keys, tokens or limits may be missing.
     pub has_lost_settings: bool,
-    /// Whether some locks may look like ordinary files.
+    /// Whether the records of some locks may be missing. Those locks then look like ordinary files.
     pub has_lost_locks: bool,
 }
 
@@ -64,6 +64,8 @@ impl Corruption {
     /// Records every file, multipart upload and staged upload of `store` whose content includes a
     /// lost chunk.
     pub fn add_contents(&mut self, store: &FileStore, is_lost: impl Fn(ContentHash) -> bool) {
+        // A content is corrupted if a piece is lost and has no copy in memory. It is also corrupted
+        // if its tail, the bytes after its last piece, is in a lost block and cannot be read.
         let is_corrupted = |content: &Content| {
             let mut pieces = content.pieces_from(0);
             let has_lost_piece =
@@ -71,9 +73,13 @@ impl Corruption {
             let is_in_lost_block = content.block().is_some_and(|block| is_lost(block.id));
             has_lost_piece || (is_in_lost_block && content.tail(&store.files.cache).is_err())
         };
-        let files = store.files.catalogue.after(None).map(|(_, file)| file);
-        let files = files.filter(|file| is_corrupted(file.content()));
-        self.files.extend(files.map(|file| file.name.clone()));
+
+        for (_, file) in store.files.catalogue.after(None) {
+            if is_corrupted(file.content()) {
+                self.files.push(file.name.clone());
+            }
+        }
+
         for (id, upload) in store.files.multiparts.iter() {
             let parts = upload.parts.iter().filter(|(_, part)| is_corrupted(&part.content));
             let numbers: Vec<_> = parts.map(|(number, _)| *number).collect();
@@ -84,9 +90,12 @@ impl Corruption {
         if is_on(Bug::SalvageHidesUpload) {
             self.uploads.clear();
         }
-        for (session, _) in store.files.uploads.contents().filter(|(_, it)| is_corrupted(it)) {
-            self.staged += 1;
-            self.sessions.insert(session);
+
+        for (session, content) in store.files.uploads.contents() {
+            if is_corrupted(content) {
+                self.staged += 1;
+                self.sessions.insert(session);
+            }
         }
     }
 }

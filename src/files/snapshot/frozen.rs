@@ -1,8 +1,13 @@
-//! Writes a snapshot. A [`FrozenStore`] is a cheap copy of the store at one log index, which is
-//! handed out chunk by chunk while the live store continues applying entries.
+//! Writes a snapshot. A [`FrozenStore`] is a cheap copy of the store at one log index. The server
+//! calls `next_chunk` repeatedly, which *hands out* (returns) the snapshot chunk by chunk, while
+//! the live store continues applying entries. Once all chunks are on disk, the server calls
+//! `mark_durable`, and the live store can drop their bytes from memory.
 //!
-//! The parent module describes the order of the chunks. This file uses these terms:
+//! A snapshot is a sequence of blocks of records, each followed by the pieces that it describes.
+//! The parent module lists the sections. A large store also emits *lists*: chunks that consist of
+//! the IDs of other chunks, and that form a tree. This file uses these terms:
 //!
+//! - A *content* is the bytes of a file, of a staged upload, or of a part of a multipart upload.
 //! - The *tail* of a content is the bytes after its last piece. It is stored inside a block.
 //! - A *run* is `RUN_PIECES` consecutive pieces of one content, with a block that describes them.
 //! - A *group* is several consecutive blocks of files, with the pieces of those files.
@@ -50,11 +55,11 @@ use crate::tables::multiparts::{OpenMultipart, Part};
 use crate::tables::session::Sessions;
 use crate::tables::upload::{Base, Upload, Uploads};
 
-/// A chunk, and its bytes unless the chunk store has them.
+/// The ID of a chunk, and its bytes. The bytes are `None` if the chunk store already has them.
 type Chunk = (ContentHash, Option<Bytes>);
 
 /// The state of a store at one moment, for a snapshot; see [`FileStore::freeze`]. It shares all
-/// content with the live store, and releases what it has handed out.
+/// content with the live store, and drops its reference to each item once that item is written.
 #[derive(Debug)]
 pub struct FrozenStore {
     /// Whether the header was handed out.
@@ -70,8 +75,10 @@ pub struct FrozenStore {
     access_keys: VecDeque<(u64, Rc<AccessKey>)>,
     /// The buckets with settings, each with its position in the list.
     buckets: VecDeque<(u64, String, Rc<BucketSettings>)>,
-    /// The tokens, the procedures and the revocations.
+    /// The records of the tokens, the procedures and the revocations.
     administrative: VecDeque<Record<'static>>,
+    /// The record that counts the bucket and administrative records; `None` at feature levels
+    /// without them.
     settings_count: Option<Record<'static>>,
     /// The version of the format.
     version: u32,
@@ -79,8 +86,9 @@ pub struct FrozenStore {
     level: Option<Record<'static>>,
     /// The record of the limits; `None` at feature levels whose limits cannot change.
     capacity: Option<Record<'static>>,
-    /// How many records of the current session or idempotency client were written. Each has one
-    /// record for itself and one for each stored answer, and these may span blocks.
+    /// How many records of the current session or idempotency client were written. A session or
+    /// client has one record for itself and one for each stored answer. If they do not fit into one
+    /// block, the next block resumes at this position.
     records_written: usize,
     /// The files, uploads and parts of the last block whose pieces are yet to be handed out.
     pending: VecDeque<PieceSource>,
@@ -92,21 +100,25 @@ pub struct FrozenStore {
     piece_hashes: PieceHashes,
     /// How many IDs a list has on average, which also determines the size of blocks of files.
     list_length: usize,
+    /// The state of the tree of lists; `None` if this snapshot has no lists.
     lists: Option<Lists>,
-    /// The runs whose pieces were handed out, by address, because copies of a file share their
-    /// runs. The weak reference keeps the address from being reused.
+    /// The runs whose pieces were handed out, each with its subtree if the snapshot has lists.
+    /// Copies of a file share the same `Run` in memory, so the key is the run's address. The weak
+    /// reference keeps that address from being reused.
     sent_runs: BTreeMap<*const Run, (Weak<Run>, Option<Subtree>)>,
     /// The pieces that were handed out with their bytes, by address. Out-of-order chunks of uploads
     /// are not included.
     sent_pieces: BTreeMap<*const Piece, Weak<Piece>>,
     /// The blocks of files that were handed out with their bytes.
     sent_blocks: Vec<DurableBlock>,
-    /// Where the live store finds these blocks when the snapshot is durable.
+    /// A queue that is shared with the live store. `mark_durable` moves `sent_blocks` into it, and
+    /// the live store then evicts the tails that those blocks hold.
     durable_blocks: DurableBlocks,
     cache: ChunkCache,
-    /// The change count of the set of lost chunks, if that set has changed since the previous
-    /// snapshot. In that case no subtree of the previous snapshot is reused, because a subtree may
-    /// hide a corrupted block.
+    /// `Some` if a chunk was lost to disk corruption, or was recovered, since the previous
+    /// snapshot. No subtree of that snapshot is reused then, because a subtree may contain the
+    /// corrupted block. The number counts all such events so far, and `mark_durable` records it as
+    /// saved.
     unsaved_losses: Option<u64>,
     /// The totals for the last block; `None` once that was handed out.
     totals: Option<Totals>,
@@ -123,17 +135,21 @@ struct Lists {
     previous_parts: PartBlocks,
     /// The groups and blocks of this snapshot so far.
     contents: Contents,
-    /// The live store's layout, which receives `contents` for the next snapshot to reuse, and the
-    /// number of file changes that this snapshot includes.
-    layout: (Layout, u64),
+    /// The live store's record of its latest durable snapshot. `mark_durable` stores `contents` in
+    /// it, for the next snapshot to reuse.
+    layout: Layout,
+    /// How many file changes `layout` had counted when the store was frozen.
+    change_count: u64,
 }
 
+/// A subtree that has begun, and whose chunks are still being handed out.
 #[derive(Debug)]
 enum OpenSubtree {
     /// A group: the keys of its files so far, and whether the latest block completes it.
     Files(Vec<Key>, bool),
-    /// A block of parts. If it can be reused, this has its first key and the identities of its
-    /// items.
+    /// A block of multipart uploads and parts: the key of its first item, and a weak pointer to
+    /// each item. `None` if the next snapshot cannot reuse the block, because the block ended only
+    /// for lack of space or of further items.
     Parts(Option<(PartKey, Vec<Weak<dyn Any>>)>),
 }
 
@@ -169,8 +185,9 @@ impl PieceSource {
             return Some((piece, false));
         }
         let Self::Upload(upload) = self else { return None };
-        let (pieces, ..) = upload.content.frozen();
-        upload.ahead.values().nth(number - pieces as usize).map(|piece| (Rc::clone(piece), true))
+        let (piece_count, ..) = upload.content.frozen();
+        let chunk = upload.ahead.values().nth(number - piece_count as usize)?;
+        Some((Rc::clone(chunk), true))
     }
 }
 
@@ -242,27 +259,33 @@ impl FrozenStore {
         let version = store.level.snapshot_format();
         let unsaved_losses = cache.lost().and_then(LostChunks::unsaved_changes);
         let mut lists = None;
-        let mut previous = None;
-        if let Some(format) = format.filter(|it| version >= TREE_VERSION && needs_lists(store, it))
+        let mut previous_files = None;
+        if let Some(format) = format
+            && version >= TREE_VERSION
+            && needs_lists(store, &format)
         {
-            let (changes, last) = catalogue.layout.begin(version);
+            let (change_count, previous_snapshot) = catalogue.layout.begin(version);
             let mut previous_parts = PartBlocks::new();
-            if let Some((Contents { groups, parts, .. }, changes)) =
-                last.filter(|_| unsaved_losses.is_none())
+            if unsaved_losses.is_none()
+                && let Some((Contents { groups, parts, .. }, changed_files)) = previous_snapshot
             {
-                previous = Some((groups, changes));
+                previous_files = Some((groups, changed_files));
                 previous_parts = parts;
             }
-            let contents = Contents { version, ..Contents::default() };
-            let tree = Tree::new(format);
-            let layout = (catalogue.layout.clone(), changes);
-            lists = Some(Lists { tree, open: None, previous_parts, contents, layout });
+            lists = Some(Lists {
+                tree: Tree::new(format),
+                open: None,
+                previous_parts,
+                contents: Contents { version, ..Contents::default() },
+                layout: catalogue.layout.clone(),
+                change_count,
+            });
         }
 
         Self {
             totals: Some(Totals::of(store, &uploads, &sessions)),
             has_begun: false,
-            files: FilesInOrder::new(catalogue.files().clone(), previous),
+            files: FilesInOrder::new(catalogue.files().clone(), previous_files),
             sessions,
             uploads,
             keys: keys.clone(),
@@ -309,18 +332,30 @@ impl FrozenStore {
         self.files.sort_some()
     }
 
-    /// Returns the blake3 hash of the next chunk, and its bytes, at most 1 MiB; `None` after the
-    /// last chunk. Content is shared, not copied, and is hashed only if no earlier snapshot has
-    /// done so. Content that was [evicted](Self::mark_durable) comes without its bytes: the chunk
-    /// store has them. If there is a chunk store, the bytes that copies share come only once.
+    /// Returns the blake3 hash of the next chunk, and its bytes, at most 1 MiB. Returns `None`
+    /// after the last chunk.
+    ///
+    /// The bytes are `None` if the chunk store already has them. That is the case for content that
+    /// was [evicted](Self::mark_durable), and for bytes that copies of a file share and that this
+    /// snapshot has already returned once. Both cases require a chunk store.
+    ///
+    /// Content is shared, not copied, and is hashed only if no earlier snapshot has hashed it.
     pub fn next_chunk(&mut self) -> Option<(ContentHash, Option<Bytes>)> {
         loop {
-            if let Some((id, list)) = self.lists.as_mut().and_then(|it| it.tree.next_list()) {
+            // A finished list directly follows the last chunk that it refers to.
+            if let Some(lists) = &mut self.lists
+                && let Some((id, list)) = lists.tree.next_list()
+            {
                 return Some((id, Some(list)));
             }
+
+            // Ending a subtree may finish more lists, so look for those again.
             if self.end_subtree() {
                 continue;
             }
+
+            // The pieces that the last block describes come before the next block. The snapshot
+            // ends when no block is left, whereas `next_piece` returns `None` after each content.
             let chunk =
                 if self.pending.is_empty() { Some(self.next_block()?) } else { self.next_piece() };
             let Some((id, bytes)) = chunk else { continue };
@@ -334,12 +369,14 @@ impl FrozenStore {
     /// Returns the next block, or the ID of a reused subtree that begins with that block. Returns
     /// `None` after the last block.
     fn next_block(&mut self) -> Option<Chunk> {
-        // The first block begins with the header. A later one may exist in a previous snapshot.
+        // The first block has the header. After that, try to reuse an unchanged group or block of
+        // files from a previous snapshot.
         let mut block = BlockBuilder::default();
-        if !mem::replace(&mut self.has_begun, true) {
+        if !self.has_begun {
+            self.has_begun = true;
             block.push(&[Record::Header { magic: MAGIC, version: self.version }]);
-        } else if let Some(known) = self.reuse_group().or_else(|| self.reuse_block()) {
-            return Some((known, None));
+        } else if let Some(reused_id) = self.reuse_group().or_else(|| self.reuse_block()) {
+            return Some((reused_id, None));
         }
 
         // Fill the block from the first section that has records left, so that no block mixes
@@ -357,8 +394,8 @@ impl FrozenStore {
             }
         }
         if block.bytes.is_empty() {
-            if let Some(known) = self.reuse_parts() {
-                return Some((known, None));
+            if let Some(reused_id) = self.reuse_parts() {
+                return Some((reused_id, None));
             }
             self.write_multiparts(&mut block);
         }
@@ -369,13 +406,12 @@ impl FrozenStore {
             self.write_buckets(&mut block);
         }
         if block.bytes.is_empty() {
-            while self.administrative.front().is_some_and(|record| block.push([record])) {
-                self.administrative.pop_front();
-            }
+            self.write_administrative(&mut block);
         }
 
         // All sections are done. The last block has the totals and the checksum of the pieces'
-        // hashes, which a restore verifies.
+        // hashes, which a restore verifies. If the totals are gone, that block was already
+        // returned.
         if block.bytes.is_empty() {
             let checksum = self.piece_hashes.checksum;
             let totals = self.totals.take()?;
@@ -388,9 +424,10 @@ impl FrozenStore {
         // Remember a block of files, so that it can be reused once this snapshot is durable.
         let BlockBuilder { bytes, files } = block;
         let id = blake3::hash(&bytes).into();
-        if let Some(&(last_change, last)) = files.last() {
-            let described = (files.len(), last_change);
-            self.sent_blocks.push(durable_block((id, &bytes), described, last, self.version));
+        if let Some(&(last_change, last_uuid)) = files.last() {
+            let sent =
+                durable_block((id, &bytes), (files.len(), last_change), last_uuid, self.version);
+            self.sent_blocks.push(sent);
         }
         Some((id, Some(bytes.into())))
     }
@@ -400,24 +437,31 @@ impl FrozenStore {
     /// chunk store from now on. The content of small files is evicted step by step, with
     /// [`FileStore::evict_next_block`].
     pub fn mark_durable(self) {
-        if self.cache.has_store() {
-            for piece in self.sent_pieces.values().filter_map(Weak::upgrade) {
-                piece.evict();
-            }
-            self.durable_blocks.borrow_mut().extend(self.sent_blocks);
-            self.cache.clear();
-            self.cache.forget_stored_pieces();
-            if let (Some(lost), Some(changes)) = (self.cache.lost(), self.unsaved_losses) {
-                lost.mark_saved(changes);
-            }
-            for (run, subtree) in self.sent_runs.into_values() {
-                let Some(run) = run.upgrade() else { continue };
-                run.shrink();
-                run.subtree.set(subtree);
-            }
-            if let Some(Lists { contents, layout: (layout, changes), .. }) = self.lists {
-                layout.set(contents, changes);
-            }
+        if !self.cache.has_store() {
+            return;
+        }
+
+        // Evict the pieces now, and queue the blocks whose tails the live store evicts later.
+        for piece in self.sent_pieces.values().filter_map(Weak::upgrade) {
+            piece.evict();
+        }
+        self.durable_blocks.borrow_mut().extend(self.sent_blocks);
+        self.cache.clear();
+        self.cache.forget_stored_pieces();
+
+        // This snapshot reflects the lost chunks that were known when the store was frozen.
+        if let (Some(lost), Some(changes)) = (self.cache.lost(), self.unsaved_losses) {
+            lost.mark_saved(changes);
+        }
+
+        // Give the live store the subtrees of this snapshot, for the next snapshot to reuse.
+        for (run, subtree) in self.sent_runs.into_values() {
+            let Some(run) = run.upgrade() else { continue };
+            run.shrink();
+            run.subtree.set(subtree);
+        }
+        if let Some(Lists { contents, layout, change_count, .. }) = self.lists {
+            layout.set(contents, change_count);
         }
     }
 
@@ -432,9 +476,12 @@ impl FrozenStore {
             && let Some(run) = source.content().run(self.pieces_sent / RUN_PIECES)
         {
             if let Some(lists) = &mut self.lists {
-                let sent = || self.sent_runs.get(&Rc::as_ptr(run))?.1;
-                let saved = run.subtree.get().filter(|_| self.unsaved_losses.is_none());
-                if let Some(Subtree { id, pieces }) = saved.or_else(sent) {
+                // The subtree may be in the previous snapshot, or earlier in this snapshot if a
+                // copy of the file shares the run.
+                let from_previous =
+                    if self.unsaved_losses.is_none() { run.subtree.get() } else { None };
+                let from_copy = || self.sent_runs.get(&Rc::as_ptr(run))?.1;
+                if let Some(Subtree { id, pieces }) = from_previous.or_else(from_copy) {
                     self.pieces_sent += RUN_PIECES;
                     self.piece_hashes.extend(pieces);
                     return Some((id, None));
@@ -448,21 +495,25 @@ impl FrozenStore {
             return Some((blake3::hash(&block.bytes).into(), Some(block.bytes.into())));
         }
 
-        // Hand out the next piece. If this snapshot has already sent its bytes to the chunk store,
-        // the hash is enough.
-        let Some((piece, ahead)) = source.get(self.pieces_sent) else {
+        // Take the next piece, or move on to the next content if this one has no more.
+        let Some((piece, is_out_of_order)) = source.get(self.pieces_sent) else {
             self.pending.pop_front();
             self.pieces_sent = 0;
             return None;
         };
         self.pieces_sent += 1;
         self.piece_hashes.add(&piece.hash(), self.version);
-        let bytes = self.cache.bytes_to_store(&piece);
-        let was_sent = bytes.is_some()
-            && !ahead
-            && self.cache.has_store()
-            && self.sent_pieces.insert(Rc::as_ptr(&piece), Rc::downgrade(&piece)).is_some();
-        Some((piece.hash(), bytes.filter(|_| !was_sent)))
+
+        // Remember the piece, so that `mark_durable` evicts it. An out-of-order chunk of an upload
+        // must stay in memory. If this snapshot has already sent the piece, its hash is enough.
+        let mut bytes = self.cache.bytes_to_store(&piece);
+        if bytes.is_some() && !is_out_of_order && self.cache.has_store() {
+            let earlier = self.sent_pieces.insert(Rc::as_ptr(&piece), Rc::downgrade(&piece));
+            if earlier.is_some() {
+                bytes = None;
+            }
+        }
+        Some((piece.hash(), bytes))
     }
 
     /// Ends a run, a group or a block of parts whose chunks have all been handed out. Returns
@@ -475,17 +526,21 @@ impl FrozenStore {
         }
 
         // A group or a block of parts can end only after the pieces of its contents.
-        let Some(lists) = self.lists.as_mut().filter(|_| self.pending.is_empty()) else {
+        if !self.pending.is_empty() {
             return false;
-        };
-        let Some(open) = lists.open.take_if(|open| match open {
+        }
+        let Some(lists) = &mut self.lists else { return false };
+
+        // A group ends once it is complete, or when no file is left. A block of parts is a subtree
+        // by itself, so it always ends here.
+        let ended = lists.open.take_if(|open| match open {
             OpenSubtree::Files(_, is_complete) => *is_complete || self.files.peek(0).is_none(),
             OpenSubtree::Parts(_) => true,
-        }) else {
-            return false;
-        };
+        });
+        let Some(open) = ended else { return false };
 
-        // Record the subtree, so that the next snapshot can reuse it.
+        // Record the subtree, so that the next snapshot can reuse it. An incomplete group is
+        // recorded without its subtree, because files that are added later may extend the group.
         let subtree = lists.tree.end(self.piece_hashes);
         let contents = &mut lists.contents;
         match open {
@@ -506,10 +561,12 @@ impl FrozenStore {
     /// Adds the files of a block to the open group, and decides whether that completes the group.
     /// The pieces of the files must already be in `pending`.
     ///
-    /// The group can end only if `may_end`, which says that the block's boundary does not depend on
-    /// the files that follow.
+    /// `may_end` says that the block ended at a boundary which every snapshot would choose, and not
+    /// merely because it was full or the files ran out. Only such a block can complete a group.
     fn add_to_group(&mut self, block: &[Key], may_end: bool) {
-        let (Some(lists), Some((_, last))) = (&mut self.lists, block.last()) else { return };
+        let Some(lists) = &mut self.lists else { return };
+        let Some((_, last_uuid)) = block.last() else { return };
+
         if lists.open.is_none() {
             lists.tree.begin(self.piece_hashes);
         }
@@ -517,19 +574,26 @@ impl FrozenStore {
         let OpenSubtree::Files(files, is_complete) = open else { return };
         files.extend(block);
 
-        // The more work it takes to visit this block's files, runs and pieces, the more likely the
-        // group ends here. The draw is a hash of the last uuid, so it is the same in every
-        // snapshot.
-        let pieces = self.pending.iter().map(|source| source.content().frozen().0 as usize);
-        let visits =
-            block.len() + pieces.map(|it| it / RUN_PIECES + it % RUN_PIECES).sum::<usize>();
-        let average = 2 + self.list_length.pow(2) / 8;
-        let (high, low) = last.as_u64_pair();
-        let draw = checksum::of_words(&[low, high, 1]) % average as u64;
-        *is_complete = may_end && draw < visits as u64;
+        // Estimate the work of writing this block again: one unit for each file, for each run, and
+        // for each piece that is not in a run.
+        let mut work = block.len();
+        for source in &self.pending {
+            let (piece_count, ..) = source.content().frozen();
+            let piece_count = piece_count as usize;
+            work += piece_count / RUN_PIECES + piece_count % RUN_PIECES;
+        }
+
+        // End the group with the probability `work / work_per_group`, so that groups take about the
+        // same work on average: 514 units with the default list length. A hash of the last uuid
+        // serves as the random number, so every snapshot makes the same decision.
+        let work_per_group = 2 + self.list_length.pow(2) / 8;
+        let (high, low) = last_uuid.as_u64_pair();
+        let random = checksum::of_words(&[low, high, 1]) % work_per_group as u64;
+        *is_complete = may_end && random < work as u64;
     }
 
-    /// Skips the next files if they are a group of the previous snapshot, and returns its ID.
+    /// Skips the next files if they are an unchanged group of the previous snapshot, and returns
+    /// the ID of the group's subtree. Does nothing while another group is open.
     fn reuse_group(&mut self) -> Option<ContentHash> {
         let lists = self.lists.as_mut().filter(|lists| lists.open.is_none())?;
         let group = self.files.skip_group()?;
@@ -544,8 +608,11 @@ impl FrozenStore {
     fn reuse_parts(&mut self) -> Option<ContentHash> {
         let lists = self.lists.as_mut()?;
         let first = self.multiparts.front()?.key();
-        let block =
-            lists.previous_parts.remove(&first).filter(|it| it.describes(&self.multiparts))?;
+        let block = lists.previous_parts.remove(&first)?;
+        if !block.describes(&self.multiparts) {
+            return None;
+        }
+
         let Subtree { id, pieces } = block.subtree;
         self.multiparts.drain(..block.items.len());
         lists.contents.parts.insert(first, block);
@@ -553,36 +620,58 @@ impl FrozenStore {
         Some(id)
     }
 
-    /// Skips the next files if they are exactly one block that the chunk store has, and returns its
-    /// ID. The larger blocks of an earlier format are reused until one of their files changes,
-    /// because rewriting them all would copy the whole store.
+    /// Skips the next files if they are exactly the files of a block that the chunk store has, all
+    /// unchanged. Returns the ID of that block.
+    ///
+    /// The formats before `TREE_VERSION` have larger blocks. Such a block is still reused until one
+    /// of its files changes, because rewriting all of them after an upgrade would copy the whole
+    /// store.
     fn reuse_block(&mut self) -> Option<ContentHash> {
+        // The candidate is the block that holds the tail of the next file.
         let (_, first) = self.files.peek(0)?;
         let block = Rc::clone(first.content().block()?);
         if self.cache.is_lost(&block.id) {
             return None;
         }
-        let is_as_described = |file: &File| {
-            let described = file.content().block().is_some_and(|it| Rc::ptr_eq(it, &block));
-            described && file.index() <= block.last_change
+
+        // Check that the next `block.files` files are all in that block, and have not changed
+        // since.
+        let is_unchanged = |file: &File| {
+            let is_in_block = file.content().block().is_some_and(|it| Rc::ptr_eq(it, &block));
+            is_in_block && file.index() <= block.last_change
         };
         let mut pending = Vec::new();
         let mut keys = Vec::with_capacity(block.files);
         for place in 0..block.files {
-            let (uuid, file) = self.files.peek(place).filter(|(_, file)| is_as_described(file))?;
-            let ends_here = || block.version >= TREE_VERSION && self.ends_block(uuid, &file);
-            let is_last = place + 1 == block.files;
-            if is_last && !block.is_complete && !ends_here() {
+            let (uuid, file) = self.files.peek(place)?;
+            if !is_unchanged(&file) {
                 return None;
             }
+
+            // The block must end at a boundary that does not depend on the following files.
+            // Otherwise it is rewritten, so that it can take in those files. `is_complete` records
+            // this for the formats before `TREE_VERSION`, and `ends_block` decides it for the later
+            // formats.
+            let is_last = place + 1 == block.files;
+            if is_last {
+                let ends_at_boundary = block.is_complete
+                    || (block.version >= TREE_VERSION && self.ends_block(uuid, &file));
+                if !ends_at_boundary {
+                    return None;
+                }
+            }
+
             keys.push((file.index(), uuid));
             if file.content().has_pieces() {
                 pending.push(PieceSource::File(file));
             }
         }
+
+        // Only the block is reused. The pieces of its files must still follow it.
         self.files.skip(block.files);
         self.pending.extend(pending);
-        self.add_to_group(&keys, true);
+        let may_end = true;
+        self.add_to_group(&keys, may_end);
         Some(block.id)
     }
 
@@ -593,8 +682,8 @@ impl FrozenStore {
 
     /// Fills a block with the records of the next files.
     fn write_files(&mut self, block: &mut BlockBuilder) {
-        let mut is_last = false;
-        while !is_last && let Some((uuid, file)) = self.files.peek(0) {
+        let mut is_at_boundary = false;
+        while !is_at_boundary && let Some((uuid, file)) = self.files.peek(0) {
             // If the tail cannot be read, the snapshot describes it as lost.
             let (tail, lost_tail) = match file.content().tail(&self.cache) {
                 Ok(tail) => (tail, None),
@@ -621,42 +710,52 @@ impl FrozenStore {
                     others,
                     layout,
                 }),
-                file.stamp
-                    .as_ref()
-                    .map(|it| Record::Stamp { time: it.time, author: it.encoded_author() }),
+                file.stamp.as_ref().map(|stamp| Record::Stamp {
+                    time: stamp.time,
+                    author: stamp.encoded_author(),
+                }),
             ];
             if !block.push(records.iter().flatten()) {
                 break;
             }
             drop(records);
 
-            // The file's pieces follow the block.
             self.files.skip(1);
             block.files.push((index, uuid));
-            is_last = self.ends_block(uuid, &file)
-                || self.version < TREE_VERSION && block.ends_at(uuid.as_u64_pair());
+            is_at_boundary = if self.version < TREE_VERSION {
+                block.ends_at(uuid.as_u64_pair())
+            } else {
+                self.ends_block(uuid, &file)
+            };
+
+            // The file's pieces follow the block.
             if has_pieces {
                 self.pending.push_back(PieceSource::File(file));
             }
         }
 
-        self.add_to_group(&block.files, is_last);
+        self.add_to_group(&block.files, is_at_boundary);
     }
 
     /// Fills a block with the records of the next sessions and their stored answers.
     fn write_sessions(&mut self, block: &mut BlockBuilder) {
         while let Some((id, session)) = self.sessions.first() {
-            let last_used = session.last_used;
-            let acknowledged = session.acknowledged;
-            let itself = Record::Session { id, last_used, acknowledged };
+            let session_record = Record::Session {
+                id,
+                last_used: session.last_used,
+                acknowledged: session.acknowledged,
+            };
             let replies = session.replies().iter();
             let replies = replies.map(|it| Record::Reply { serial: it.serial, reply: &it.reply });
-            for record in iter::once(itself).chain(replies).skip(self.records_written) {
+
+            // Skip the records of this session that an earlier block already has.
+            for record in iter::once(session_record).chain(replies).skip(self.records_written) {
                 if !block.push(&[record]) {
                     return;
                 }
                 self.records_written += 1;
             }
+
             self.records_written = 0;
             self.sessions.pop_first();
             if block.ends_at((0, id)) {
@@ -700,8 +799,9 @@ impl FrozenStore {
 
             self.pending.push_back(PieceSource::Upload(Rc::clone(upload)));
             self.uploads.pop_first();
-            // Restoring an upload with a base file hashes the end of that file, so a block has at
-            // most one such upload.
+
+            // An upload with `onto` will be appended to that file, and restoring the upload hashes
+            // the end of the file. End the block here, so that restoring it does this only once.
             if onto.is_some() || block.ends_at(uuid.as_u64_pair()) {
                 return;
             }
@@ -711,19 +811,23 @@ impl FrozenStore {
     /// Fills a block with the records of the next clients that use idempotency keys, and their
     /// stored answers.
     fn write_clients(&mut self, block: &mut BlockBuilder) {
-        while let Some((client, known)) = self.keys.first() {
-            let itself = Record::Client { client, last_used: known.last_used, first: known.first };
-            let replies = known.replies.iter().map(|it| {
-                let serial = it.serial;
-                let fingerprint = it.fingerprint;
-                Record::KeyedReply { serial, fingerprint, reply: &it.reply }
+        while let Some((client, state)) = self.keys.first() {
+            let client_record =
+                Record::Client { client, last_used: state.last_used, first: state.first };
+            let replies = state.replies.iter().map(|stored| Record::KeyedReply {
+                serial: stored.serial,
+                fingerprint: stored.fingerprint,
+                reply: &stored.reply,
             });
-            for record in iter::once(itself).chain(replies).skip(self.records_written) {
+
+            // Skip the records of this client that an earlier block already has.
+            for record in iter::once(client_record).chain(replies).skip(self.records_written) {
                 if !block.push(&[record]) {
                     return;
                 }
                 self.records_written += 1;
             }
+
             self.records_written = 0;
             self.keys.pop_first();
             if block.ends_at((1, client)) {
@@ -732,6 +836,7 @@ impl FrozenStore {
         }
     }
 
+    /// Fills a block with the records of the next locks.
     fn write_locks(&mut self, block: &mut BlockBuilder) {
         while let Some(&lock) = self.locks.front()
             && block.push(&[Record::Lock(lock)])
@@ -748,24 +853,29 @@ impl FrozenStore {
     fn write_multiparts(&mut self, block: &mut BlockBuilder) {
         let Some(first) = self.multiparts.front().map(Item::key) else { return };
         let mut items = Vec::new();
-        let mut is_complete = false;
-        while !is_complete
-            && self.multiparts.front().is_some_and(|item| block.push_item(item))
-            && let Some(item) = self.multiparts.pop_front()
-        {
+        let mut is_at_boundary = false;
+        while !is_at_boundary && let Some(next) = self.multiparts.front() {
+            if !block.push_item(next) {
+                break;
+            }
+            let Some(item) = self.multiparts.pop_front() else { break };
             let (id, number) = item.key();
-            is_complete = block.ends_at((id.as_u64_pair().0, number.into()));
+            is_at_boundary = block.ends_at((id.as_u64_pair().0, number.into()));
             items.push(item.identity());
             if let Item::Part(_, part) = item {
                 self.pending.push_back(PieceSource::Part(part));
             }
         }
+
+        // The next snapshot can reuse the block only if it has ended at a boundary, and not merely
+        // because it was full or the items ran out.
         if let Some(lists) = &mut self.lists {
             lists.tree.begin(self.piece_hashes);
-            lists.open = Some(OpenSubtree::Parts(is_complete.then_some((first, items))));
+            lists.open = Some(OpenSubtree::Parts(is_at_boundary.then_some((first, items))));
         }
     }
 
+    /// Adds the records of the next access keys to a block, as long as they fit.
     fn write_access_keys(&mut self, block: &mut BlockBuilder) {
         while let Some((place, key)) = self.access_keys.front()
             && block.push(&[Record::AccessKey { place: *place, key: Box::new((**key).clone()) }])
@@ -774,6 +884,7 @@ impl FrozenStore {
         }
     }
 
+    /// Adds the settings of the next buckets to a block, as long as they fit.
     fn write_buckets(&mut self, block: &mut BlockBuilder) {
         while let Some((place, name, settings)) = self.buckets.front()
             && block.push(&[Record::Bucket { place: *place, name, settings: Rc::clone(settings) }])
@@ -781,20 +892,33 @@ impl FrozenStore {
             self.buckets.pop_front();
         }
     }
+
+    /// Adds the records of the next tokens, procedures and revocations to a block, as long as they
+    /// fit.
+    fn write_administrative(&mut self, block: &mut BlockBuilder) {
+        while self.administrative.front().is_some_and(|record| block.push([record])) {
+            self.administrative.pop_front();
+        }
+    }
 }
 
-/// Returns whether the snapshot should gather its chunks in lists, because the store is too large
-/// to name every chunk. A store that has used lists once keeps using them, since runs rely on their
-/// lists being in every later snapshot.
+/// Returns whether the snapshot should gather its chunks in lists, because the store is so large
+/// that handing out the ID of every chunk would take too long.
+///
+/// A store that has used lists once keeps using them, even if it shrinks. Its runs remember the IDs
+/// of their lists for reuse, so every later snapshot must keep those lists in the chunk store.
 fn needs_lists(store: &FileStore, format: &ListFormat) -> bool {
     let (files, bytes) = store.size();
-    let is_large = files + bytes / CHUNK_BYTES as u64 >= format.length.pow(2) as u64 / 4;
+    let files_and_pieces = files + bytes / CHUNK_BYTES as u64;
+    // The threshold is 1024 with the default list length.
+    let is_large = files_and_pieces >= format.length.pow(2) as u64 / 4;
     is_large || store.files.catalogue.layout.is_recording()
 }
 
-/// Returns the list of the pieces that are not in a run.
+/// Returns the encoded length and checksum of each piece after the content's last full run, for a
+/// `Pieces` record.
 fn last_list(content: &Content) -> Vec<u8> {
-    let (pieces, ..) = content.frozen();
-    let full = pieces as usize / RUN_PIECES * RUN_PIECES;
-    PieceSummary::list(content.pieces_from(full))
+    let (piece_count, ..) = content.frozen();
+    let pieces_in_runs = piece_count as usize / RUN_PIECES * RUN_PIECES;
+    PieceSummary::list(content.pieces_from(pieces_in_runs))
 }

@@ -25,7 +25,8 @@ use crate::{
 /// The low bits of the first byte of `data` select the mode:
 ///
 /// - Bit 0: use arbitrary bytes after a header, instead of valid chunks with some bytes changed.
-/// - Bit 1: forge matching totals at the end. Otherwise the totals reject nearly every input.
+/// - Bit 1: forge the *totals*, the counts and the state hash that end a snapshot, so that they
+///   match what was restored. Otherwise the check of the totals rejects nearly every input.
 /// - Bit 2: use a chunk store, so that pieces are read only when they are needed.
 pub fn snapshot(data: &[u8]) {
     let Some((mode, bytes)) = data.split_first() else { return };
@@ -63,6 +64,7 @@ fn valid_chunks() -> Vec<Bytes> {
     let mut store = FileStore::default().with_level(FeatureLevel::NEWEST);
     store.apply(1, &open_session());
     let mut index = 1;
+    // Applies a command as the next log entry. Every fourth request also has an idempotency key.
     let mut ask = |command: Command, data: &[u8]| {
         index += 1;
         let request = Request { session: 1, serial: index, acknowledged: 1, command };
@@ -119,10 +121,12 @@ fn valid_chunks() -> Vec<Bytes> {
     chunks(&store, None)
 }
 
+/// Returns the multipart upload whose name and ID derive from `number`.
 fn multipart(number: u128) -> Multipart {
     Multipart::new(format!("b/{number}"), Uuid::from_u128(number))
 }
 
+/// Returns the command that completes the upload `multipart(number)` from its two parts.
 fn complete(number: u128) -> Command {
     let completion = Completion::new(vec![(1, "e".to_owned()), (2, "e".to_owned())]);
     Command::CompleteMultipart { upload: multipart(number), completion }
@@ -132,7 +136,7 @@ fn complete(number: u128) -> Command {
 fn chunks(store: &FileStore, disk: Option<&Disk>) -> Vec<Bytes> {
     let mut frozen = store.freeze();
     let chunks = std::iter::from_fn(|| frozen.next_chunk());
-    // Without a chunk store, nothing was evicted.
+    // A chunk comes without its bytes only if the chunk store has them, so fetch those from `disk`.
     chunks.filter_map(|(id, chunk)| chunk.or_else(|| disk?.chunk(&id))).collect()
 }
 
@@ -150,8 +154,8 @@ fn corrupted_chunks(edits: &[u8]) -> Vec<Bytes> {
     chunks.into_iter().map(Bytes::from).collect()
 }
 
-/// Returns the header of a snapshot, then chunks, each of which is preceded by its length in
-/// `bytes`.
+/// Returns a valid header, followed by chunks that are cut from `bytes`. In `bytes`, each chunk is
+/// preceded by one byte with its length.
 fn arbitrary_chunks(mut bytes: &[u8]) -> Vec<Bytes> {
     let header = postcard::to_stdvec(&Record::Header { magic: MAGIC, version: VERSION });
     let mut chunks = vec![header.expect("invariant: a text can be written to memory").into()];
@@ -189,13 +193,15 @@ fn restore_from(
     restore.finish(INDEX)
 }
 
-/// Checks that a store answers, accepts commands, and makes a snapshot from which it can be
-/// restored.
+/// Checks that a restored store answers queries, accepts commands, and makes a snapshot from which
+/// it can be restored again. `is_forged` says that the store was restored with forged totals.
 fn check_usable(mut store: FileStore, is_forged: bool, disk: Option<&Disk>) {
     store.query(&Query::List { after: None, limit: 10 }.encode());
     store.query(&Query::Checksum.encode());
     store.query(&Query::Browse(Selection::new("")).encode());
     store.query(&Query::Get { file: "b/6".to_owned(), span: Span::Part(2), limit: 10 }.encode());
+
+    // Apply commands that touch the files, uploads and locks of `valid_chunks`.
     let commands = [
         Command::Append { file: "a".to_owned() },
         Command::Stage { upload: Uuid::from_u128(3), offset: 50, onto: None },
@@ -210,13 +216,16 @@ fn check_usable(mut store: FileStore, is_forged: bool, disk: Option<&Disk>) {
     store.apply(INDEX + 9, &request.encode(b""));
     store.apply(INDEX + 10, &renew(LockToken::new(Uuid::nil(), 8)));
     store.apply(INDEX + 11, &expire_locks(vec![(Uuid::from_u128(5), 9)]));
+
+    // The store's own snapshot must restore to the same state, without any forging.
     let forge_totals = false;
     match restore_from(&chunks(&store, disk), forge_totals, disk) {
-        // Only the totals protect the hash of a part. Forged totals let a wrong hash through, and
-        // the error shows only once the part belongs to a file.
+        // A restore detects a wrong hash of a part only through the totals. With forged totals, the
+        // first restore accepts the wrong hash. The upload was then completed above, so this second
+        // restore finds a file whose hash does not match its content.
         Err(error) if is_forged && error.to_string().contains("not have the expected hash") => {}
-        again => {
-            assert_eq!(again.expect("it is a sound snapshot").state_hash(), store.state_hash());
+        restored => {
+            assert_eq!(restored.expect("it is a sound snapshot").state_hash(), store.state_hash());
         }
     }
 }

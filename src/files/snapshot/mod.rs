@@ -13,33 +13,46 @@
 //! 6. blocks of locks;
 //! 7. blocks of multipart uploads and their parts, each followed by the pieces of the parts;
 //! 8. blocks of access keys, of the settings of buckets, and of tokens, procedures and revocations;
-//! 9. a block with the feature level, the limits, the totals, the checksum of the state, and
-//!    that of the hashes of all pieces.
+//! 9. a block with the feature level, the limits, the totals, the checksum of the state, and a
+//!    checksum of the hashes of all pieces.
 //!
-//! Where a block ends is decided by the uuids in it, not by counting. A file that changes therefore
-//! changes only the block that it leaves, the last one, and perhaps a piece. All other chunks are
-//! the same as in the previous snapshot.
+//! # Reusing the previous snapshot
+//!
+//! A hash of each file's uuid decides whether a block ends after that file, so the boundaries do
+//! not shift when a file is added or removed. A changed file moves to the end of the order. It
+//! therefore changes only the block that it leaves, the last block, and perhaps a piece. All other
+//! chunks are the same as in the previous snapshot.
 //!
 //! The *chunk store* holds the chunks of durable snapshots on disk. If it supports lists of chunks,
 //! a large store arranges the same sequence in a tree of lists (`tree.rs`). A snapshot then skips
 //! unchanged data without visiting it, because a single ID names each group of files
 //! (`tables/layout.rs`), each run of pieces and each block of parts (`parts.rs`).
 //!
+//! # Verification
+//!
 //! Blocks contain the length and the checksum of each piece, so a store whose chunk store has the
 //! pieces can be [restored](Restore::skip) without reading them. Blocks do not contain the hashes
-//! of pieces: each piece is hashed only when it is handed out, and only once. The list of chunks
-//! has them, and the last block verifies it.
+//! of pieces, because a piece is hashed only when the snapshot reaches it, and only once. A restore
+//! gets those hashes as the IDs of the chunks, and verifies them against the checksum in the last
+//! block.
 //!
 //! The hash of a file with several pieces is taken from its block, and cannot be verified without
 //! reading the file. A corrupted block would not match its own hash, so the hash of a file can only
 //! be wrong if the server that took the snapshot already had the wrong one.
 //!
-//! A store at the first feature level writes version 3 of the format, which has neither locks nor a
-//! level. At the second, it writes version 4, which has no attributes, multipart uploads, access
-//! keys or limits. At the third, it writes version 5, which has no settings of buckets. At the
-//! fourth and fifth, it writes version 6, which has no procedures or revocations. In versions 1 and 2
-//! of the format, files are ordered by uuid. In version 1, blocks do not describe the pieces, and all
-//! pieces are read.
+//! # Versions of the format
+//!
+//! The feature level of the store determines which version it writes.
+//!
+//! | feature level | version | what the version adds |
+//! |---|---|---|
+//! | only read | 1 | the original: files are ordered by uuid, and a restore reads all pieces |
+//! | only read | 2 | blocks describe the pieces |
+//! | 1 | 3 | files are ordered by their last change |
+//! | 2 | 4 | locks, and the feature level |
+//! | 3 | 5 | attributes, multipart uploads, access keys and limits |
+//! | 4 and 5 | 6 | settings of buckets, and tokens |
+//! | 6 | 7 | procedures and revocations |
 
 mod corruption;
 mod frozen;
@@ -77,8 +90,9 @@ pub use record::begins_snapshot;
 pub use restore::{Restore, RestoreError};
 
 impl FileStore {
-    /// Returns the store in its current state, for a snapshot, while this one continues. Takes less
-    /// than a millisecond for a million files, and shares all content.
+    /// Returns a read-only copy of the store, from which a snapshot can be written while this store
+    /// continues to apply entries. The copy shares all content, and making it takes less than a
+    /// millisecond for a million files.
     pub fn freeze(&self) -> FrozenStore {
         FrozenStore::new(self, None)
     }
@@ -95,7 +109,9 @@ impl FileStore {
         let block = Rc::new(block);
         for (record, end) in records(&chunk).map_while(Result::ok) {
             if let Record::File { uuid, content, .. } = record {
-                catalogue.evict_tail(uuid, content.tail, &block, end - content.tail.len());
+                // The tail is the last field of the record, which ends at the offset `end`.
+                let tail_start = end - content.tail.len();
+                catalogue.evict_tail(uuid, content.tail, &block, tail_start);
             }
         }
         true
@@ -104,8 +120,8 @@ impl FileStore {
     /// Begins to rebuild a new store from a snapshot. The new store has the limits of this store,
     /// and this store is not modified.
     pub fn restore(&self) -> Restore {
-        let limits = self.history.limits().clone();
-        let mut empty = Self::new(self.first_limits.clone()).with_history(limits);
+        let history_limits = self.history.limits().clone();
+        let mut empty = Self::new(self.first_limits.clone()).with_history(history_limits);
         empty.files.cache = self.files.cache.clone();
         empty.files.max_rehash = self.files.max_rehash;
         Restore::new(empty, self.files.catalogue.files().clone())
@@ -118,8 +134,9 @@ pub impl FileStore {
     /// Like [`freeze`](FileStore::freeze), for a chunk store that supports lists of chunks. A list
     /// has `length` IDs on average, and the function `id` computes the ID of a list.
     ///
-    /// If the store is large, each list is handed out right after the chunks that it refers to. A
-    /// list that the last durable snapshot already has is handed out without those chunks.
+    /// A store uses lists once it is large. `next_chunk` then returns each list right after the
+    /// chunks that the list refers to. If the last durable snapshot already has a list,
+    /// `next_chunk` returns only the list's ID, and skips its chunks.
     fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {
         FrozenStore::new(self, Some(ListFormat { length, id }))
     }

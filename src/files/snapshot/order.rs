@@ -1,8 +1,8 @@
 //! The order of files in a snapshot: by the log index of their last change, then by uuid.
 //!
-//! So new and changed files are in the last blocks, and the blocks before them can be reused. By
-//! uuid alone, a few thousand new files would change every block, and each snapshot would write the
-//! contents of all small files again.
+//! This order puts new and changed files into the last blocks, so the earlier blocks can be reused.
+//! If files were ordered by uuid alone, a few thousand new files would change every block. Blocks
+//! hold the contents of small files, so each snapshot would write all of those again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque, btree_map};
@@ -21,11 +21,15 @@ const SORT_STEP: usize = 4096;
 /// unrelated to a run of pieces.
 type Run = Vec<(Key, Rc<File>)>;
 
-/// Hands out files in snapshot order. It uses an incremental merge sort, so that no step takes
-/// long, and writes need not maintain an index.
+/// Yields the files in snapshot order. It uses an incremental merge sort, so that no step takes
+/// long, and writes need not maintain an index. The sort has two phases:
 ///
-/// If the previous snapshot recorded its *groups* (sorted ranges of files), only the files that
-/// have changed since are sorted, and are then merged with those groups.
+/// 1. `sort_some` sorts up to `SORT_STEP` files at a time into a run.
+/// 2. `peek` merges the runs on demand.
+///
+/// The previous snapshot may have recorded its *groups*: consecutive ranges of the files, in sorted
+/// order. Then the first phase sorts only the files that have changed since. In the second phase,
+/// an unchanged group can be skipped as a whole (`skip_group`), and any other group becomes a run.
 #[derive(Debug)]
 pub(super) struct FilesInOrder {
     files: Shards,
@@ -33,8 +37,9 @@ pub(super) struct FilesInOrder {
     /// The previous snapshot's groups that have not been skipped or turned into runs yet, each with
     /// whether one of its files has changed.
     groups: VecDeque<(Rc<Group>, bool)>,
-    /// The last key of the most recent group that was removed from `groups`.
-    passed: Option<Key>,
+    /// The last key of the most recent group that was removed from `groups`. The remaining groups
+    /// have only higher keys.
+    last_group_end: Option<Key>,
     /// The sorted runs, each under the key of its next file.
     runs: BTreeMap<Key, Run>,
     /// The next files in order, as far as `peek` has merged them.
@@ -51,23 +56,30 @@ enum Unsorted {
     Nothing,
 }
 
+/// Pairs a file with its sort key: the log index of its last change, and its uuid.
 fn with_key(uuid: Uuid, file: &Rc<File>) -> (Key, Rc<File>) {
     ((file.index(), uuid), Rc::clone(file))
 }
 
 impl FilesInOrder {
-    /// `previous` has the groups of the previous snapshot, and the old keys of the files that have
-    /// changed since.
+    /// Prepares to sort `files`. If the previous snapshot can be reused, `previous` has its groups,
+    /// and the old keys of the files that have changed since.
     pub(super) fn new(files: Shards, previous: Option<(Vec<Rc<Group>>, Vec<Key>)>) -> Self {
         let (groups, unsorted) = match previous {
             Some((groups, changes)) => (groups, Unsorted::Changed(changes)),
             None => (Vec::new(), Unsorted::From(Uuid::nil())),
         };
-        let groups = groups.into_iter().map(|group| (group, false)).collect();
-        Self { files, unsorted, groups, passed: None, runs: BTreeMap::new(), merged: [].into() }
+        Self {
+            files,
+            unsorted,
+            groups: groups.into_iter().map(|group| (group, false)).collect(),
+            last_group_end: None,
+            runs: BTreeMap::new(),
+            merged: VecDeque::new(),
+        }
     }
 
-    /// Sorts some of the files. Returns whether there are more.
+    /// Sorts up to `SORT_STEP` files into a new run. Returns whether unsorted files remain.
     pub(super) fn sort_some(&mut self) -> bool {
         let mut run = Vec::new();
         match &mut self.unsorted {
@@ -75,21 +87,32 @@ impl FilesInOrder {
             Unsorted::From(first) => {
                 let mut files = self.files.range(*first, Uuid::max());
                 run.extend(files.by_ref().take(SORT_STEP).map(|(uuid, file)| with_key(uuid, file)));
-                self.unsorted = files.next().map_or(Unsorted::Nothing, |it| Unsorted::From(it.0));
+                self.unsorted = match files.next() {
+                    Some((next_uuid, _)) => Unsorted::From(next_uuid),
+                    None => Unsorted::Nothing,
+                };
             }
             Unsorted::Changed(changes) => {
-                for before @ (_, uuid) in changes.drain(changes.len().saturating_sub(SORT_STEP)..) {
-                    let place = self.groups.partition_point(|(group, _)| group.last < before);
+                let step_start = changes.len().saturating_sub(SORT_STEP);
+                for old_key in changes.drain(step_start..) {
+                    // The group that had the file before the change cannot be skipped.
+                    let place = self.groups.partition_point(|(group, _)| group.last < old_key);
                     if let Some((_, has_changed)) = self.groups.get_mut(place) {
                         *has_changed = true;
                     }
-                    run.extend(self.files.get(uuid).map(|file| with_key(uuid, file)));
+
+                    // Sort the file by its new key, unless it was deleted.
+                    let (_, uuid) = old_key;
+                    if let Some(file) = self.files.get(uuid) {
+                        run.push(with_key(uuid, file));
+                    }
                 }
                 if changes.is_empty() {
                     self.unsorted = Unsorted::Nothing;
                 }
             }
         }
+
         run.sort_unstable_by_key(|(key, _)| Reverse(*key));
         run.dedup_by_key(|(key, _)| *key);
         run.shrink_to_fit();
@@ -97,16 +120,17 @@ impl FilesInOrder {
         !matches!(self.unsorted, Unsorted::Nothing)
     }
 
-    /// If the next files are exactly an unchanged, complete group, skips them and returns the
-    /// group.
+    /// If the next files are exactly an unchanged group that the previous snapshot stored as a
+    /// reusable subtree, skips them and returns the group.
     pub(super) fn skip_group(&mut self) -> Option<Rc<Group>> {
         while self.sort_some() {}
         let (group, has_changed) = self.groups.front()?;
+        // The group is next if no file that was merged or is in a run comes before its end.
         let is_next = self.merged.is_empty() && self.next_key().is_none_or(|key| key > group.last);
         if !is_next || *has_changed || group.subtree.is_none() {
             return None;
         }
-        self.passed = Some(group.last);
+        self.last_group_end = Some(group.last);
         self.groups.pop_front().map(|(group, _)| group)
     }
 
@@ -115,28 +139,33 @@ impl FilesInOrder {
         while self.sort_some() {}
         while self.merged.len() <= place {
             // Load every group that may hold a file before the smallest key of the runs.
-            while self.next_key().is_none_or(|key| Some(key) > self.passed)
+            while self.next_key().is_none_or(|key| Some(key) > self.last_group_end)
                 && let Some((group, _)) = self.groups.pop_front()
             {
                 self.add_group(&group);
             }
+
+            // Take one file from the run with the smallest key, and put the rest of the run back.
             let Some((_, mut run)) = self.runs.pop_first() else {
-                // All files are merged. Release the shared table, so that the live store need not
-                // copy on write any more.
+                // All files are merged. The table of files is shared with the live store, which
+                // must copy parts of it on write for as long as it is shared, so release it.
                 self.files = Shards::default();
                 return None;
             };
-            self.merged.extend(run.pop().map(|((_, uuid), file)| (uuid, file)));
+            if let Some(((_, uuid), file)) = run.pop() {
+                self.merged.push_back((uuid, file));
+            }
             self.add_run(run);
         }
         self.merged.get(place).cloned()
     }
 
-    /// Drops the next files, which were [looked at](Self::peek).
+    /// Consumes the next `count` files. [`peek`](Self::peek) must have returned them before.
     pub(super) fn skip(&mut self, count: usize) {
         self.merged.drain(..count);
     }
 
+    /// Returns the smallest key in any run.
     fn next_key(&self) -> Option<Key> {
         self.runs.first_key_value().map(|(key, _)| *key)
     }
@@ -146,19 +175,21 @@ impl FilesInOrder {
         let files = group.files.iter().rev();
         let mut run: Run =
             files.filter_map(|uuid| Some(with_key(*uuid, self.files.get(*uuid)?))).collect();
-        run.retain(|(key, _)| Some(*key) > self.passed && *key <= group.last);
+        run.retain(|(key, _)| Some(*key) > self.last_group_end && *key <= group.last);
         run.sort_by_key(|(key, _)| Reverse(*key));
-        self.passed = Some(group.last);
+        self.last_group_end = Some(group.last);
         self.add_run(run);
     }
 
+    /// Inserts `run` into `runs` under the key of its next file, unless the run is empty.
     fn add_run(&mut self, mut run: Run) {
         while let Some(&(next, _)) = run.last() {
             if let btree_map::Entry::Vacant(place) = self.runs.entry(next) {
                 place.insert(run);
                 return;
             }
-            // A file that has changed several times is in several runs.
+            // Another run begins with the same file. That happens if the file has changed several
+            // times, and was sorted once for each change. Drop the duplicate.
             run.pop();
         }
     }

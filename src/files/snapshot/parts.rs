@@ -1,5 +1,8 @@
-//! Lists the open multipart uploads for a snapshot. They may hold a TiB of which only a part or two
-//! are new, so the blocks of the previous snapshot are reused where nothing has changed.
+//! Lists the open multipart uploads and their parts for a snapshot, and tells which of them are
+//! unchanged since the previous snapshot.
+//!
+//! The uploads may hold a TiB, of which only a part or two are new. So a snapshot reuses each block
+//! of the previous snapshot (a `PartBlock`) whose uploads and parts are all unchanged.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -29,6 +32,7 @@ impl Item {
         items
     }
 
+    /// Returns the ID of the upload, and the number of the part, or 0 for the upload itself.
     pub(super) fn key(&self) -> PartKey {
         match self {
             Self::Upload(id, _) => (*id, 0),

@@ -11,13 +11,13 @@ use crate::content::checksum_of_parts;
 use crate::content::pieces::RUN_PIECES;
 use crate::protocol::name::FileName;
 
-/// Some pieces that follow a block.
+/// The pieces of large contents that one block describes. They follow the block in the snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DescribedPieces {
     /// Whether the block describes one run of a large content. The content's own block comes
     /// earlier, and describes only the pieces after the last run.
     pub is_run: bool,
-    /// The checksum of each piece, and whether it is the last of its content.
+    /// Maps the checksum of each piece to whether that piece is the last of its content.
     pub pieces: BTreeMap<u64, bool>,
 }
 
@@ -35,16 +35,22 @@ pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPie
             | Record::Part { content, .. } => size = Some(content.bytes),
             Record::Pieces { list, .. } if size.is_none_or(|size| size >= large) => {
                 let list = PieceSummary::read_list(list)?;
-                let last_number = size.map(|_| list.len());
+                let piece_count = list.len();
+                // The block of a run does not say whether its content ends with the run.
+                let is_run = size.is_none();
                 for (piece, number) in list.zip(1..) {
-                    let is_last = Some(number) == last_number;
+                    let is_last = !is_run && piece_count == number;
                     pieces.insert(piece.checksum, is_last);
                 }
             }
             _ => {}
         }
     }
-    (!pieces.is_empty()).then_some(DescribedPieces { is_run: size.is_none(), pieces })
+
+    if pieces.is_empty() {
+        return None;
+    }
+    Some(DescribedPieces { is_run: size.is_none(), pieces })
 }
 
 /// Returns the names in a block of files, and the number of chunks between it and the next block.
@@ -59,6 +65,7 @@ pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
                 // Each piece is a chunk, and each run adds the block that describes it.
                 chunks = chunks.checked_add(pieces)?.checked_add(pieces / RUN_PIECES as u64)?;
             }
+            // These records add details to the preceding file, so they cannot come first.
             Record::Pieces { .. }
             | Record::Attributes { .. }
             | Record::Stamp { .. }
@@ -70,11 +77,11 @@ pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
     (!names.is_empty()).then_some((names, chunks))
 }
 
-/// Returns the metadata in a chunk of a snapshot, or `None` if the chunk is file content.
+/// Returns a copy of a block that has only its metadata, or `None` if the chunk is not a block.
 ///
-/// The result is the block itself, except that the tail of each file is cut to one byte. A restore
-/// accepts it in place of the block, and then restores all files intact except [those with a
-/// tail](files_with_tail).
+/// In the copy, the tail of each file is cut to one byte, which still shows that the file has a
+/// tail. A restore accepts the copy in place of the block, and then restores all files intact
+/// except [those with a tail](files_with_tail).
 pub fn block_without_contents(chunk: &[u8]) -> Option<Vec<u8>> {
     let mut block = Vec::new();
     for read in records(chunk) {
@@ -99,7 +106,8 @@ pub fn files_with_tail(block: &[u8]) -> impl Iterator<Item = FileName> {
     })
 }
 
-/// Returns the tails that a block holds, each with the checksum of the content that ends with it.
+/// Returns a pair for each file that has a tail in this block: the checksum of the file's whole
+/// content, and the bytes of the tail.
 pub fn tails_of_block(block: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     records(block).map_while(Result::ok).filter_map(|(record, _)| match record {
         Record::File { content, .. } if !content.tail.is_empty() => {

@@ -3,7 +3,12 @@
 //! block ends are here, too.
 //!
 //! The content of a file is a sequence of pieces, which follow the block as chunks of their own,
-//! and a *tail*: the remaining bytes, which are stored inside the block.
+//! and a *tail*: the remaining bytes, which are stored inside the block. In a large file, each
+//! *run* of `RUN_PIECES` consecutive pieces is described by a block of its own.
+//!
+//! Whether a block ends after an item is decided by a hash of the item's uuid or ID, which serves
+//! as a random number that is the same in every snapshot. The boundaries therefore stay in place
+//! when other items come and go, and the next snapshot can reuse most blocks.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -36,29 +41,32 @@ use crate::tables::locks::Lock;
 use crate::tables::session::Sessions;
 use crate::tables::upload::Uploads;
 
+/// The text in the header that identifies a snapshot of the file store.
 pub(super) const MAGIC: &str = "jangada files";
 
 /// The latest version of the format. Which one is written depends on the feature level.
 pub(super) const VERSION: u32 = 7;
 
+/// The maximum size of a block or a piece, in bytes.
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
-/// On average, a block ends after this many files (before [`TREE_VERSION`]), sessions or uploads.
-/// Their uuids or IDs decide where.
+/// The average number of items in a block of sessions, uploads or the like. Before
+/// [`TREE_VERSION`], it also applies to blocks of files.
 const BLOCK_ITEMS: u64 = 256;
 
-/// A size in bytes and an item count. Once a block has reached that size, it ends after that many
-/// more items on average, instead of after `BLOCK_ITEMS`.
+/// Once a block has this many bytes, it ends after `LARGE_BLOCK_ITEMS` more items on average,
+/// instead of after `BLOCK_ITEMS`.
 ///
 /// Blocks should stay small, because a whole block is rewritten when one of its files changes. A
 /// block must not become full either, or its boundary would depend on sizes instead of IDs.
-const LARGE_BLOCK: (usize, u64) = (32 << 10, 4);
+const LARGE_BLOCK_BYTES: usize = 32 << 10;
+const LARGE_BLOCK_ITEMS: u64 = 4;
 
 /// From this version on, blocks of files are smaller, and a snapshot may have lists of chunks.
 pub(super) const TREE_VERSION: u32 = 5;
 
 /// From `TREE_VERSION` on, the average size of a block of files is this many bytes times the
-/// average list length: 4 KiB, unless the chunk store asks for another list length.
+/// average number of IDs in a list of chunks. With the default `LIST_LENGTH`, that makes 4 KiB.
 const BLOCK_BYTES_PER_ID: usize = 64;
 /// The default for the average number of IDs in a list.
 pub(super) const LIST_LENGTH: usize = 64;
@@ -74,13 +82,16 @@ pub(super) enum Record<'a> {
         uuid: Uuid,
         name: FileName,
         revision: u64,
+        /// The log index of the file's last change.
         index: u64,
         #[serde(borrow)]
         content: ContentSummary<'a>,
     },
     Session {
         id: u64,
+        /// The log index of the session's last request.
         last_used: u64,
+        /// The client has acknowledged all serial numbers below this one.
         acknowledged: u64,
     },
     /// A stored answer of the preceding `Session`.
@@ -89,20 +100,27 @@ pub(super) enum Record<'a> {
         #[serde(serialize_with = "raw")]
         reply: &'a [u8],
     },
+    /// A staged upload.
     Upload {
         session: u64,
         upload: Uuid,
+        /// The file that the upload will be appended to. It is `None` for a new file, and the nil
+        /// uuid for a part of a multipart upload.
         onto: Option<Uuid>,
+        /// The hash that the content of that file had when the upload began.
         base: ContentHash,
         content: ContentSummary<'a>,
-        /// The offsets of the chunks after a gap.
+        /// The offsets of the chunks that arrived out of order, and wait for a gap to be filled.
         ahead: Vec<u64>,
     },
+    /// The last record of a snapshot.
     End(Totals),
     /// A client that uses idempotency keys. Comes before `End`.
     Client {
         client: u64,
+        /// The log index of the client's last request.
         last_used: u64,
+        /// The answers to all serial numbers below this one are forgotten.
         first: u64,
     },
     /// A stored answer of the preceding `Client`.
@@ -129,34 +147,39 @@ pub(super) enum Record<'a> {
     },
     Lock(Lock),
     /// The feature level, and the leader's last report on the ages of locks. Comes after the locks,
-    /// from the second level on.
+    /// from feature level 2 on.
     Level {
         level: FeatureLevel,
         /// How many locks there are.
         locks: u64,
+        /// Log indexes, each with how many milliseconds before the report that entry was applied.
         ages: Vec<(u64, u64)>,
     },
     /// The attributes of the preceding `File`. Omitted if the file has none.
     Attributes {
         modified: Option<Timestamp>,
+        /// The encoded attributes other than `modified`.
         #[serde(serialize_with = "raw")]
         others: &'a [u8],
+        /// The encoded list of parts, if the file came from a multipart upload.
         #[serde(serialize_with = "raw")]
         layout: &'a [u8],
     },
+    /// An open multipart upload.
     Multipart {
         id: Uuid,
         name: FileName,
         attributes: Box<Attributes>,
         began: Option<Timestamp>,
+        /// The time of the upload's latest activity.
         touched: Option<Timestamp>,
     },
     /// A part of the preceding `Multipart`.
     Part {
         upload: Uuid,
         info: PartInfo,
-        /// The file offset that the part was hashed for, if any. `hash` is the resulting
-        /// `TreeHash`.
+        /// The hash of a part depends on the part's offset in the final file. This is the offset
+        /// that was assumed, and `hash` is the resulting `TreeHash`. `None` if the hash is unknown.
         at: Option<u64>,
         #[serde(serialize_with = "raw")]
         hash: &'a [u8],
@@ -167,7 +190,7 @@ pub(super) enum Record<'a> {
         place: u64,
         key: Box<AccessKey>,
     },
-    /// The limits of the store. Comes after the level, from the third level on.
+    /// The limits of the store. Comes after `Level`, from feature level 3 on.
     Capacity {
         capacity: Capacity,
         /// The numbers of multipart uploads, of parts and of access keys.
@@ -176,11 +199,12 @@ pub(super) enum Record<'a> {
     /// The progress of hashing the preceding `Upload`, if that upload has pieces. Without this
     /// record, a server that restores the upload would have to read all its pieces.
     UploadHash {
-        /// The hash of the content that it continues.
+        /// The hash of the content that the upload was assumed to follow when it was hashed.
         after: ContentHash,
+        /// How many pieces of the upload are hashed.
         pieces: u64,
-        /// The file offset that the upload was hashed for, if any. `size` is the number of bytes
-        /// hashed, and `hash` is their `TreeHash`.
+        /// The file offset that was assumed for the hashed bytes, or `None` if their hash is
+        /// unknown. `size` is the number of those bytes, and `hash` is their `TreeHash`.
         at: Option<u64>,
         size: u64,
         #[serde(serialize_with = "raw")]
@@ -193,8 +217,8 @@ pub(super) enum Record<'a> {
         name: &'a str,
         settings: Rc<BucketSettings>,
     },
-    /// The number of the records of buckets, tokens, procedures and revocations. Comes after the
-    /// limits, from the fourth level on.
+    /// How many `Bucket`, `Token`, `Procedure` and `Revocation` records there are in total. Comes
+    /// after `Capacity`, from feature level 4 on.
     SettingsCount(u64),
     /// The time and the author of the last change to the preceding `File`.
     Stamp {
@@ -222,6 +246,7 @@ pub(super) enum Record<'a> {
         /// Its position among the revocations, from 0.
         place: u64,
         revocation: Revocation,
+        /// The index of the log entry that recorded the revocation.
         index: u64,
     },
 }
@@ -241,14 +266,15 @@ pub(super) fn administrative_records(files: &Files) -> VecDeque<Record<'static>>
     records
 }
 
-/// Returns the number in [`Record::SettingsCount`].
+/// Returns the total number of buckets with settings, tokens, procedures and revocations, for
+/// [`Record::SettingsCount`].
 pub(super) fn settings_count(store: &FileStore) -> u64 {
     let Files { buckets, tokens, procedures, revocations, .. } = &store.files;
     (buckets.len() + tokens.iter().len() + procedures.iter().len() + revocations.iter().len())
         as u64
 }
 
-/// Returns the counts of [`Record::Capacity`].
+/// Returns the numbers of multipart uploads, of parts and of access keys, for [`Record::Capacity`].
 pub(super) fn counts_of(store: &FileStore) -> [u64; 3] {
     let (uploads, parts) = store.files.multiparts.counts();
     [uploads, parts, store.files.access_keys.len()].map(|count| count as u64)
@@ -293,6 +319,7 @@ impl Totals {
         }
     }
 
+    /// Returns how many files `found` lacks, compared with these expected totals.
     pub(super) fn missing_files(&self, found: &Self) -> u64 {
         self.files.saturating_sub(found.files)
     }
@@ -329,6 +356,7 @@ impl PieceSummary {
         Self { length: bytes.len(), checksum: checksum::of(bytes) }
     }
 
+    /// Encodes the summaries of `pieces`, for a `Pieces` record.
     pub(super) fn list(pieces: impl Iterator<Item = Rc<Piece>>) -> Vec<u8> {
         let mut list = Vec::new();
         for Self { length, checksum } in pieces.map(|piece| Self::of(&piece)) {
@@ -340,20 +368,22 @@ impl PieceSummary {
 
     /// Decodes a list; `None` if it has an incomplete summary.
     pub(super) fn read_list(list: &[u8]) -> Option<impl ExactSizeIterator<Item = Self>> {
-        let (pieces, odd) = list.as_chunks::<{ Self::BYTES }>();
-        odd.is_empty().then(|| {
-            pieces.iter().map(|&[a, b, c, d, ref checksum @ ..]| Self {
-                length: u32::from_le_bytes([a, b, c, d]) as usize,
-                checksum: u64::from_le_bytes(*checksum),
-            })
-        })
+        let (summaries, remainder) = list.as_chunks::<{ Self::BYTES }>();
+        if !remainder.is_empty() {
+            return None;
+        }
+        Some(summaries.iter().map(|&[a, b, c, d, ref checksum @ ..]| Self {
+            length: u32::from_le_bytes([a, b, c, d]) as usize,
+            checksum: u64::from_le_bytes(*checksum),
+        }))
     }
 }
 
 impl PieceHashes {
-    /// Adds a piece, in a snapshot with this version of the format.
-    pub(super) fn add(&mut self, ContentHash(name): &ContentHash, version: u32) {
-        let checksum = checksum::of(name);
+    /// Adds the hash of one more piece to the checksum. The formula depends on the `version` of the
+    /// snapshot's format.
+    pub(super) fn add(&mut self, ContentHash(hash): &ContentHash, version: u32) {
+        let checksum = checksum::of(hash);
         if version < TREE_VERSION {
             self.checksum = checksum::mix(self.checksum, checksum);
         } else {
@@ -367,11 +397,12 @@ impl PieceHashes {
 pub(super) struct ContentSummary<'a> {
     /// The number of pieces.
     pub(super) pieces: u64,
-    /// Their total size.
+    /// The total size of the pieces.
     pub(super) bytes: u64,
-    /// Their checksum, in order.
+    /// The checksum of the pieces, in order.
     pub(super) checksum: u64,
-    /// What follows them: the last bytes of the record.
+    /// The bytes after the last piece. In a `File` record they come last, so their offset in the
+    /// block follows from where the record ends.
     #[serde(serialize_with = "raw")]
     pub(super) tail: &'a [u8],
 }
@@ -389,9 +420,20 @@ pub(super) fn records(
 ) -> impl Iterator<Item = Result<(Record<'_>, usize), postcard::Error>> {
     let mut rest = block;
     std::iter::from_fn(move || {
-        let read = (!rest.is_empty()).then(|| postcard::take_from_bytes(rest))?;
-        rest = read.as_ref().map_or(&[][..], |(_, behind)| behind);
-        Some(read.map(|(record, _)| (record, block.len() - rest.len())))
+        if rest.is_empty() {
+            return None;
+        }
+        match postcard::take_from_bytes(rest) {
+            Ok((record, remaining)) => {
+                rest = remaining;
+                Some(Ok((record, block.len() - rest.len())))
+            }
+            Err(error) => {
+                // End the iteration after the first error.
+                rest = &[];
+                Some(Err(error))
+            }
+        }
     })
 }
 
@@ -402,26 +444,29 @@ pub fn begins_snapshot(chunk: &[u8]) -> bool {
 
 /// Returns whether a block of this size ends after the item with this uuid or ID.
 pub(super) fn is_block_boundary(bytes: usize, (high, low): (u64, u64)) -> bool {
-    let (large, sooner) = LARGE_BLOCK;
-    let length = if bytes < large { BLOCK_ITEMS } else { sooner };
-    checksum::of_words(&[high, low]).is_multiple_of(length)
+    let average_items = if bytes < LARGE_BLOCK_BYTES { BLOCK_ITEMS } else { LARGE_BLOCK_ITEMS };
+    checksum::of_words(&[high, low]).is_multiple_of(average_items)
 }
 
 /// Returns whether a block ends after this file, from [`TREE_VERSION`] on. The larger the file's
 /// records are, the more likely the block ends. The decision does not depend on the preceding
 /// files, so a file that leaves one block changes no other block.
 pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
-    let (pieces, in_pieces, _) = file.content().frozen();
-    let tail = (file.size() - in_pieces) as usize;
-    let list = pieces as usize % RUN_PIECES * PieceSummary::BYTES;
-    let bytes = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes() + tail + list;
-    let average = BLOCK_BYTES_PER_ID * list_length;
+    // Estimate the size of the file's records.
+    let (piece_count, piece_bytes, _) = file.content().frozen();
+    let tail_bytes = (file.size() - piece_bytes) as usize;
+    let summary_bytes = piece_count as usize % RUN_PIECES * PieceSummary::BYTES;
+    let metadata_bytes = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes();
+    let record_bytes = metadata_bytes + tail_bytes + summary_bytes;
+
+    // End the block with the probability `record_bytes / average_block_bytes`, with a hash of the
+    // uuid as the random number. The store keeps some memory for each block, so cap the probability
+    // at one half, which gives a block at least two files on average.
+    let average_block_bytes = BLOCK_BYTES_PER_ID * list_length;
+    let weight = record_bytes.min(average_block_bytes / 2) as u64;
     let (high, low) = uuid.as_u64_pair();
-    // Each block takes memory. Capping the probability at one half gives a block at least two files
-    // on average.
-    let weight = bytes.min(average / 2) as u64;
-    let draw = checksum::of_words(&[high, low]) % average as u64;
-    draw < weight
+    let random = checksum::of_words(&[high, low]) % average_block_bytes as u64;
+    random < weight
 }
 
 /// Returns what the store remembers about a block of files, so that a later snapshot can reuse the
@@ -433,8 +478,10 @@ pub(super) fn durable_block(
     last: Uuid,
     version: u32,
 ) -> DurableBlock {
-    // Formats before 3 order files differently. From `TREE_VERSION` on, `ends_block` decides from
-    // the last file alone, so the flag is not needed.
+    // `is_complete` says that the block ended at a boundary, which makes it reusable. Only formats
+    // 3 and 4 set the flag. The blocks of earlier formats order their files differently, and are
+    // never reused. From `TREE_VERSION` on, `ends_block` can tell the same from the last file
+    // alone.
     let is_complete =
         (3..TREE_VERSION).contains(&version) && is_block_boundary(bytes.len(), last.as_u64_pair());
     DurableBlock { id, files, last_change, version, is_complete }

@@ -7,6 +7,11 @@
 //! bytes after the last piece, and the pieces follow as separate chunks. A content is *pending*
 //! until all its pieces have arrived.
 //!
+//! The block also *announces* the length and the checksum of each piece. If the *chunk store*,
+//! which holds snapshot chunks on disk, already has a piece, the restore can therefore skip it
+//! without reading it. In a large content, each *run* of 1024 pieces is announced by a separate
+//! block, which directly precedes the run.
+//!
 //! A salvage can continue without lost chunks (`skip_lost`). The restore then records what is
 //! missing, instead of refusing the snapshot.
 
@@ -49,8 +54,10 @@ use crate::tables::upload::{Base, Upload, UploadKey};
 #[derive(Debug)]
 pub struct Restore {
     store: FileStore,
-    /// The files of the store that is being replaced.
+    /// The files of the store that is being replaced. They may still have a tail that the snapshot
+    /// describes as lost.
     former_files: Shards,
+    /// The version of the snapshot's format, from its header.
     version: u32,
     /// How many chunks were fed or skipped so far.
     chunks: u64,
@@ -58,8 +65,10 @@ pub struct Restore {
     last: Position,
     /// The contents that the last block described, and that still wait for pieces.
     pending: VecDeque<PendingContent>,
-    /// That block, if it is a block of files that the chunk store has.
+    /// The last block, if it is a block of files that the chunk store has.
     block: Option<Rc<DurableBlock>>,
+    /// The pieces and attributes restored so far, so that copies of a file can share them in
+    /// memory.
     shared: Shared,
     shared_attributes: SharedAttributes,
     /// The checksum of the hashes of all pieces so far.
@@ -69,8 +78,9 @@ pub struct Restore {
     has_unconfirmed: bool,
     /// Whether chunks were [lost](Self::skip_lost): the next ones may be pieces of unknown files.
     has_lost: bool,
-    /// Whether a chunk was lost since the last block, at a point where records of idempotency
-    /// clients could still follow.
+    /// Whether a chunk was lost since the last record, and that record comes before the section of
+    /// the locks. The lost chunk may then have held idempotency keys, which directly precede the
+    /// locks.
     is_in_gap_before_clients: bool,
     /// How many locks were read, including those of files that were lost.
     locks: u64,
@@ -117,7 +127,7 @@ enum Position {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// It was written by another version.
+    /// The snapshot has a format that this release cannot read.
     #[error(
         "the snapshot has format {found}, this version reads formats up to {VERSION}: use the \
              version of the server that took it"
@@ -150,7 +160,7 @@ pub enum RestoreError {
 struct PendingContent {
     owner: ContentOwner,
     /// The expected number, total size and checksum of its pieces, as in `Content::frozen`.
-    frozen: (u64, u64, u64),
+    expected: (u64, u64, u64),
     /// The offsets of an upload's out-of-order chunks that have not arrived yet. These chunks
     /// follow the upload's pieces.
     ahead: VecDeque<u64>,
@@ -165,10 +175,12 @@ struct AnnouncedPieces {
     next: VecDeque<PieceSummary>,
     /// The pieces after the last run, from the block that has the content's own record.
     last: VecDeque<PieceSummary>,
-    /// The hash of all pieces of a file, unless it consists of one piece.
+    /// The hash of all pieces of a file. `None` for an upload, for a part, and for a file that is
+    /// exactly one piece.
     hash: Option<TreeHash>,
 }
 
+/// The file, staged upload or part that a pending content belongs to.
 #[derive(Debug)]
 enum ContentOwner {
     /// A file, and the offset of its tail in the block.
@@ -192,6 +204,8 @@ impl Position {
     /// # Errors
     /// If the record cannot follow the current position.
     fn advance(&mut self, record: &Record<'_>, version: u32) -> Result<(), Fault> {
+        // A record that only adds details to the preceding record, such as `Attributes`, has no
+        // position of its own. Its arm returns early, and leaves the position unchanged.
         let place = match (record, *self) {
             (Record::Header { magic: MAGIC, .. }, Self::Start) => Self::Header,
             (_, Self::Start) => return Err("it is not the first chunk of a snapshot"),
@@ -268,23 +282,26 @@ impl PendingContent {
     /// If the pieces are not those that the block announced.
     fn is_complete(&self) -> Result<bool, Fault> {
         let (pieces, bytes, checksum) = self.content().frozen();
-        let (expected_pieces, ..) = self.frozen;
+        let (expected_pieces, ..) = self.expected;
         if pieces < expected_pieces {
             return Ok(false);
         }
-        let as_announced = (pieces, bytes, checksum) == self.frozen;
+        let as_announced = (pieces, bytes, checksum) == self.expected;
         if as_announced { Ok(true) } else { Err("its content does not match its hash") }
     }
 
-    /// Applies a `Pieces` record, which lists the last pieces and has the hash of all pieces.
+    /// Applies the `Pieces` record that follows this content's own record. `list` announces the
+    /// pieces after the last run, and `hash` is the encoded hash of all pieces, or is empty.
     fn announce(&mut self, list: &[u8], hash: &[u8]) -> Result<(), Fault> {
-        let (pieces, bytes, _) = self.frozen;
+        let (pieces, bytes, _) = self.expected;
         let last: VecDeque<_> = PieceSummary::read_list(list).ok_or(NO_LIST)?.collect();
         if self.announced.is_some() || pieces == 0 || last.len() as u64 > pieces {
             return Err("it refers to pieces that do not exist");
         }
-        // A file that is exactly one piece has the hash of that piece. No piece has arrived yet, so
-        // `file.size()` is the size of the tail.
+
+        // A file needs the hash if it has several pieces, or a piece and a tail. A file that is
+        // exactly one piece has the hash of that piece. No piece has arrived yet, so `file.size()`
+        // is the size of the tail.
         let needs_hash = match &self.owner {
             ContentOwner::File(_, file, _) => pieces > 1 || file.size() > 0,
             ContentOwner::Upload(..) | ContentOwner::Part(..) => false,
@@ -303,13 +320,16 @@ impl PendingContent {
     /// Returns whether the next chunk must be a block that lists pieces, rather than a piece.
     fn awaits_list(&self) -> bool {
         let (received, ..) = self.content().frozen();
-        let (expected, ..) = self.frozen;
-        self.announced.as_ref().is_some_and(|announced| {
-            announced.next.is_empty() && received + (announced.last.len() as u64) < expected
-        })
+        let (expected, ..) = self.expected;
+        let Some(announced) = &self.announced else { return false };
+
+        // A list is due if the current run is used up, and more pieces are missing than those after
+        // the last run.
+        announced.next.is_empty() && received + (announced.last.len() as u64) < expected
     }
 
-    /// Adds a block with the list of the next pieces.
+    /// Reads the block that announces the pieces of the next run. The block must consist of a
+    /// single `Pieces` record without a hash.
     fn take_list(&mut self, block: &[u8]) -> Result<(), Fault> {
         let mut records = records(block);
         let (Some(Ok((Record::Pieces { list, hash: [] }, _))), None) =
@@ -317,17 +337,20 @@ impl PendingContent {
         else {
             return Err(NO_LIST);
         };
-        let (pieces, ..) = self.content().frozen();
+
+        let (received, ..) = self.content().frozen();
+        let (expected, ..) = self.expected;
         let list = PieceSummary::read_list(list).ok_or(NO_LIST)?;
         let Some(announced) = &mut self.announced else { return Err(NO_LIST) };
-        let left = self.frozen.0 - pieces - announced.last.len() as u64;
-        if list.len() == 0 || list.len() as u64 > left {
+        let unannounced = expected - received - announced.last.len() as u64;
+        if list.len() == 0 || list.len() as u64 > unannounced {
             return Err("it refers to pieces that do not exist");
         }
         announced.next.extend(list);
         Ok(())
     }
 
+    /// Removes and returns the summary of the next piece, if the snapshot has announced one.
     fn next_announced(&mut self) -> Option<PieceSummary> {
         let AnnouncedPieces { next, last, .. } = self.announced.as_mut()?;
         next.pop_front().or_else(|| last.pop_front())
@@ -336,7 +359,9 @@ impl PendingContent {
     /// Adds the next piece without its bytes, which the chunk store has. Returns whether it was
     /// added.
     fn skip(&mut self, id: ContentHash) -> Result<bool, Fault> {
-        // The out-of-order chunks of an upload always stay in memory, so they cannot be skipped.
+        // Only pieces can be skipped. If all pieces have arrived, the chunk is an out-of-order
+        // chunk of an upload, which must stay in memory. A block that lists pieces must be read,
+        // too.
         if self.is_complete()? || self.awaits_list() {
             return Ok(false);
         }
@@ -359,16 +384,19 @@ impl PendingContent {
         shared: &mut Shared,
     ) -> Result<(), Fault> {
         if !self.is_complete()? {
-            if self.next_announced().is_some_and(|it| it != PieceSummary::of_bytes(piece)) {
+            let announced = self.next_announced();
+            if announced.is_some_and(|summary| summary != PieceSummary::of_bytes(piece)) {
                 return Err("it is not the expected piece");
             }
             self.content_mut().restore_piece(id, piece.clone(), cache);
             self.content_mut().share_last_run(shared);
             return Ok(());
         }
+
         let offset = self.ahead.pop_front().ok_or("it is one piece too many")?;
-        let end = offset.checked_add(piece.len() as u64);
-        end.ok_or("it lies beyond the largest possible size")?;
+        if offset.checked_add(piece.len() as u64).is_none() {
+            return Err("it lies beyond the largest possible size");
+        }
         if let ContentOwner::Upload(_, upload, _) = &mut self.owner {
             upload.insert_ahead(offset, piece);
         }
@@ -410,9 +438,14 @@ impl Restore {
         let number = self.chunks + 1;
         let bad = |reason| RestoreError::BadChunk { number, reason };
         let Some(pending) = self.pending.front_mut() else { return Ok(false) };
-        if !self.store.files.cache.has_chunk(&id) || !pending.skip(id).map_err(bad)? {
+        if !self.store.files.cache.has_chunk(&id) {
             return Ok(false);
         }
+        let was_added = pending.skip(id).map_err(bad)?;
+        if !was_added {
+            return Ok(false);
+        }
+
         pending.content_mut().share_last_run(&mut self.shared);
         self.chunks = number;
         self.piece_hashes.add(&id, self.version);
@@ -421,9 +454,11 @@ impl Restore {
         Ok(true)
     }
 
-    /// Adds the next chunk, whose bytes must match the hash `id`. A piece of content stays in
-    /// memory, unless there is a chunk store, which must then have the chunk. This takes as long as
+    /// Adds the next chunk, whose bytes must match the hash `id`. This takes about as long as
     /// hashing the chunk.
+    ///
+    /// Without a chunk store, a piece of content stays in memory. With one, the piece is later read
+    /// from the chunk store, which must therefore have it.
     ///
     /// # Errors
     /// If the chunk cannot be the next one of a snapshot.
@@ -451,7 +486,7 @@ impl Restore {
             return Ok(());
         }
 
-        // The chunk is a block of records.
+        // The chunk is a block. Add its records, and note whether it is a block of files.
         let mut only_files = true;
         let mut file_count = 0;
         let mut last_change = 0;
@@ -495,17 +530,20 @@ impl Restore {
     /// If chunks are missing, or do not belong to one snapshot.
     pub fn finish(self, index: u64) -> Result<FileStore, RestoreError> {
         let end = self.end.ok_or(RestoreError::Unfinished { chunks: self.chunks })?;
-        let mut adds_up = self.totals() == end;
+        let mut totals_match = self.totals() == end;
         if is_on(Bug::RestoreForgetsRevisions) {
-            adds_up = true;
+            totals_match = true;
         }
+
         // A store whose feature level is too low for this format would put records into its next
-        // snapshot that the older format does not allow.
+        // snapshot that the older format does not allow. Tolerate this after a loss, because the
+        // lost chunk may have held the record of the feature level.
         let is_level_too_low =
             self.version >= 5 && self.store.level.snapshot_format() < self.version;
-        if !adds_up || self.has_unconfirmed || (is_level_too_low && !self.has_lost) {
+        if !totals_match || self.has_unconfirmed || (is_level_too_low && !self.has_lost) {
             return Err(RestoreError::StateMismatch);
         }
+
         let mut store = self.store;
         store.files.catalogue.pack();
         store.files.locks.clear_touched();
@@ -526,21 +564,28 @@ impl Restore {
         self.has_unconfirmed = false;
     }
 
-    /// Whether a chunk is a block that can come next, and not a piece of content.
+    /// Returns whether a chunk is a block that can come next, and not a piece of content. All of
+    /// the chunk must decode as records in a valid order, and they must advance the position.
     fn is_next_block(&self, chunk: &[u8]) -> bool {
-        let mut last = self.last;
-        records(chunk)
-            .all(|read| read.is_ok_and(|(record, _)| last.advance(&record, self.version).is_ok()))
-            && last > self.last
+        let mut position = self.last;
+        for read in records(chunk) {
+            let Ok((record, _)) = read else { return false };
+            if position.advance(&record, self.version).is_err() {
+                return false;
+            }
+        }
+        position > self.last
     }
 
     /// Adds a record. `end` is the offset in its block at which the record ends.
     fn add_record(&mut self, record: Record<'_>, end: usize) -> Result<(), Fault> {
         self.last.advance(&record, self.version)?;
 
-        // The totals do not count the idempotency clients. Only the position of a lost chunk shows
-        // that it may have contained some.
-        if std::mem::take(&mut self.is_in_gap_before_clients) {
+        // The totals do not count the clients with idempotency keys, so they cannot show that some
+        // are missing. Assume so if the lost chunks overlap the section of the clients: the gap
+        // began before the end of that section, and this record is in the section or after it.
+        if self.is_in_gap_before_clients {
+            self.is_in_gap_before_clients = false;
             self.corruption.may_lack_keys |= self.last >= Position::Client(0, None);
         }
 
@@ -563,27 +608,29 @@ impl Restore {
                 self.store.sessions.record(session, serial, EncodedReply::from_slice(reply));
             }
             Record::Upload { session, upload, onto, base, content, ahead } => {
+                // If the upload will be appended to a file, its hash continues that file's hash.
                 let key = (session, upload);
                 let Files { catalogue, cache, .. } = &self.store.files;
-                let file = onto.and_then(|uuid| catalogue.get(uuid));
-                let following = file.map(|it| Content::based_on(it.content(), cache));
+                let base_file = onto.and_then(|uuid| catalogue.get(uuid));
+                let empty_content = base_file.map(|file| Content::based_on(file.content(), cache));
                 let base = Base { file: onto, hash: base };
-                let upload = Upload::resume(base, following.unwrap_or_default());
+                let upload = Upload::resume(base, empty_content.unwrap_or_default());
                 let owner = ContentOwner::Upload(key, upload, None);
                 self.await_pieces(&content, owner, ahead.into())?;
             }
             Record::UploadHash { after, pieces, at, size, hash } => {
                 let Some(PendingContent {
                     owner: ContentOwner::Upload(_, upload, hashed),
-                    frozen,
+                    expected,
                     ..
                 }) = self.pending.back_mut()
                 else {
                     return Err("it has a hash that belongs to no upload");
                 };
-                let decode = |at| TreeHash::part_from_bytes(at, size, hash);
-                let hash = at.map_or(Some(TreeHash::unknown()), decode);
-                let is_plausible = pieces <= frozen.0 && size < 1 << 62;
+                let hash = decode_partial_hash(at, size, hash);
+                let (expected_pieces, ..) = *expected;
+                // No real upload comes near 2^62 bytes.
+                let is_plausible = pieces <= expected_pieces && size < 1 << 62;
                 let hash = hash.filter(|_| is_plausible);
                 *hashed = Some((hash.ok_or("it has no hash of its pieces")?, pieces as usize));
                 upload.hashed_after = after;
@@ -597,11 +644,12 @@ impl Restore {
                 self.store.keys.record(key, EncodedReply::from_slice(reply));
             }
             Record::Pieces { list, hash } => {
-                let pending = self.pending.back_mut();
-                pending
-                    .ok_or("it refers to pieces that belong to no file")?
-                    .announce(list, hash)?;
+                let Some(pending) = self.pending.back_mut() else {
+                    return Err("it refers to pieces that belong to no file");
+                };
+                pending.announce(list, hash)?;
             }
+            // After a loss, some pieces were never added, so the checksum cannot be compared.
             Record::PieceHashes { checksum }
                 if checksum == self.piece_hashes.checksum || self.has_lost =>
             {
@@ -633,8 +681,7 @@ impl Restore {
                 self.store.files.multiparts.insert(id, upload);
             }
             Record::Part { upload, info, at, hash, content } => {
-                let decode = |at| TreeHash::part_from_bytes(at, content.bytes, hash);
-                let hash = at.map_or(Some(TreeHash::unknown()), decode);
+                let hash = decode_partial_hash(at, content.bytes, hash);
                 let has_right_size = content.tail.is_empty() && content.bytes == info.size;
                 let hash = hash.filter(|_| has_right_size);
                 let hash = hash.ok_or("it has a part with a wrong size")?;
@@ -649,6 +696,8 @@ impl Restore {
             }
             Record::Capacity { capacity, counts } => {
                 self.store.files.limits.set_capacity(capacity);
+
+                // Compare the snapshot's counts with what was restored, to detect lost blocks.
                 let [uploads, parts, keys] = counts;
                 let [found_uploads, found_parts, found_keys] = counts_of(&self.store);
                 self.corruption.missing_uploads = uploads.saturating_sub(found_uploads);
@@ -681,8 +730,9 @@ impl Restore {
                 let cache = &self.store.files.cache;
                 if let Some(lost) = cache.lost() {
                     lost.insert_unconfirmed(tail.block());
-                    let former = self.former_files.get(*uuid);
-                    if let Some(bytes) = former.and_then(|it| it.content().copy_of(&tail, cache)) {
+                    if let Some(former_file) = self.former_files.get(*uuid)
+                        && let Some(bytes) = former_file.content().copy_of(&tail, cache)
+                    {
                         lost.keep_former_tail(*uuid, bytes);
                     }
                 }
@@ -694,6 +744,7 @@ impl Restore {
         Ok(())
     }
 
+    /// Adds a lock. Its file must exist, unless chunks were lost, and must not have a lock already.
     fn take_lock(&mut self, lock: Lock) -> Result<(), Fault> {
         let Files { catalogue, locks, .. } = &mut self.store.files;
         self.locks += 1;
@@ -716,8 +767,8 @@ impl Restore {
         if summary.tail.len() > TAIL_BYTES {
             return Err("it has a tail that is too long");
         }
-        let frozen = (summary.pieces, summary.bytes, summary.checksum);
-        let mut pending = PendingContent { owner, frozen, ahead, announced: None };
+        let expected = (summary.pieces, summary.bytes, summary.checksum);
+        let mut pending = PendingContent { owner, expected, ahead, announced: None };
         pending.content_mut().append_to_tail(summary.tail);
         self.pending.push_back(pending);
         Ok(())
@@ -748,6 +799,7 @@ impl Restore {
                     }
 
                     let catalogue = &mut self.store.files.catalogue;
+                    // `insert_restored` returns the file that had the same name, if there was one.
                     if catalogue.get(uuid).is_some()
                         || catalogue.insert_restored(uuid, file).is_some()
                     {
@@ -771,18 +823,29 @@ impl Restore {
     }
 }
 
+/// Decodes the hash of `size` bytes that were hashed for the file offset `at`. Without an offset,
+/// the result is the unknown hash. Returns `None` if `encoded` is malformed.
+fn decode_partial_hash(at: Option<u64>, size: u64, encoded: &[u8]) -> Option<TreeHash> {
+    match at {
+        Some(at) => TreeHash::part_from_bytes(at, size, encoded),
+        None => Some(TreeHash::unknown()),
+    }
+}
+
 /// The methods of [`Restore`] that are for the other crates, and not for programs.
 #[ext(RestoreExt)]
 pub impl Restore {
     /// Continues without the next chunk, a lost block. The files and other items that the block
     /// describes are left out of the store.
     fn skip_lost(&mut self) {
+        // The contents that still wait for pieces can no longer be completed.
         for pending in self.pending.drain(..) {
             if let ContentOwner::File(_, file, _) = pending.owner {
                 self.corruption.missing_names.push(file.name);
             }
         }
         self.has_lost = true;
+        // If the lost chunk was the header, accept the following records without it.
         self.last = self.last.max(Position::Header);
         self.is_in_gap_before_clients = self.last < Position::Lock(0);
     }

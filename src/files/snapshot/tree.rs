@@ -1,9 +1,15 @@
 //! Arranges the chunks of a snapshot in a tree of lists, so that the next snapshot can refer to an
 //! unchanged subtree by one ID.
 //!
-//! A list is a chunk that consists of the IDs of other chunks, which may be lists themselves. It is
-//! handed out right after the last of those chunks. The IDs, not their count, decide where a list
-//! ends, so a changed chunk alters only the few lists above it.
+//! A list is a chunk that consists of the IDs of other chunks, which may be lists themselves. In
+//! the snapshot, a list comes right after the last of those chunks.
+//!
+//! A list ends after an ID whose checksum is a multiple of the average list length. The boundaries
+//! thus depend on the IDs and not on their positions, so a changed chunk alters only the few lists
+//! above it.
+//!
+//! `FrozenStore` calls `add` for each chunk that it emits. It calls `begin` and `end` around chunks
+//! that the next snapshot may reuse together, which makes them a *subtree* with a single root ID.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -15,7 +21,7 @@ use crate::content::subtree::{PieceHashes, Subtree};
 use crate::protocol::metadata::ContentHash;
 
 /// No list has more than this many times the average number of IDs.
-const LONGEST: usize = 16;
+const MAX_LENGTH_FACTOR: usize = 16;
 
 /// The format of the lists that a chunk store supports.
 #[derive(Clone, Copy, Debug)]
@@ -26,16 +32,17 @@ pub(super) struct ListFormat {
     pub(super) id: fn(&[u8]) -> ContentHash,
 }
 
-/// Builds the tree of lists while the chunks of a snapshot are handed out.
+/// Builds the tree of lists while the chunks of a snapshot are emitted.
 #[derive(Debug)]
 pub(super) struct Tree {
     format: ListFormat,
     /// A stack of unfinished trees: the whole snapshot, then the nested subtrees that were begun.
     open: Vec<OpenTree>,
-    /// The lists that are complete, and were not handed out yet.
+    /// The lists that are complete, and that `next_list` has not returned yet.
     complete: VecDeque<(ContentHash, Bytes)>,
 }
 
+/// A tree or subtree that chunks are still being added to.
 #[derive(Debug, Default)]
 struct OpenTree {
     /// The unfinished list at each level. Level 0 lists chunks, level 1 lists such lists, and so
@@ -50,12 +57,13 @@ impl Tree {
         Self { format, open: vec![OpenTree::default()], complete: VecDeque::new() }
     }
 
-    /// Returns a list that is to be handed out before any further chunk.
+    /// Returns the ID and the bytes of the next complete list, if there is one. The caller must
+    /// emit all such lists before any further chunk.
     pub(super) fn next_list(&mut self) -> Option<(ContentHash, Bytes)> {
         self.complete.pop_front()
     }
 
-    /// Adds a chunk or a list that is being handed out.
+    /// Appends the ID of a chunk or of a subtree to the innermost open tree.
     pub(super) fn add(&mut self, mut id: ContentHash) {
         let length = self.format.length;
         // A list that ends here becomes an entry of the list one level up.
@@ -64,8 +72,10 @@ impl Tree {
             levels.resize(levels.len().max(level + 1), Vec::new());
             let list = &mut levels[level];
             list.push(id);
+
             let is_boundary = list.len() > 1 && checksum::of(&id.0).is_multiple_of(length as u64);
-            if !is_boundary && list.len() < LONGEST * length {
+            let is_full = list.len() >= MAX_LENGTH_FACTOR * length;
+            if !is_boundary && !is_full {
                 return;
             }
             let list = mem::take(list);
@@ -73,27 +83,32 @@ impl Tree {
         }
     }
 
-    /// Begins a subtree. `before` covers all pieces that were handed out so far.
+    /// Begins a subtree. `before` is the checksum of the hashes of all pieces in the snapshot so
+    /// far.
     pub(super) fn begin(&mut self, before: PieceHashes) {
         self.open.push(OpenTree { levels: Vec::new(), before });
     }
 
-    /// Ends the innermost subtree. `pieces` covers all pieces that were handed out so far.
+    /// Ends the innermost subtree, adds its root to the enclosing tree, and returns the subtree.
+    /// `pieces` is the checksum of the hashes of all pieces in the snapshot so far.
     pub(super) fn end(&mut self, pieces: PieceHashes) -> Subtree {
         let OpenTree { levels, before } = self.open.pop().expect("invariant: it was begun");
 
         // Close the lists from the bottom up. A single ID needs no list, and moves up unchanged.
-        let mut last = None;
+        let mut root = None;
         for mut list in levels {
-            list.extend(last);
-            last = if list.len() > 1 { Some(self.close(&list)) } else { list.pop() };
+            if let Some(id_from_below) = root {
+                list.push(id_from_below);
+            }
+            root = if list.len() > 1 { Some(self.close(&list)) } else { list.pop() };
         }
-        let id = last.expect("invariant: a subtree has a chunk");
+
+        let id = root.expect("invariant: a subtree has a chunk");
         self.add(id);
         Subtree { id, pieces: pieces.since(before) }
     }
 
-    /// Encodes a finished list, queues it to be handed out, and returns its ID.
+    /// Encodes a finished list, queues it for `next_list`, and returns its ID.
     fn close(&mut self, list: &[ContentHash]) -> ContentHash {
         let bytes: Vec<u8> = list.iter().flat_map(|id| id.0).collect();
         let id = (self.format.id)(&bytes);

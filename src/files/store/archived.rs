@@ -1,5 +1,5 @@
-//! Describes a store to an archive: whether it has changed, and in which chunks of a snapshot the
-//! content of each file lies.
+//! Tells the archive two things about a store: whether it has changed since the last restore point,
+//! and which chunks of a snapshot hold the content of each file.
 
 use std::ops::{Bound, Range};
 
@@ -29,20 +29,25 @@ pub impl FileStore {
     /// Returns the number of files, their total size, and a checksum of everything that a restore
     /// brings back. Locks, sessions and unfinished uploads do not count.
     fn restorable(&self) -> (u64, u64, u64) {
-        let all = &self.files;
+        let tables = &self.files;
         let catalogue = &self.files.catalogue;
         let mut count = catalogue.len() as u64;
         let mut bytes = catalogue.bytes();
         let mut sum = catalogue.checksum();
-        for lock in all.locks.iter().filter_map(|lock| catalogue.get(lock.info.uuid)) {
+
+        // Each lock is also a file in the catalogue, so subtract those files. The catalogue's
+        // checksum is the sum of the checksums of its files.
+        for lock_file in tables.locks.iter().filter_map(|lock| catalogue.get(lock.info.uuid)) {
             count -= 1;
-            bytes -= lock.size();
-            sum = sum.wrapping_sub(lock.checksum());
+            bytes -= lock_file.size();
+            sum = sum.wrapping_sub(lock_file.checksum());
         }
-        let Capacity { file_bytes, store_bytes, files } = all.limits.capacity();
-        let keys = all.access_keys.checksum().wrapping_add(all.revocations.checksum());
-        let tables = [keys, all.buckets.checksum(), all.tokens.checksum()];
-        let sum = checksum::with_words(sum, &tables);
+
+        // Mix in the settings and the limits.
+        let Capacity { file_bytes, store_bytes, files } = tables.limits.capacity();
+        let keys = tables.access_keys.checksum().wrapping_add(tables.revocations.checksum());
+        let settings = [keys, tables.buckets.checksum(), tables.tokens.checksum()];
+        let sum = checksum::with_words(sum, &settings);
         (count, bytes, checksum::with_words(sum, &[file_bytes, store_bytes, files]))
     }
 
@@ -50,12 +55,11 @@ pub impl FileStore {
     /// must not have changed since it was restored.
     fn archived_files(&self, prefix: &str) -> impl Iterator<Item = ArchivedFile> {
         let files = self.files.catalogue.from(Bound::Included(prefix));
-        files.take_while(move |(_, file)| file.name.as_str().starts_with(prefix)).map(
-            |(uuid, file)| ArchivedFile {
-                details: self.files.details(uuid, file),
-                layout: file.attributes.layout(),
-                extents: file.content().extents(),
-            },
-        )
+        let matching = files.take_while(move |(_, file)| file.name.as_str().starts_with(prefix));
+        matching.map(|(uuid, file)| ArchivedFile {
+            details: self.files.details(uuid, file),
+            layout: file.attributes.layout(),
+            extents: file.content().extents(),
+        })
     }
 }

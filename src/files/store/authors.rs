@@ -20,12 +20,16 @@ impl FileStore {
     ) -> Reply {
         let (changes, next) =
             self.history.changes(scope.unwrap_or(Scope::ALL), after, limit, self.applied)?;
-        // A client with a scope sees only the authors of the changes that it can see.
+
+        // Add the authors of the log entries that this page covers. A client with a scope is
+        // limited to certain name prefixes, and sees an author only if `changes` has a change by
+        // that entry.
         let is_shown =
             |index| scope.is_none() || changes.binary_search_by_key(&index, |it| it.index).is_ok();
         let entries = self.history.stamps_after(after).take_while(|entry| entry.index <= next);
         let entries = entries.filter(|entry| is_shown(entry.index));
         let attributions = entries.filter_map(|entry| {
+            // `act` describes the command, if the entry is an administrative one.
             let act = entry.act.as_deref().map(str::to_owned);
             Some(Attribution { act, ..self.attribution(entry.index, &entry.stamp)? })
         });
@@ -34,6 +38,7 @@ impl FileStore {
 
     /// Returns who made the change to this file at the log index `index`, if that is still known.
     pub(super) fn author_of(&self, uuid: Uuid, index: u64) -> Option<Attribution> {
+        // If this was the file's last change, the file has the stamp, even if it was removed since.
         let file =
             self.files.catalogue.get(uuid).or_else(|| Some(self.history.last_removed(uuid)?));
         if let Some(file) = file
@@ -50,6 +55,8 @@ impl FileStore {
         self.attribution(index, &entry.stamp)
     }
 
+    /// Converts the stamp of the log entry at `index` into the form that clients get. Returns
+    /// `None` if the stamp has no author.
     fn attribution(&self, index: u64, stamp: &Stamp) -> Option<Attribution> {
         let Author { via, name, address, .. } = stamp.author()?;
         // The stamp of an S3 request names the access key, whose label serves as the author's name.

@@ -72,8 +72,9 @@ impl Files {
             return self.execute_all(entry, parts).map(Answer::Batch);
         }
 
-        // Try a batch with uploads in a dry run first. Using an upload may mean hashing it, and a
-        // refused batch must not be able to keep all servers busy.
+        // Consuming a staged upload may require hashing all of it. If a later command is refused,
+        // that work is wasted, and a client could repeat the batch to keep all servers busy. So try
+        // such a batch in a dry run first, which does not hash uploads.
         if parts.iter().any(|part| !part.command.uploads().is_empty()) {
             self.dry_run(|this| this.execute_all(entry, parts.clone()))?;
         }
@@ -104,9 +105,9 @@ impl Files {
     ) -> Result<T, Refusal> {
         self.begin();
         self.uploads.is_dry_run = true;
-        let tried = run(self);
+        let result = run(self);
         self.rollback();
-        tried
+        result
     }
 
     /// Begins to record changes, so that they can be rolled back.
@@ -116,6 +117,7 @@ impl Files {
         self.locks.undo_log.begin();
     }
 
+    /// Undoes all changes since `begin`. Rolling back the uploads also ends a dry run.
     fn rollback(&mut self) {
         self.catalogue.rollback();
         self.uploads.rollback();

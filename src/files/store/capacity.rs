@@ -9,6 +9,8 @@ use crate::protocol::reply::{Answer, Reply};
 const HIGHEST: u64 = 1 << 60;
 
 impl Files {
+    /// Returns the limits, the number of files, and the bytes in all files, staged uploads and
+    /// parts.
     pub(crate) fn usage(&self) -> Usage {
         let bytes = self.catalogue.bytes() + self.uploads.bytes() + self.multiparts.bytes();
         Usage { capacity: self.limits.capacity(), files: self.catalogue.len() as u64, bytes }

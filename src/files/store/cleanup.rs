@@ -1,5 +1,8 @@
-//! Helps a server whose disk is full. This module reports how much space deletions have freed, and
-//! whether an entry would really remove something, which justifies using the log's last free space.
+//! Answers two questions for a server whose disk is full:
+//!
+//! - How much space have deletions freed?
+//! - Would this command really remove something? Even a deletion takes space in the log, so the
+//!   server spends its last free space only on commands that would have an effect.
 
 use bytes::Bytes;
 use easy_ext::ext;
@@ -14,32 +17,35 @@ use crate::protocol::operation::Operation;
 #[ext(FileStoreCleanupExt)]
 pub impl FileStore {
     /// Returns about how many bytes of files, uploads and parts were dropped since the store was
-    /// created or restored, modulo 2^64. A copy counts in full, although it may free less.
+    /// created or restored, modulo 2^64. A deleted copy of a file counts with its full size,
+    /// although it may share its bytes with another file, and so free less.
     fn freed_bytes(&self) -> u64 {
         let Files { uploads, multiparts, .. } = &self.files;
         self.history.freed().wrapping_add(uploads.freed()).wrapping_add(multiparts.freed())
     }
 
-    /// Returns whether a payload that [makes room](crate::makes_room) would remove anything if it
-    /// were applied now. It also returns `true` for a retry, and for a request in an expired
-    /// session, because the client needs that response before it can continue.
+    /// Returns whether a payload would remove anything if it were applied now. The payload must be
+    /// of a kind that a full disk accepts (see [`makes_room`](crate::makes_room)).
+    ///
+    /// Also returns `true` for a retry, and for a request in an expired session. Those remove
+    /// nothing, but the client needs the response before it can continue.
     fn would_remove(&self, payload: &Bytes) -> bool {
         let Ok((operation, _)) = Operation::decode(payload) else { return false };
-        match (operation.request(), &operation) {
-            (Some(request), _) if self.sessions.is_new(request, &self.files.limits) => {
-                self.files.would_remove(request.session, &request.command)
+
+        if let Some(request) = operation.request() {
+            if self.sessions.is_new(request, &self.files.limits) {
+                return self.files.would_remove(request.session, &request.command);
             }
-            (Some(request), _) => {
-                // The request would not be executed, but its client may need the response.
-                self.sessions.is_duplicate(request) || !self.sessions.has(request.session)
-            }
-            (_, Operation::CloseSession { session }) => self.sessions.has(*session),
-            _ => matches!(
-                operation,
-                Operation::Expire(_)
-                    | Operation::ExpireMultiparts { .. }
-                    | Operation::ExpireByRules { .. }
-            ),
+            // The request would not be executed, but its client may need the response.
+            return self.sessions.is_duplicate(request) || !self.sessions.has(request.session);
+        }
+
+        match operation {
+            Operation::CloseSession { session } => self.sessions.has(session),
+            Operation::Expire(_)
+            | Operation::ExpireMultiparts { .. }
+            | Operation::ExpireByRules { .. } => true,
+            _ => false,
         }
     }
 }
@@ -74,6 +80,7 @@ impl Files {
             Command::AbortMultipart { upload } => self.multiparts.get(upload).is_ok(),
             Command::RevokeAccessKey { id } => !self.access_keys.select(Some(id)).is_empty(),
             Command::RevokeToken { token, .. } => !self.tokens.is_revoked(&token.hash),
+            // Any real change counts, because it may remove public access or make files expire.
             Command::ConfigureBucket { name, change } => {
                 let old = self.buckets.get(name).cloned().unwrap_or_default();
                 old.clone().changed((**change).clone()).is_ok_and(|new| new != old)

@@ -1,6 +1,10 @@
 //! Applies the expiry rules of buckets. A leader [sweeps](Sweep) through the buckets, and logs the
 //! files and uploads that have expired. Every server checks each of them again when it applies the
 //! entry, because the file or the rules may have changed in between.
+//!
+//! The leader's clock may have jumped forward, and files would then be deleted too early. A sweep
+//! therefore reports the *lifetime* of each expired item to its caller, which can check that span
+//! against the server's earlier clock readings, and postpone the deletion.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -25,7 +29,8 @@ use crate::tables::multiparts::OpenMultipart;
 /// The span from when the age of a file or an upload starts counting to when it expires.
 type Lifetime = Range<Timestamp>;
 
-/// A rule with a date counts as a lifetime of this many seconds that ends at that date.
+/// A rule that deletes files at a fixed date does not depend on their age, so a lifetime under that
+/// rule has no natural start. It is taken to start this many seconds before the date.
 const LIFETIME_BEFORE_DATE: i64 = 7 * 24 * 60 * 60;
 
 /// The cursor of a search for expired uploads and files. The search begins with the uploads.
@@ -52,15 +57,16 @@ pub impl FileStore {
 
     /// Returns the buckets that have an expiry rule.
     fn buckets_with_rules(&self) -> BTreeSet<String> {
-        let all = self.files.buckets.from(Bound::Unbounded);
-        all.filter(|(_, it)| !it.expiry.is_empty()).map(|(name, _)| name.clone()).collect()
+        let buckets = self.files.buckets.from(Bound::Unbounded);
+        let with_rules = buckets.filter(|(_, settings)| !settings.expiry.is_empty());
+        with_rules.map(|(name, _)| name.clone()).collect()
     }
 
     /// Takes one short step of a sweep. Returns the files or uploads that have expired at `now`,
     /// few enough for one log entry, and the cursor for the next step, if any.
     ///
-    /// `confirms` can veto each expired file or upload. It gets the item's lifetime under each rule
-    /// that would delete the item.
+    /// `confirms` is called for each expired file or upload, with the item's lifetime under each
+    /// rule that would delete the item. If it returns `false`, the item is left out.
     fn sweep(
         &self,
         sweep: Sweep,
@@ -70,33 +76,39 @@ pub impl FileStore {
         let files = &self.files;
         let mut is_due = |ended: Vec<Lifetime>| !ended.is_empty() && confirms(&ended);
 
-        // Look at one page of uploads or files. After a full page, the sweep continues behind it.
-        let (due, rest, bucket) = match sweep {
+        // Look at one page of uploads or files. If the page is full, `next_page` is the cursor
+        // after its last item. For the uploads, `bucket` is the empty name, which sorts before
+        // every bucket.
+        let (due, next_page, bucket) = match sweep {
             Sweep::Uploads(after) => {
                 let uploads = files.multiparts.iter().filter(|(id, _)| Some(*id) > after);
-                let seen: Vec<_> = uploads.take(MAX_DELETIONS).collect();
-                let rest = seen.get(MAX_DELETIONS - 1).map(|(id, _)| Sweep::Uploads(Some(*id)));
-                let due = seen
+                let page: Vec<_> = uploads.take(MAX_DELETIONS).collect();
+                let last_of_full_page = page.get(MAX_DELETIONS - 1);
+                let next_page = last_of_full_page.map(|(id, _)| Sweep::Uploads(Some(*id)));
+                let due = page
                     .iter()
                     .filter(|(_, upload)| is_due(files.ended_lifetimes_of_upload(upload, now)));
-                (due.map(|(id, _)| *id).collect(), rest, String::new())
+                (due.map(|(id, _)| *id).collect(), next_page, String::new())
             }
             Sweep::Files { bucket, after } => {
                 let following = files.catalogue.after(Some(&after)).take(MAX_DELETIONS);
-                let seen: Vec<_> = following
+                let page: Vec<_> = following
                     .take_while(|(_, file)| bucket_of(&file.name) == Some(&bucket))
                     .collect();
-                let last = seen.get(MAX_DELETIONS - 1).map(|(_, file)| file.name.to_string());
-                let rest = last.map(|after| Sweep::Files { bucket: bucket.clone(), after });
-                let due = seen
+                let last_of_full_page = page.get(MAX_DELETIONS - 1);
+                let next_page = last_of_full_page.map(|(_, file)| Sweep::Files {
+                    bucket: bucket.clone(),
+                    after: file.name.to_string(),
+                });
+                let due = page
                     .iter()
                     .filter(|(uuid, file)| is_due(files.ended_lifetimes_of_file(*uuid, file, now)));
-                (due.map(|(uuid, _)| *uuid).collect(), rest, bucket)
+                (due.map(|(uuid, _)| *uuid).collect(), next_page, bucket)
             }
         };
 
         // After a page that is not full, move on to the next bucket in which files can expire.
-        (due, rest.or_else(|| files.sweep_after(&bucket)))
+        (due, next_page.or_else(|| files.sweep_after(&bucket)))
     }
 
     /// Returns, for each multipart upload, the span from its last part until it counts as
@@ -107,14 +119,17 @@ pub impl FileStore {
         starts.map(move |start| start..Timestamp::from_seconds(start.seconds() + seconds))
     }
 
-    /// Returns the leader's timestamp of the most recent file change, if that change came after the
-    /// entry at `index`. If no file has a timestamp and `index` is 0, returns the time of the
-    /// latest activity of a multipart upload. Visits every file.
+    /// Returns the time that the leader logged with the most recent change to a file, if that
+    /// change came after the entry at `index`. A starting server adds this time to its history of
+    /// clock readings. Visits every file.
+    ///
+    /// If no file has such a time and `index` is 0, returns the time of the latest activity of a
+    /// multipart upload instead.
     fn last_logged_time_after(&self, index: u64) -> Option<Timestamp> {
         let files = self.files.catalogue.iter();
         let stamps = files.filter_map(|(_, file)| Some((file.index(), file.stamp.as_ref()?.time)));
         match stamps.max() {
-            Some((last, time)) => (last > index).then_some(time),
+            Some((last_change, time)) => (last_change > index).then_some(time),
             None if index == 0 => self.idle_lifetimes().map(|it| it.start).max(),
             None => None,
         }
@@ -124,27 +139,28 @@ pub impl FileStore {
 impl Files {
     /// Deletes each file or multipart upload in `due` that has really expired at `now`.
     pub(crate) fn expire_by_rules(&mut self, index: u64, now: Timestamp, due: &[Uuid]) -> Answer {
-        let mut files = 0;
+        let mut deleted = 0;
         for &uuid in due {
             if is_on(Bug::ExpiryNotTestedAgain) {
-                files += u64::from(self.remove(index, uuid).is_ok());
+                deleted += u64::from(self.remove(index, uuid).is_ok());
             }
             if self.catalogue.get(uuid).is_some_and(|file| self.is_file_due(uuid, file, now)) {
-                files += u64::from(self.remove(index, uuid).is_ok());
+                deleted += u64::from(self.remove(index, uuid).is_ok());
             }
             if self.multiparts.with_id(uuid).is_some_and(|upload| self.is_upload_due(upload, now)) {
-                files += u64::from(self.multiparts.discard(uuid));
+                deleted += u64::from(self.multiparts.discard(uuid));
             }
         }
-        Answer::Expired { files }
+        Answer::Expired { files: deleted }
     }
 
     /// Returns a cursor at the start of the first bucket after `bucket` in which files can expire.
     fn sweep_after(&self, bucket: &str) -> Option<Sweep> {
-        let deletes =
+        let deletes_files =
             |rule: &ExpiryRule| !rule.disabled && (rule.days.is_some() || rule.date.is_some());
         let mut following = self.buckets.from(Bound::Excluded(bucket));
-        let (next, _) = following.find(|(_, settings)| settings.expiry.iter().any(deletes))?;
+        let (next, _) =
+            following.find(|(_, settings)| settings.expiry.iter().any(deletes_files))?;
         Some(Sweep::Files { bucket: next.clone(), after: format!("{next}/") })
     }
 
@@ -156,8 +172,10 @@ impl Files {
         !self.ended_lifetimes_of_upload(upload, now).is_empty()
     }
 
-    /// Returns the file's lifetime under each rule by which it has expired at this time.
+    /// Returns one lifetime for each rule under which the file has expired at `now`. The result is
+    /// empty if the file has not expired.
     fn ended_lifetimes_of_file(&self, uuid: Uuid, file: &File, now: Timestamp) -> Vec<Lifetime> {
+        // Decoding the tags is expensive, so it waits until a rule matches in every other respect.
         let tags = LazyCell::new(|| file.attributes.unpack().tags());
         let modified = file.attributes.modified;
         let ended_lifetime = |rule: &ExpiryRule| {
@@ -174,7 +192,8 @@ impl Files {
         self.rules_for(&file.name).iter().filter_map(ended_lifetime).collect()
     }
 
-    /// Returns the upload's lifetime under each rule by which it has expired at this time.
+    /// Returns one lifetime for each rule under which the upload has expired at `now`. The result
+    /// is empty if the upload has not expired.
     fn ended_lifetimes_of_upload(&self, upload: &OpenMultipart, now: Timestamp) -> Vec<Lifetime> {
         let ended_lifetime = |rule: &ExpiryRule| {
             let end = rule.expiry_of_upload(upload.name.as_str(), upload.began)?;
@@ -183,7 +202,10 @@ impl Files {
         self.rules_for(&upload.name).iter().filter_map(ended_lifetime).collect()
     }
 
+    /// Returns the expiry rules of the bucket that `name` is in.
     fn rules_for(&self, name: &FileName) -> &[ExpiryRule] {
-        bucket_of(name).and_then(|bucket| self.buckets.get(bucket)).map_or(&[], |it| &it.expiry)
+        let Some(bucket) = bucket_of(name) else { return &[] };
+        let Some(settings) = self.buckets.get(bucket) else { return &[] };
+        &settings.expiry
     }
 }

@@ -4,6 +4,12 @@
 //! gets the stored response. A new command goes to [`execute`], which changes the tables, and its
 //! response is stored. [`queries`] answers reads. Each of the other modules has the rules of one
 //! family of commands.
+//!
+//! Some commands need slow work, such as hashing a large upload. The server can call
+//! `FileStore::prepare` repeatedly before `apply`, to do that work in short steps.
+//!
+//! The *history* is the store's record of recent changes, which answers queries about the past. The
+//! *chunk store* holds the chunks of durable snapshots on disk.
 
 pub(crate) mod archived;
 mod authors;
@@ -65,11 +71,15 @@ pub struct FileStore {
     pub(crate) level: FeatureLevel,
     /// The limits that the store was created with. The current limits are in `files.limits`.
     pub(crate) first_limits: Limits,
+    /// All tables that commands act on, including the files themselves.
     pub(crate) files: Files,
     pub(crate) sessions: Sessions,
     pub(crate) keys: IdempotencyKeys,
     pub(crate) history: History,
+    /// Creates the *stamps* of changed files, which hold the author and the time of a change.
     pub(crate) stamps: Stamps,
+    /// The downloads in progress on this server, whose files stay readable even if they are
+    /// deleted.
     active_reads: RefCell<ActiveReads>,
     /// The blocks of a durable snapshot whose content is yet to be evicted from memory.
     pub(crate) durable_blocks: DurableBlocks,
@@ -114,14 +124,21 @@ impl FileStore {
         self.files.cache = ChunkCache::new(chunks);
     }
 
-    /// Does one step of the slow work that applying the next log entry, at `index`, would need:
-    /// joining parts, or hashing a large upload again because it is appended to something other
-    /// than what it was staged for, such as a file that has changed since. Returns whether there is
-    /// more to do. [`apply`](Self::apply) does whatever is left.
+    /// Does one step of the slow work that applying the next log entry, at `index`, would need.
+    /// Returns whether there is more to do. [`apply`](Self::apply) does whatever is left.
+    ///
+    /// The slow work is one of these:
+    ///
+    /// - Joining the parts of a multipart upload.
+    /// - Hashing a large upload again. An upload is hashed while it is staged, as a continuation of
+    ///   the file that it will be appended to. That hash is useless if the upload ends up after
+    ///   different content, for example because the file has changed since.
     pub fn prepare(&mut self, index: u64, command: &Bytes) -> bool {
         let Files { uploads, multiparts, joining, cache, duplicates, .. } = &mut self.files;
 
-        // Too many entries were applied while deduplicated uploads waited for verification.
+        // A deduplicated upload shares the pieces of an older file, which are verified in the
+        // background. Applied entries stay in memory until that is done, so if too many have piled
+        // up, make this entry wait for the verification.
         if duplicates.is_overdue() {
             return duplicates.verify_some(cache);
         }
@@ -132,7 +149,9 @@ impl FileStore {
         }
 
         // Continue the work that an earlier call has begun.
-        if let Some(joining) = joining.as_mut().filter(|joining| joining.index == index) {
+        if let Some(joining) = joining
+            && joining.index == index
+        {
             return joining.step(cache);
         }
         if self.files.hash_some() {
@@ -147,11 +166,11 @@ impl FileStore {
         let needs_dry_run = request.command.needs_preparing()
             && self.sessions.is_new(&request, &self.files.limits)
             && key.is_none_or(|key| self.keys.lookup(key).is_none());
-        let Request { session, command, .. } = request;
         if !needs_dry_run {
             return false;
         }
 
+        let Request { session, command, .. } = request;
         let level = self.level;
         let scope = scope.as_ref();
         let entry = Entry { index, session, level, cluster, time, scope, data: &data };
@@ -163,15 +182,17 @@ impl FileStore {
     /// are not a command are answered with [`Refusal::Malformed`].
     pub fn apply(&mut self, index: u64, command: &Bytes) -> Bytes {
         let answer = self.apply_encoded(index, command);
+        // A large answer is already on the heap ("spilled"), so take over its buffer.
         if answer.spilled() { answer.into_vec().into() } else { Bytes::copy_from_slice(&answer) }
     }
 
-    /// Applies the payload like [`apply`](Self::apply) if nobody is waiting for the answer, which
-    /// is the case on every server but one.
+    /// Applies the payload like [`apply`](Self::apply), but saves the allocation for the answer.
+    /// Use this if no client is waiting for the answer, which is the case on every server but one.
     pub fn apply_without_reply(&mut self, index: u64, command: &Bytes) {
         self.apply_encoded(index, command);
     }
 
+    /// Applies the payload of the log entry at `index`, and returns the encoded answer.
     fn apply_encoded(&mut self, index: u64, command: &Bytes) -> EncodedReply {
         // Do the bookkeeping that every entry needs, even one that cannot be decoded.
         self.last_executed = None;
@@ -182,14 +203,19 @@ impl FileStore {
             lost.note_entry();
         }
 
-        // The envelope may raise the feature level, and has the author and the time with which
-        // changed files are stamped.
+        // The envelope is a header that a server has put before the client's request. It may raise
+        // the feature level, and it has the author and the time that are recorded in each changed
+        // file.
         let envelope @ Envelope { time, author, scope, .. } = Envelope::of(command);
-        if let Some(level) = envelope.level().filter(|level| *level > self.level) {
+        if let Some(level) = envelope.level()
+            && level > self.level
+        {
             self.set_level(level);
         }
-        self.files.catalogue.stamp =
-            author.zip(time).map(|(author, time)| self.stamps.make(author, time));
+        self.files.catalogue.stamp = match (author, time) {
+            (Some(author), Some(time)) => Some(self.stamps.make(author, time)),
+            _ => None,
+        };
 
         let (operation, data) = match self.decode(command) {
             Ok(decoded) => decoded,
@@ -202,30 +228,21 @@ impl FileStore {
                 return self.apply_request(index, None, request, Uuid::nil(), &envelope, &data);
             }
             Operation::Keyed(key, request) => {
-                return self.apply_request(
-                    index,
-                    Some(key),
-                    request,
-                    Uuid::nil(),
-                    &envelope,
-                    &data,
-                );
+                let cluster = Uuid::nil();
+                return self.apply_request(index, Some(key), request, cluster, &envelope, &data);
             }
             Operation::WithCluster { cluster, key, request } => {
-                return self.apply_request(
-                    index,
-                    key,
-                    request,
-                    Uuid::from_bytes(cluster),
-                    &envelope,
-                    &data,
-                );
+                let cluster = Uuid::from_bytes(cluster);
+                return self.apply_request(index, key, request, cluster, &envelope, &data);
             }
             Operation::OpenSession => Ok(self.open_session(scope.unwrap_or(Scope::ALL), index)),
             Operation::CloseSession { session } => self.close_session(session),
             Operation::Renew { cluster, token } => {
-                let allowed =
-                    scope.map_or(Ok(()), |scope| self.files.require_lock_in(scope, token));
+                // A client that is restricted to a scope may renew only the locks in that scope.
+                let allowed = match scope {
+                    Some(scope) => self.files.require_lock_in(scope, token),
+                    None => Ok(()),
+                };
                 allowed.and_then(|()| self.files.renew(index, token, Uuid::from_bytes(cluster)))
             }
             Operation::Expire(due) => {
@@ -234,6 +251,7 @@ impl FileStore {
                 Ok(answer)
             }
             Operation::Ages(ages) => {
+                // The leader reports how old the locks are, for its successor. Nothing expires.
                 self.files.locks.set_ages(ages);
                 Ok(Answer::Expired { files: 0 })
             }
@@ -254,6 +272,8 @@ impl FileStore {
         encode_inline(&reply)
     }
 
+    /// Decodes a payload into its operation and its data. Refuses an operation that needs a higher
+    /// feature level than the store has.
     fn decode(&self, payload: &Bytes) -> Result<(Operation, Bytes), Refusal> {
         let (operation, data) = Operation::decode(payload)?;
         self.level.require(operation.level())?;
@@ -267,8 +287,9 @@ impl FileStore {
         self.applied = self.applied.max(index);
     }
 
-    /// Forgets the files that were removed up to and including the entry at `index`, once no
-    /// snapshot holds them any more. The changes themselves stay in the history.
+    /// Drops the history's copies of the files that were removed up to and including the entry at
+    /// `index`. Call this once no snapshot holds those files any more. The history still lists the
+    /// changes themselves.
     pub fn prune_removed(&mut self, index: u64) {
         self.history.prune_removed(index);
     }
@@ -306,14 +327,9 @@ impl FileStore {
     /// is a retry, which will change nothing, the line says so.
     pub fn describe(&self, payload: &Bytes) -> String {
         let text = describe(payload);
-        match Operation::decode(payload) {
-            Ok((operation, _))
-                if operation.request().is_some_and(|it| self.sessions.is_duplicate(it)) =>
-            {
-                format!("{text}, already answered")
-            }
-            _ => text,
-        }
+        let Ok((operation, _)) = Operation::decode(payload) else { return text };
+        let is_retry = operation.request().is_some_and(|it| self.sessions.is_duplicate(it));
+        if is_retry { format!("{text}, already answered") } else { text }
     }
 
     /// Returns the session and the serial number of the request that the last
@@ -336,18 +352,23 @@ impl FileStore {
 
     /// Returns the state hash that the store would have with these uploads and sessions.
     pub(crate) fn state_hash_with(&self, uploads: &Uploads, sessions: &Sessions) -> u64 {
+        // Each feature level adds tables to the hash. The hash at a given level must never change,
+        // because servers of different releases compare it.
         let parts = [self.files.catalogue.checksum(), uploads.checksum(), sessions.checksum()];
         let hash = checksum::of_words(&parts).wrapping_add(self.keys.checksum());
         if self.level == FeatureLevel::FIRST {
             return hash;
         }
+
         let Files { locks, multiparts, access_keys, limits, .. } = &self.files;
         let hash = checksum::with_words(hash, &[self.level.get().into(), locks.checksum()]);
         if self.level == FeatureLevel::LOCKS {
             return hash;
         }
+
         let Capacity { file_bytes, store_bytes, files } = limits.capacity();
         let words = [multiparts.checksum(), access_keys.checksum(), file_bytes, store_bytes, files];
+
         // Empty tables have the checksum 0, so the hash is unchanged at the feature levels that
         // predate these tables.
         let Files { buckets, tokens, procedures, revocations, .. } = &self.files;
@@ -379,8 +400,11 @@ impl FileStore {
         if is_on(Bug::KeyEndsWithSession) {
             key = key.map(|key| IdempotencyKey { client: key.client ^ session << 8, ..key });
         }
-        let known = key.and_then(|key| self.keys.admit(index, key, &self.files.limits));
-        let answer = if let Some(answer) = known {
+        let stored_answer = match key {
+            Some(key) => self.keys.admit(index, key, &self.files.limits),
+            None => None,
+        };
+        let answer = if let Some(answer) = stored_answer {
             for upload in command.uploads() {
                 // The client has staged the upload again, and no command will use it.
                 let _ = self.files.uploads.discard(session, upload);
@@ -388,19 +412,16 @@ impl FileStore {
             answer
         } else {
             self.last_executed = Some((session, serial));
-            self.execute(
-                Entry {
-                    index,
-                    session,
-                    level: self.level,
-                    cluster,
-                    time: envelope.time,
-                    scope: envelope.scope.as_ref(),
-                    data,
-                },
-                key,
-                command,
-            )
+            let entry = Entry {
+                index,
+                session,
+                level: self.level,
+                cluster,
+                time: envelope.time,
+                scope: envelope.scope.as_ref(),
+                data,
+            };
+            self.execute(entry, key, command)
         };
 
         // Store the response for retries. If the stored responses take too much memory, other
@@ -430,11 +451,11 @@ impl FileStore {
         }
         let reply = allowed.and_then(|()| self.files.execute(entry, command));
 
-        // Record the author and the changes in the history.
-        if let Some(stamp) = self.files.catalogue.stamp.take()
-            && reply.is_ok()
-            && (act.is_some() || !self.files.changes.is_empty())
-        {
+        // Record the changes in the history. Also record the author, if the command has succeeded,
+        // and is administrative or has changed a file.
+        let stamp = self.files.catalogue.stamp.take();
+        let has_effect = reply.is_ok() && (act.is_some() || !self.files.changes.is_empty());
+        if has_effect && let Some(stamp) = stamp {
             self.history.add_stamp(StampedEntry { index: entry.index, stamp, act });
         }
         self.record_changes();
@@ -449,7 +470,8 @@ impl FileStore {
         answer
     }
 
-    /// Moves the current entry's changes to the history, and keeps removed files for their readers.
+    /// Moves the current entry's changes to the history. If a removed file is being downloaded,
+    /// keeps it readable for that download.
     fn record_changes(&mut self) {
         let active_reads = self.active_reads.get_mut();
         self.history.extend(self.files.changes.drain(..).inspect(|change| {
@@ -459,6 +481,7 @@ impl FileStore {
         }));
     }
 
+    /// Raises the feature level to `level`, unless it is already at least that high.
     fn raise_level(&mut self, level: FeatureLevel) -> Reply {
         if level > FeatureLevel::NEWEST {
             return Err(Refusal::UnknownLevel { level, newest: FeatureLevel::NEWEST });
@@ -467,6 +490,7 @@ impl FileStore {
         Ok(Answer::Level(self.level))
     }
 
+    /// Sets the feature level. Reaching the level `ATTRIBUTES` also raises the default limits.
     fn set_level(&mut self, level: FeatureLevel) {
         if self.level < FeatureLevel::ATTRIBUTES && level >= FeatureLevel::ATTRIBUTES {
             self.files.limits.raise_defaults();
@@ -474,10 +498,13 @@ impl FileStore {
         self.level = level;
     }
 
+    /// Opens a session whose ID is the log index `index`. If there are too many sessions, the least
+    /// recently used one expires, and its staged uploads are discarded.
     fn open_session(&mut self, scope: Scope<'_>, index: u64) -> Answer {
-        if let Some(expired) =
-            self.sessions.open_as(scope.session(index), index, &self.files.limits)
-        {
+        // For a client with a scope, the store may keep the session under a different ID.
+        let stored_id = scope.session(index);
+        let expired = self.sessions.open_as(stored_id, index, &self.files.limits);
+        if let Some(expired) = expired {
             self.files.uploads.discard_all(expired);
         }
         Answer::SessionOpened { session: index }
@@ -493,8 +520,9 @@ impl FileStore {
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreExt)]
 pub impl FileStore {
-    /// Lowers [`MAX_REHASH`](crate::MAX_REHASH), so that the small files of a simulation can lack
-    /// a hash, too. It must be the same on all servers.
+    /// Lowers [`MAX_REHASH`](crate::MAX_REHASH), the limit on how many bytes are hashed again when
+    /// a multipart upload is completed. Beyond that limit, the file's hash is unknown. A simulation
+    /// lowers it to reach this case with small files. The value must be the same on all servers.
     fn with_max_rehash(mut self, bytes: u64) -> Self {
         self.files.max_rehash = Some(bytes);
         self
@@ -506,8 +534,9 @@ pub impl FileStore {
         self.files.catalogue.dismantle()
     }
 
-    /// Adds a fake file that cannot be read. It claims that each of these chunks of the chunk store
-    /// is a large piece. This is for measuring stores that are larger than any available disk.
+    /// Adds a fake file that cannot be read, for measuring stores that are larger than any
+    /// available disk. Each of `chunks` is recorded as a piece of `LARGE_CHUNK_BYTES` that is in
+    /// the chunk store, whatever the real size of that chunk is.
     fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
         let mut content = Content::default();
         for id in chunks {
@@ -534,19 +563,22 @@ pub impl FileStore {
         self.files.locks.iter().map(|lock| lock.info)
     }
 
-    /// Returns the locks that the last command has changed: the index of each token, and the lock
-    /// if it still exists.
+    /// Returns the locks that the last command has changed. Each pair has the log index in the
+    /// lock's fencing token, and the lock, or `None` if the lock no longer exists.
     fn touched_locks(&self) -> impl Iterator<Item = (u64, Option<LockInfo>)> {
         let locks = &self.files.locks;
         locks.touched().iter().map(|&index| (index, locks.get(index).map(|lock| lock.info)))
     }
 
-    /// Returns the last [report](crate::protocol::operation::report_ages) of a leader.
+    /// Returns a leader's last [report](crate::protocol::operation::report_ages) on the ages of the
+    /// locks: log indexes, each with how many milliseconds before the report that entry was
+    /// applied.
     fn reported_ages(&self) -> &[(u64, u64)] {
         self.files.locks.ages()
     }
 
-    /// Returns the changes of the entries after this index that the history has, the latest first.
+    /// Returns the changes after the log index `index`, the latest first, as far back as the
+    /// history reaches.
     fn changes_since(&self, index: u64) -> impl Iterator<Item = &Change> {
         let changes = self.history.records().iter().rev().map(|record| &record.change);
         changes.take_while(move |change| change.index > index)

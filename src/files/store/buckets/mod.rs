@@ -1,5 +1,5 @@
-//! Changes and reports the settings of buckets, and enforces two of them: the quota, and what may be
-//! read without an access key.
+//! Changes and reports the settings of buckets, and enforces two of them: the quota, and what may
+//! be read without an access key.
 
 #[cfg(test)]
 mod tests;
@@ -29,13 +29,17 @@ const MAX_SETTINGS_BYTES: usize = 64 << 10;
 const PAGE_BYTES: usize = 256 << 10;
 
 impl Files {
+    /// Applies `change` to the settings of a bucket. The bucket need not exist yet.
     pub(crate) fn configure_bucket(&mut self, name: &str, change: BucketChange) -> Reply {
+        // The bucket must be a top-level folder with a valid name.
         extended_name(&format!("{name}/"))?;
         if name.contains('/') || name.len() > FileName::MAX_BUCKET_BYTES {
             let reason =
                 format!("`{}` is no bucket: name a top folder of up to 63 bytes", printable(name));
             return Err(Refusal::BadValue { reason });
         }
+
+        // Compute the new settings, and check them against the limits.
         let old = self.buckets.get(name);
         let settings = old.cloned().unwrap_or_default().changed(change)?;
         let bytes = encode(&settings).len();
@@ -59,6 +63,7 @@ impl Files {
         Ok(Answer::Done)
     }
 
+    /// Returns the size and the settings of a bucket, without checking that it exists.
     pub(crate) fn bucket(&self, name: &str) -> Bucket {
         let (files, _) = self.catalogue.bucket_sizes.of(name);
         let settings = self.buckets.get(name).cloned().unwrap_or_default();
@@ -108,7 +113,8 @@ impl Files {
         Ok(())
     }
 
-    /// Checks the quota for a rename of `moved` bytes. Only a rename into another bucket can fail.
+    /// Checks the quota for a rename that moves `moved` bytes, and frees `freed` bytes by replacing
+    /// a file. Only a rename into another bucket can fail.
     pub(crate) fn check_quota_for_rename(
         &self,
         from: &FileName,
@@ -128,21 +134,29 @@ impl Files {
         }
     }
 
-    /// Returns whether the answer to a query is public. `None` also means that it is private.
+    /// Returns `Some(true)` if everybody may see the answer to a query. Both `Some(false)` and
+    /// `None` mean that the answer is private: the `Option` only lets a failed lookup return early.
     fn is_public<'a>(&'a self, bucket: &str, query: &'a Query) -> Option<bool> {
         let settings = self.buckets.get(bucket)?;
+        // As in S3, a *key* is the part of a file name after `BUCKET/`.
         let key_of = |name: &'a str| name.strip_prefix(bucket)?.strip_prefix('/');
+
+        // Find the name of the file that the query reads.
         let name = match query {
-            Query::InBucket { bucket: same, query } if same == bucket => {
+            Query::InBucket { bucket: queried, query } if queried == bucket => {
                 return self.is_public(bucket, query);
             }
             Query::Browse(selection) => {
                 return Some(settings.lets_everybody_list(key_of(&selection.prefix)?));
             }
+            // Without a leading `/`, the reference could also be the uuid of a file elsewhere.
             Query::Get { file, .. } => file.strip_prefix('/')?,
             Query::Layout { uuid } => self.catalogue.get(*uuid)?.name.as_str(),
             _ => return None,
         };
+
+        // A file is public if it has a public prefix, or if it has the ACL `public-read` in a
+        // bucket that honours ACLs.
         let key = key_of(name)?;
         if settings.lets_everybody_read(key) {
             return Some(true);

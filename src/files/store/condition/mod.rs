@@ -29,14 +29,19 @@ impl Test {
             Self::ModifiedSince(time) => modified.is_none_or(|it| it > time.seconds()),
             Self::UnmodifiedSince(time) => modified.is_none_or(|it| it <= time.seconds()),
             Self::Size(size) => file.size() == *size,
-            Self::Version(of, revision) => (uuid, file.revision()) == (*of, *revision),
+            Self::Version(expected_uuid, expected_revision) => {
+                uuid == *expected_uuid && file.revision() == *expected_revision
+            }
         }
     }
 }
 
 impl Files {
-    /// Checks the preconditions of a command. `is_done` says that the command has taken effect
-    /// before. Its conditions on files are then skipped, because that effect could make them fail.
+    /// Checks the preconditions of a command.
+    ///
+    /// `is_done` says that the command repeats the completion of a multipart upload, which has
+    /// already created its file. Conditions on files are then skipped. Otherwise a condition such
+    /// as "the file is absent" would fail because of the command's own earlier effect.
     pub(crate) fn check_conditions(
         &self,
         conditions: &[Condition],
@@ -53,6 +58,8 @@ impl Files {
         })
     }
 
+    /// Checks that a file passes a test. `reference` is the file's name, its uuid, or a prefix of
+    /// its uuid. A missing file passes only `Absent` and `EtagNotIn`.
     fn check_test(&self, reference: &str, test: &Test) -> Result<(), Refusal> {
         let (uuid, file) = match (self.catalogue.resolve(reference), test) {
             (Err(Refusal::NoSuchFile { .. }), Test::Absent | Test::EtagNotIn(_)) => return Ok(()),
@@ -82,6 +89,8 @@ impl Files {
     pub(crate) fn record_of_empty_bucket(&self, name: &str) -> Result<Option<Uuid>, Refusal> {
         self.check_bucket(name)?;
         let prefix = format!("{name}/");
+        // The record sorts first in the bucket, so any other file of the bucket directly follows
+        // it.
         let next = self.catalogue.after(Some(&prefix)).next();
         let is_empty = next.is_none_or(|(_, file)| !file.name.as_str().starts_with(&prefix));
         if !is_empty {
@@ -90,10 +99,15 @@ impl Files {
         Ok(self.catalogue.named(&prefix).map(|(uuid, _)| uuid))
     }
 
+    /// Deletes an empty bucket, with its marker file, its settings and its open multipart uploads.
     pub(crate) fn delete_bucket(&mut self, entry: Entry<'_>, name: &str) -> Reply {
         if let Some(record) = self.record_of_empty_bucket(name)? {
             self.remove(entry.index, record)?;
         }
+
+        // The settings may record that a command has made the bucket private. Keep that fact as a
+        // revocation, so that neither a restore nor the configuration makes the bucket public
+        // again.
         if self.buckets.get(name).is_some_and(BucketSettings::was_made_private) {
             self.remember(entry, Revocation::PublicAccess(name.to_owned()));
         }
@@ -115,11 +129,14 @@ impl Files {
         if passes { Ok(uuid) } else { Err(Removal::ConditionFailed) }
     }
 
+    /// Deletes each file that exists and passes its tests, and reports the outcome for each. A file
+    /// that is missing or fails a test does not stop the other deletions.
     pub(crate) fn delete_each(&mut self, entry: Entry<'_>, files: &[Deletion]) -> Reply {
         check_count("deletions in one command", files.len(), MAX_DELETIONS)?;
         for Deletion { tests, .. } in files {
             check_count("conditions of a deletion", tests.len(), MAX_CONDITIONS)?;
         }
+
         let delete = |deletion| match self.file_to_delete(deletion) {
             Ok(uuid) => self.remove(entry.index, uuid).map(|_| Removal::Deleted),
             Err(removal) => Ok(removal),

@@ -1,8 +1,8 @@
 //! Tells which files are corrupted on this server's disk, and verifies files on request.
 //!
-//! The server tells the store which chunks it has failed to repair. This set of lost chunks is not
-//! replicated, and is in no snapshot. [`lost`](crate::content::lost) explains what happens to the
-//! affected files.
+//! The server tells the store which chunks it has failed to repair. This set of *lost* chunks is
+//! not replicated, and is in no snapshot. [`lost`](crate::content::lost) explains what happens to
+//! the affected files.
 //!
 //! The *tail* of a file is the bytes after its last piece. A snapshot stores the tail inside a
 //! block, so a corrupted block makes the tails of its files unreadable.
@@ -33,10 +33,12 @@ const SEARCH_STEP: u64 = if cfg!(test) { 4 } else { 16_384 };
 /// One query reads at most about this many bytes to verify them.
 const VERIFY_STEP_BYTES: u64 = if cfg!(test) { 100_000 } else { 4 << 20 };
 
-/// A multipart upload has paused if the gap between two parts is longer than this, plus the time
-/// that sending the later part takes at `SLOW_UPLOAD_BYTES_PER_SECOND`. An even slower upload
-/// counts as paused, but verifying it adds little to its total time.
+/// A multipart upload has *paused* if the gap between the arrivals of two parts is longer than
+/// this, plus the time that it takes to send the later part. Only the parts from before the last
+/// pause are verified, because they have been on the disk for longer.
 const MAX_PAUSE_SECONDS: i64 = 2;
+/// The speed that is assumed for sending a part. A slower upload seems to pause between all its
+/// parts, so they are verified, but that adds little to the time of so slow an upload.
 const SLOW_UPLOAD_BYTES_PER_SECOND: u64 = 4 << 20;
 
 impl FileStore {
@@ -84,12 +86,13 @@ impl FileStore {
         Answer::UnreadableTails { tails, next: None }
     }
 
-    /// Replaces the tail of a file with the bytes from a log entry, even if this server could still
-    /// read it, so that all servers have the tail when they apply later entries.
+    /// Restores the tail of a file from the bytes in a log entry. The tail is replaced even if this
+    /// server can still read its own copy, so that all servers have the tail when they apply later
+    /// entries. Bytes that are not this file's tail are ignored.
     pub(super) fn repair_tail(&mut self, uuid: Uuid, tail: &[u8]) -> Answer {
-        if self.files.catalogue.repair_tail(uuid, tail)
-            && let Some(lost) = self.files.cache.lost()
-        {
+        let was_repaired = self.files.catalogue.repair_tail(uuid, tail);
+        if was_repaired && let Some(lost) = self.files.cache.lost() {
+            // Keep the next snapshot from reusing the old block, which lacks the tail.
             lost.note_change();
         }
         Answer::Verified { next: None }
@@ -105,6 +108,8 @@ impl FileStore {
             return Ok(Answer::Verified { next: None });
         }
 
+        // Whatever the limit, refuse if any of the range is known to be lost, and read the tail if
+        // the range includes it.
         let cache = &self.files.cache;
         if content.first_lost(range.clone(), cache).is_some() {
             return Err(corrupted(&file.name));
@@ -114,6 +119,7 @@ impl FileStore {
             content.tail(cache).map_err(|_| corrupted(&file.name))?;
         }
 
+        // Read the pieces that begin within the limit, and leave the rest to the next query.
         let step_end = range.start.saturating_add(limit.min(VERIFY_STEP_BYTES));
         for placed in content.pieces_at(range.start).take_while(|it| it.start < range.end) {
             if placed.start >= step_end {
@@ -125,7 +131,8 @@ impl FileStore {
     }
 
     /// Verifies some of the given parts of an upload by reading them from the disk, and returns the
-    /// offset at which to continue. `from` is an offset into the concatenation of these parts.
+    /// offset at which to continue. `from` is an offset into the concatenation of these parts. A
+    /// corrupted part is refused as `NoSuchPart`.
     pub(super) fn verify_parts(
         &self,
         upload: &Multipart,
@@ -142,9 +149,13 @@ impl FileStore {
             return Err(refusal(part));
         }
 
-        // Only the parts from before the upload's last pause are read. If this server has restored
-        // the upload from a snapshot, all parts count as old.
-        let resumed_at = now.filter(|_| !upload.is_restored).map(|now| resumed_at(upload, now));
+        // Only the old parts are read, which arrived before the upload's last pause. All parts
+        // count as old if the query has no time, or if this server has restored the upload from a
+        // snapshot.
+        let resumed_at = match now {
+            Some(now) if !upload.is_restored => Some(resumed_at(upload, now)),
+            _ => None,
+        };
         let is_old = |part: &Part| resumed_at.is_none_or(|at| part.info.modified < Some(at));
 
         // Read about `VERIFY_STEP_BYTES`, and leave the rest to the next query.
@@ -168,8 +179,10 @@ impl FileStore {
     }
 }
 
-/// Returns when an upload resumed after its last pause. The parts that arrived since then are as
-/// recent as the bytes of one long request, and verifying them would slow down every upload.
+/// Returns when an upload resumed after its last pause, or `now` if it is paused at present.
+///
+/// The parts that have arrived since then are not verified. They are no older than the bytes of a
+/// single long request would be, and reading them back would slow down every upload.
 fn resumed_at(upload: &OpenMultipart, now: Timestamp) -> Timestamp {
     let arrival = |part: &Rc<Part>| Some((part.info.modified?, part.info.size));
     let mut arrivals = Vec::from_iter(upload.parts.values().filter_map(arrival));
@@ -188,6 +201,7 @@ fn resumed_at(upload: &OpenMultipart, now: Timestamp) -> Timestamp {
     resumed_at
 }
 
+/// Returns the refusal for a file whose content cannot be read.
 pub(super) fn corrupted(name: &FileName) -> Refusal {
     Refusal::Corrupted { name: name.clone() }
 }
@@ -219,19 +233,24 @@ pub impl FileStore {
         cache.recent(id).or_else(|| self.files.duplicates.find_chunk(id, cache))
     }
 
-    /// Tries to read the next block that a restored snapshot marks as lost, which makes the server
-    /// search for a copy. Returns whether there was such a block.
+    /// Tries to read the next block that a restored snapshot reports as lost, and whose loss this
+    /// server has not confirmed yet. If the read fails, the server searches for an intact copy.
+    /// Returns whether there was such a block.
     fn search_next_lost_block(&self) -> bool {
         let cache = &self.files.cache;
         let Some(id) = cache.lost().and_then(LostChunks::next_unconfirmed) else { return false };
+        // `insisting` makes the read go to the disk although the block is marked as lost.
         if cache.insisting(|| cache.read_uncached(id)).is_ok() {
             self.mark_chunk_repaired(&id);
         }
         true
     }
 
-    /// Verifies some of the chunks that recent uploads share with older files. Returns whether
-    /// there may be more. All of it must be done before the next snapshot is taken.
+    /// Verifies some of the chunks that deduplicated uploads share with older files. Returns
+    /// whether there may be more to verify.
+    ///
+    /// The verification must finish before the next snapshot is taken. Until then, the uploaded
+    /// bytes are still stored, and can repair a corrupted chunk.
     fn verify_next_duplicate(&mut self) -> bool {
         self.files.duplicates.verify_some(&self.files.cache)
     }

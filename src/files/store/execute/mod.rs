@@ -1,5 +1,13 @@
 //! Executes commands. Every check comes before the first change, so that a refused command has no
 //! effect; a batch is rolled back if one of its commands is refused.
+//!
+//! `FileStore::apply` calls `Files::execute` for each request that is not a retry. `dispatch` has
+//! one arm for each command. This file also has the basic commands: stage, create, append, delete
+//! and rename.
+//!
+//! Content that is too large for one log entry is first *staged*: it is sent in chunks as an
+//! upload, which a later command consumes. A *dry run* executes a command and then rolls it back,
+//! to learn whether the command would be refused, and whether it needs slow work.
 
 pub(super) mod put;
 
@@ -46,7 +54,9 @@ use put::Target;
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     pub(crate) limits: Limits,
+    /// The files themselves, by uuid and by name.
     pub(crate) catalogue: Catalogue,
+    /// The staged uploads.
     pub(crate) uploads: Uploads,
     pub(crate) locks: Locks,
     pub(crate) multiparts: Multiparts,
@@ -55,15 +65,18 @@ pub(crate) struct Files {
     pub(crate) tokens: Tokens,
     pub(crate) procedures: Procedures,
     pub(crate) revocations: Revocations,
+    /// Reads the content that is on the disk and no longer in memory.
     pub(crate) cache: ChunkCache,
+    /// The bytes of deduplicated uploads, kept until the pieces that they share are verified.
     pub(crate) duplicates: Duplicates,
     /// What the entry that is being applied has changed so far.
     pub(crate) changes: Vec<ChangeRecord>,
     /// The upload that is being hashed for the next entry.
     pub(crate) hashing: Option<UploadKey>,
-    /// The parts that are being joined for the next entry.
+    /// The parts of a multipart upload that are being joined into a file for the next entry.
     pub(crate) joining: Option<Joining>,
-    /// A simulation's override of [`MAX_REHASH`](crate::MAX_REHASH).
+    /// A simulation's override of [`MAX_REHASH`](crate::MAX_REHASH), the limit on how many bytes
+    /// are hashed again when a multipart upload is completed.
     pub(crate) max_rehash: Option<u64>,
 }
 
@@ -77,7 +90,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) cluster: Uuid,
     /// The leader's time when it logged the entry; `None` at feature levels without times.
     pub(crate) time: Option<Timestamp>,
-    /// The scope of its client, if that has one.
+    /// The name prefixes that the client is restricted to, or `None` if it is unrestricted.
     pub(crate) scope: Option<&'a Scope<'a>>,
     /// The content that follows the command in the entry.
     pub(crate) data: &'a Bytes,
@@ -138,7 +151,8 @@ impl Files {
                 self.acquire(entry, uuid, &name, ttl, replace)
             }
             Command::Release { token } => {
-                self.remove(entry.index, self.held_lock(token, entry.cluster)?.uuid)
+                let lock = self.held_lock(token, entry.cluster)?;
+                self.remove(entry.index, lock.uuid)
             }
             Command::IfLock { token, command } => {
                 if is_on(Bug::FenceIgnoresHolder) {
@@ -162,6 +176,8 @@ impl Files {
                 if is_on(Bug::ConditionBeforeCommit) && !command.uploads().is_empty() {
                     return self.execute(entry, *command);
                 }
+                // A repeated completion of a multipart upload skips the conditions on files,
+                // because the file that it has already created could make them fail.
                 let is_done = self.earlier_completion(command.innermost()).is_some();
                 self.check_conditions(&conditions, is_done)?;
                 self.execute(entry, *command)
@@ -169,6 +185,8 @@ impl Files {
             Command::DeleteEach { files } => self.delete_each(entry, &files),
             Command::DeleteBucket { name } => self.delete_bucket(entry, &name),
             Command::StagePart { upload, offset, at } => {
+                // A part follows no file, which the nil uuid stands for. It is hashed for the
+                // offset `at`, where the client expects it in the final file.
                 self.stage(entry, upload, offset, |_, _| Some((Uuid::nil(), Content::at(at))))
             }
             Command::BeginMultipart { upload, attributes } => {
@@ -194,12 +212,15 @@ impl Files {
             Command::FinishProcedure { name } => self.finish_procedure(&name),
             Command::ConfigureBucket { name, change } => self.configure_bucket(&name, *change),
             Command::AddToken { token } => {
-                self.managed_tokens(entry, &token)?.add(*token, entry.time).map(|()| Answer::Done)
+                let tokens = self.managed_tokens(entry, &token)?;
+                tokens.add(*token, entry.time)?;
+                Ok(Answer::Done)
             }
-            Command::RevokeToken { token, administrators } => self
-                .managed_tokens(entry, &token)?
-                .revoke(*token, &administrators, entry.level)
-                .map(|()| Answer::Done),
+            Command::RevokeToken { token, administrators } => {
+                let tokens = self.managed_tokens(entry, &token)?;
+                tokens.revoke(*token, &administrators, entry.level)?;
+                Ok(Answer::Done)
+            }
             Command::SetTags { file, tags } => self.amend(entry, &file, |it| it.set_tags(&tags)),
             Command::SetAcl { file, is_public } => self.amend(entry, &file, |attributes| {
                 attributes.set_public_acl(is_public);
@@ -225,15 +246,20 @@ impl Files {
         Ok(&mut self.tokens)
     }
 
-    /// Finds out with a dry run whether the command needs slow work first:
-    /// [rehashing](Self::hash_some) an upload, or joining parts. Sets that work up, for the first
-    /// such upload, and returns whether there is any. A command that would be refused needs none.
+    /// Finds out with a dry run whether the command needs slow work before it is executed, and sets
+    /// that work up. Returns whether there is any. A command that would be refused needs none.
+    ///
+    /// The work is either [rehashing](Self::hash_some) a staged upload, or joining the parts of a
+    /// multipart upload. If several uploads need rehashing, one call sets up only the first.
     pub(crate) fn prepare(&mut self, entry: Entry<'_>, command: Command) -> bool {
-        let tried = self.dry_run(|this| {
+        // The dry run reports the first upload that needs hashing, and the content that the upload
+        // would be appended to.
+        let unhashed = self.dry_run(|this| {
             this.execute(entry, command)?;
             Ok(this.uploads.unhashed.take())
         });
-        let Ok(Some((key, base))) = tried else {
+        let Ok(Some((key, base))) = unhashed else {
+            // Nothing needs hashing, but the dry run may have set up a join for this entry.
             return self.joining.as_ref().is_some_and(|joining| joining.index == entry.index);
         };
         self.uploads.rebase(key, &base, &self.cache);
@@ -244,12 +270,19 @@ impl Files {
     /// Does one step of hashing the upload that `prepare` found. Returns whether there is more to
     /// do.
     pub(crate) fn hash_some(&mut self) -> bool {
-        self.hashing = self.hashing.filter(|&key| self.uploads.hash_some(key, &self.cache));
-        self.hashing.is_some()
+        let Some(key) = self.hashing else { return false };
+        let has_more = self.uploads.hash_some(key, &self.cache);
+        if !has_more {
+            self.hashing = None;
+        }
+        has_more
     }
 
-    /// Stages a chunk of an upload. For the first chunk, `base` is called: it returns the file that
-    /// the upload will be appended to, if any, and the empty content to begin with.
+    /// Stages the entry's data as a chunk of an upload.
+    ///
+    /// `base` is called only for the upload's first chunk. If the upload will be appended to a
+    /// file, `base` returns that file's uuid, and an empty content whose hash continues the file's
+    /// hash.
     fn stage(
         &mut self,
         entry: Entry<'_>,
@@ -262,7 +295,8 @@ impl Files {
         let key = (entry.session, upload);
         let chunk = (offset, entry.data);
         let received = self.uploads.stage(key, chunk, base, free_bytes, &self.limits)?;
-        // Whatever is left is hashed when the upload is used.
+
+        // Do one step of hashing now. Any remainder is hashed when a command consumes the upload.
         self.uploads.hash_some(key, &self.cache);
         Ok(Answer::Staged { upload, received })
     }
@@ -340,8 +374,10 @@ impl Files {
     /// shares its pieces (deduplication).
     pub(crate) fn new_file(&mut self, entry: Entry<'_>, name: FileName, content: Content) -> File {
         let mut file = File::new(name, content, entry.index);
-        // The state hash depends on the pieces, so deduplicating at an earlier feature level would
-        // disagree with older servers.
+
+        // Deduplication needs a feature level. It changes the file's pieces, and with them the
+        // state hash, so this server would otherwise disagree with older servers that do not
+        // deduplicate.
         if entry.level >= FeatureLevel::BUCKET_SETTINGS
             && !self.uploads.is_dry_run
             && let Some(equal) = self.catalogue.equal_to(&file)
@@ -374,6 +410,7 @@ impl Files {
         (info, replaced)
     }
 
+    /// Appends the entry's data to a file.
     fn append(&mut self, entry: Entry<'_>, file: &str) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
         let added = entry.data.len() as u64;
@@ -384,6 +421,7 @@ impl Files {
         self.grow(entry, uuid, added, before, |content| content.append(entry.data))
     }
 
+    /// Appends a staged upload of `added` bytes to a file, and consumes the upload.
     fn append_staged(&mut self, entry: Entry<'_>, file: &str, upload: Uuid, added: u64) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
         let before = Before::changed(file);
@@ -394,7 +432,8 @@ impl Files {
         self.grow(entry, uuid, added, before, |content| content.append_content(staged))
     }
 
-    /// Calls `append` to add bytes to a file, and records the change.
+    /// Calls `append` to add `added` bytes to a file, and records the change. `before` is the
+    /// file's previous state, for the history.
     fn grow(
         &mut self,
         Entry { index, time, .. }: Entry<'_>,
@@ -412,6 +451,8 @@ impl Files {
         Ok(Answer::Appended { uuid, name: file.name.clone(), size, revision, added })
     }
 
+    /// Deletes a file and its lock, if it has one, and records the change under the log index
+    /// `index`.
     pub(crate) fn remove(&mut self, index: u64, uuid: Uuid) -> Reply {
         let file = self.catalogue.remove(uuid).ok_or(Refusal::Gone { uuid })?;
         if is_on(Bug::CopyDiesWithSource) {
@@ -451,14 +492,19 @@ impl Files {
                 let limit = MAX_FOLDER as u64;
                 return Err(Refusal::FolderTooLarge { folder, limit });
             }
-            // A name that is valid only under the extended rules may stay so after the rename.
+
+            // Some names, such as the folder marker `a/b/`, are valid only under the extended rules
+            // for S3 keys. The new name of such a file is checked by those rules, too.
             let is_extended = FileName::new(file.name.as_str()).is_err();
-            let check = if is_extended { extended_name } else { file_name };
-            let name = self.require_free_name(check(&format!("{name}/{rest}"))?)?;
+            let parse_name = if is_extended { extended_name } else { file_name };
+            let new_name = parse_name(&format!("{name}/{rest}"))?;
+            let new_name = self.require_free_name(new_name)?;
+
             moved += file.size();
-            self.check_quota_for_rename(&file.name, &name, moved, 0)?;
-            renamed.push((uuid, name));
+            self.check_quota_for_rename(&file.name, &new_name, moved, 0)?;
+            renamed.push((uuid, new_name));
         }
+
         if renamed.is_empty() {
             return Err(Refusal::NoSuchFile { file: truncated_name(&prefix) });
         }
@@ -477,6 +523,9 @@ impl Files {
         let revision = file.revision();
         let kind = ChangeKind::Renamed { from: from.clone() };
         self.changes.push(ChangeRecord::new(index, uuid, file, kind, before));
+
+        // If the file is a lock, its fencing token becomes invalid, because another client can now
+        // acquire the old name.
         self.locks.revoke(uuid);
         Ok(Answer::Renamed { uuid, from, name, revision })
     }
@@ -489,6 +538,7 @@ impl Files {
         }
     }
 
+    /// Returns how many more bytes the store's size limit allows.
     fn free_bytes(&self) -> u64 {
         self.limits.store_bytes.saturating_sub(self.usage().bytes)
     }
@@ -509,10 +559,13 @@ impl Files {
     }
 }
 
+/// Validates a file name by the ordinary rules.
 pub(crate) fn file_name(name: &str) -> Result<FileName, Refusal> {
     FileName::new(name).map_err(|reason| Refusal::BadName { name: truncated_name(name), reason })
 }
 
+/// Validates a file name by the extended rules for S3 keys: the name may end with a `/`, and its
+/// bucket does not count towards its length.
 pub(crate) fn extended_name(name: &str) -> Result<FileName, Refusal> {
     let bad = |reason| Refusal::BadName { name: truncated_name(name), reason };
     FileName::extended(name).map_err(bad)

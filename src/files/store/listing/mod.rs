@@ -1,5 +1,8 @@
-//! Lists files by prefix and groups them into folders, as S3 does. This module also resolves a span
-//! to a byte range of a file.
+//! Lists files by prefix and groups them into folders, as S3 does, and measures the sizes of
+//! folders. A client sees only the names in its *scope*, the set of name prefixes that it may use.
+//!
+//! This module also resolves a `Span`, such as "the last 100 bytes" or "part 3", to a byte range of
+//! a file.
 
 use std::ops::{Bound, Range};
 
@@ -26,18 +29,23 @@ impl Span {
             // A file that was not assembled from parts counts as a single part.
             Self::Part(1) if file.attributes.parts() == 0 => Ok(0..size),
             Self::Part(number) => {
-                let mut ranges = file.attributes.layout().into_iter().scan(0_u64, |end, part| {
-                    let start = std::mem::replace(end, end.saturating_add(part.size).min(size));
-                    Some(start..*end)
-                });
-                let range = number.checked_sub(1).and_then(|place| ranges.nth(place as usize));
-                range.ok_or(Refusal::NoSuchPart { number })
+                // The parts are numbered from 1, and each begins where the previous one ends.
+                let mut start = 0_u64;
+                for (part_number, part) in (1..).zip(file.attributes.layout()) {
+                    let end = start.saturating_add(part.size).min(size);
+                    if number == part_number {
+                        return Ok(start..end);
+                    }
+                    start = end;
+                }
+                Err(Refusal::NoSuchPart { number })
             }
         }
     }
 }
 
 impl Files {
+    /// Returns the metadata of a file, with its attributes and its lock, if it has one.
     pub(crate) fn details(&self, uuid: Uuid, file: &File) -> FileDetails {
         FileDetails {
             info: file.info(uuid),
@@ -55,37 +63,41 @@ impl Files {
         let mut remaining = bounded(selection.limit, MAX_LISTING);
         let mut bytes = 0;
         let mut listing = Listing::default();
-        let mut last = None;
+        let mut last_listed = None;
 
+        // Start at the prefix, or after the previous page if that is later.
         let start = after.filter(|after| *after >= prefix);
         let mut files =
             self.catalogue.within(scope, start.map_or(Bound::Included(prefix), Bound::Excluded));
         while let Some((uuid, file)) = files.next()
             && file.name.as_str().starts_with(prefix)
         {
-            // A file in a folder is listed as that folder, unless the previous page listed it.
+            // A file in a subfolder is represented by that folder. Skip the folder if it does not
+            // sort after `after`, because the previous page has then listed it.
             let folder = selection.folder_of(file.name.as_str());
             let listed = folder.unwrap_or(file.name.as_str());
             if Some(listed) > after {
                 if remaining == 0 || bytes >= PAGE_BYTES {
-                    listing.next = last.map(str::to_owned);
+                    listing.next = last_listed.map(str::to_owned);
                     break;
                 }
                 let modified = file.attributes.modified;
                 match folder {
-                    Some(it) => listing.folders.push(Folder { prefix: it.to_owned(), modified }),
+                    Some(name) => {
+                        listing.folders.push(Folder { prefix: name.to_owned(), modified });
+                    }
                     None => listing.files.push(self.details(uuid, file)),
                 }
                 let (encoded_attributes, _) = file.attributes.encoded();
                 bytes += listed.len() + encoded_attributes.len();
                 remaining -= 1;
-                last = Some(listed);
+                last_listed = Some(listed);
             }
 
             // Seek past the other files of the folder.
             if let Some(folder) = folder {
-                let Some(behind) = first_after_prefix(folder) else { break };
-                files = self.catalogue.within(scope, Bound::Included(&behind));
+                let Some(past_folder) = first_after_prefix(folder) else { break };
+                files = self.catalogue.within(scope, Bound::Included(&past_folder));
             }
         }
 
@@ -101,18 +113,21 @@ impl Files {
         after: Option<&str>,
     ) -> FolderSize {
         let (files, bytes) = match prefix.split_once('/') {
-            // Only the scope's own prefixes below `prefix` are visible to the client.
+            // The client may see only a part of the folder. Add up the prefixes of its scope that
+            // lie below `prefix`.
             _ if !scope.covers(prefix) => {
                 let inner = scope.prefixes().filter(|inner| inner.starts_with(prefix));
                 let sizes = inner.map(|inner| self.catalogue.size_below(inner));
                 sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
             }
-            // The size of a whole bucket is always known.
+            // The prefix is `BUCKET/`, and the catalogue keeps a running total for each bucket.
             Some((bucket, "")) => self.catalogue.bucket_sizes.of(bucket),
             _ => self.catalogue.size_below(prefix),
         };
         let mut size =
             FolderSize { prefix: prefix.to_owned(), files, bytes, ..FolderSize::default() };
+
+        // Measure the subfolders, seeking from each to the next. Without `after`, there are none.
         let mut start = after.map(|after| after.max(prefix).to_owned());
         while let Some(folder) = start.and_then(|start| self.next_folder(scope, prefix, &start)) {
             if size.folders.len() == MAX_MEASURED {
@@ -133,13 +148,17 @@ impl Files {
         if scope.covers(prefix) {
             return self.catalogue.next_folder(prefix, start);
         }
+
+        // The client may see only a part of `prefix`. Try each prefix of its scope that lies below
+        // `prefix`, in ascending order. The examples assume that `prefix` is `a/`.
         scope.prefixes().find_map(|inner| match inner.strip_prefix(prefix)?.find('/') {
-            // This prefix of the scope lies within a single subfolder.
+            // A scope such as `a/b/c` lies within the single subfolder `a/b/`. Return that
+            // subfolder if the scope has a file at or after `start`.
             Some(end) => {
                 let mut files = self.catalogue.within(Scope::new(inner), Bound::Included(start));
                 files.next().map(|_| &inner[..=prefix.len() + end])
             }
-            // This prefix of the scope may cover several subfolders.
+            // A scope such as `a/b` may cover several subfolders, such as `a/b1/` and `a/b2/`.
             None => {
                 let folder = self.catalogue.next_folder(prefix, start.max(inner));
                 folder.filter(|folder| folder.starts_with(inner))

@@ -23,6 +23,8 @@ use crate::protocol::reply::{Answer, Reply};
 use crate::tables::locks::Lock;
 
 impl Files {
+    /// Creates a lock: a file with the entry's data, a TTL and a new fencing token. If a file has
+    /// the name, `replace` decides whether that file is deleted or the command is refused.
     pub(crate) fn acquire(
         &mut self,
         entry: Entry<'_>,
@@ -34,15 +36,24 @@ impl Files {
         if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
             return Err(Refusal::BadTtl { ttl });
         }
-        // A token is a log index, so two locks of one entry would have the same token.
+
+        // A fencing token consists of the cluster and the log index, so two locks in one batch
+        // would get the same token. `touched` has the token indexes of the locks that this entry
+        // has changed.
         if self.locks.touched().contains(&entry.index) {
             return Err(Refusal::SecondLockInBatch);
         }
-        let holder = self.catalogue.named(name).map(|(uuid, _)| uuid);
-        let adds_lock = holder.is_none_or(|holder| replace && self.locks.of_file(holder).is_none());
+
+        // The number of locks grows if the name is free, or if the new lock replaces an ordinary
+        // file.
+        let adds_lock = match self.catalogue.named(name) {
+            Some((existing, _)) => replace && self.locks.of_file(existing).is_none(),
+            None => true,
+        };
         if adds_lock && self.locks.len() >= MAX_LOCKS {
             return Err(Refusal::TooManyLocks { limit: MAX_LOCKS as u64 });
         }
+
         let size = entry.data.len() as u64;
         let (file, replaced) = self.create(entry, uuid, name, size, None, replace)?;
         let token = LockToken::new(entry.cluster, entry.index);
@@ -54,14 +65,20 @@ impl Files {
     /// Returns the lock of a fencing token, if it is still held.
     ///
     /// `cluster` is the cluster that logged the current entry, and the token must come from it. A
-    /// salvaged cluster inherits the old cluster's locks, but may have missed later changes to
-    /// them.
+    /// salvaged cluster inherits the old cluster's locks, but may have missed that one was released
+    /// or acquired by another client. It therefore accepts no token of the old cluster.
     pub(crate) fn held_lock(&self, token: LockToken, cluster: Uuid) -> Result<LockInfo, Refusal> {
-        let lock = self.locks.get(token.index()).filter(|lock| !lock.is_revoked);
-        let held = lock.filter(|lock| lock.info.token == token && token.cluster() == cluster);
-        held.map(|lock| lock.info).ok_or(Refusal::LockLost { token })
+        let Some(lock) = self.locks.get(token.index()) else {
+            return Err(Refusal::LockLost { token });
+        };
+        let is_valid_token = lock.info.token == token && token.cluster() == cluster;
+        if lock.is_revoked || !is_valid_token {
+            return Err(Refusal::LockLost { token });
+        }
+        Ok(lock.info)
     }
 
+    /// Restarts the TTL of a held lock, by recording `index` as the log index of its last renewal.
     pub(crate) fn renew(&mut self, index: u64, token: LockToken, cluster: Uuid) -> Reply {
         if is_on(Bug::RenewsLostLock) && self.held_lock(token, cluster).is_err() {
             let uuid = Uuid::nil();
@@ -98,6 +115,8 @@ impl FileStore {
         let locks = match &answer {
             Answer::Stat(file) | Answer::Fetched { file, .. } => Vec::from_iter(lock(file.uuid)),
             Answer::List { files, .. } => files.iter().filter_map(|it| lock(it.uuid)).collect(),
+            // This may be an old version of a file that was deleted since. The history then has the
+            // lock that ended with the file.
             Answer::Version(file) => Vec::from_iter(match self.files.catalogue.get(file.uuid) {
                 Some(_) => lock(file.uuid),
                 None => self.history.ended_lock(file.uuid),

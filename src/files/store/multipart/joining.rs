@@ -1,5 +1,10 @@
-//! Joins the parts of a completed upload to the content of one file. The work is done in short
-//! steps, so that a very large file does not stall the server.
+//! Joins the parts of a completed multipart upload into the content of one file. The work is done
+//! in short steps, so that a very large file does not stall the server.
+//!
+//! The file shares the pieces of the parts, so the main work is to compute the file's hash. That is
+//! a tree hash, in which the hash of a part depends on the part's offset in the file. Each part was
+//! hashed on arrival, for the offset that its client expected. If that offset was right, the part's
+//! hash is reused. Otherwise the part must be read and hashed again.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -10,9 +15,10 @@ use crate::content::{Content, HASH_STEP_BYTES};
 use crate::protocol::limits::MAX_REHASH;
 use crate::tables::multiparts::Part;
 
-/// The cost of adding a piece, and of adding the hash of a part, as a number of bytes whose hashing
-/// takes about as long.
+/// The work of a step is measured in hashed bytes. Adding a piece to the content takes about as
+/// long as hashing this many bytes.
 const PIECE_COST: usize = 64;
+/// Adding a part's hash to the file's hash takes about as long as hashing this many bytes.
 const PART_COST: usize = 1024;
 
 /// The state of an unfinished join. A join does not change the store until it is finished, so any
@@ -31,38 +37,46 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
+    /// Prepares to join `parts` for the log entry at `index`. `max_rehash` is a simulation's
+    /// override of `MAX_REHASH`, the limit on how many bytes may be hashed again.
     pub(crate) fn new(index: u64, parts: Vec<Rc<Part>>, max_rehash: Option<u64>) -> Self {
         // Ignore a simulation's lower limit if there is only one piece. A snapshot uses the hash of
         // a sole piece as the hash of its file, so that hash must be known.
-        let pieces = || parts.iter().map(|part| part.content.frozen().0).sum::<u64>();
-        let max_rehash = max_rehash.filter(|_| pieces() > 1);
+        let count_pieces = || parts.iter().map(|part| part.content.frozen().0).sum::<u64>();
+        let max_rehash = match max_rehash {
+            Some(limit) if count_pieces() > 1 => limit,
+            _ => MAX_REHASH,
+        };
 
         // Find the parts that were hashed for another offset, and count their bytes.
         let mut offset = 0;
-        let mut to_hash = 0;
-        let place = |part: Rc<Part>| {
-            let fits = part.content.hash_of_pieces().offset() == Some(offset);
+        let mut bytes_to_rehash = 0;
+        let mut queue = VecDeque::with_capacity(parts.len());
+        for part in parts {
+            let is_hash_reusable = part.content.hash_of_pieces().offset() == Some(offset);
             offset += part.info.size;
-            to_hash += if fits { 0 } else { part.info.size };
-            (part, fits)
-        };
-        let parts = parts.into_iter().map(place).collect();
+            if !is_hash_reusable {
+                bytes_to_rehash += part.info.size;
+            }
+            queue.push_back((part, is_hash_reusable));
+        }
 
-        // Rehashing blocks all later entries. If it would take too long, the file's hash is
-        // unknown.
-        let is_quick = to_hash <= max_rehash.unwrap_or(MAX_REHASH);
+        // Rehashing delays all later log entries. If it would take too long, skip it, and leave the
+        // file's hash unknown.
+        let is_quick = bytes_to_rehash <= max_rehash;
         let hash = if is_quick { TreeHash::default() } else { TreeHash::unknown() };
-        Self { index, parts, added: 0, content: Content::default(), hash }
+        Self { index, parts: queue, added: 0, content: Content::default(), hash }
     }
 
     /// Does some of the work. Returns whether there is more.
     pub(crate) fn step(&mut self, cache: &ChunkCache) -> bool {
         let mut work = 0;
         while work < HASH_STEP_BYTES
-            && let Some((part, fits)) = self.parts.front()
+            && let Some((part, is_hash_reusable)) = self.parts.front()
         {
             let Some(piece) = part.content.piece(self.added) else {
-                if *fits {
+                // All pieces of this part are added, so move on to the next part.
+                if *is_hash_reusable {
                     self.hash.append(&part.content.hash_of_pieces());
                 }
                 self.parts.pop_front();
@@ -70,7 +84,10 @@ impl Joining {
                 work += PART_COST;
                 continue;
             };
-            if !fits && self.hash.is_known() {
+
+            if !is_hash_reusable && self.hash.is_known() {
+                // `insisting` tries the disk even if the piece was marked as lost, because it may
+                // have been recovered since.
                 cache.insisting(|| cache.add_to_hash(&mut self.hash, &piece));
                 work += piece.len();
             }

@@ -31,9 +31,11 @@ use crate::protocol::reply::{Answer, Reply};
 use crate::tables::attributes::PackedAttributes;
 use crate::tables::multiparts::{OpenMultipart, Part};
 
-/// The maximum number of open uploads, and the maximum number of parts in all of them.
+/// The maximum number of open uploads.
 const MAX_MULTIPARTS: usize = 10_000;
+/// The maximum number of parts in all open uploads together.
 const MAX_OPEN_PARTS: usize = 250_000;
+/// The maximum length of a part's ETag.
 const MAX_ETAG: usize = 128;
 /// The maximum length of a part's checksum, chosen so that the checksums of all parts of a file fit
 /// into one block of a snapshot.
@@ -42,6 +44,7 @@ const MAX_CHECKSUM: usize = 80;
 const MAX_COPIED: u64 = 5 << 30;
 
 impl Files {
+    /// Opens a multipart upload, which will become a file with these attributes.
     pub(crate) fn begin_multipart(
         &mut self,
         entry: Entry<'_>,
@@ -51,16 +54,23 @@ impl Files {
         let name = extended_name(&upload.name)?;
         let uuid = upload.id;
         attributes.check()?;
-        let file = self.catalogue.get(uuid).map(|file| &file.name);
-        if let Some(name) = file.or(self.multiparts.with_id(uuid).map(|open| &open.name)) {
-            return Err(Refusal::UuidExists { uuid, name: name.clone() });
+
+        // The upload's ID becomes the uuid of its file, so no file or other upload may have it.
+        if let Some(file) = self.catalogue.get(uuid) {
+            return Err(Refusal::UuidExists { uuid, name: file.name.clone() });
         }
+        if let Some(open) = self.multiparts.with_id(uuid) {
+            return Err(Refusal::UuidExists { uuid, name: open.name.clone() });
+        }
+
         let (open_uploads, _) = self.multiparts.counts();
         check_count("open uploads in parts", open_uploads + 1, MAX_MULTIPARTS)?;
         self.multiparts.insert(uuid, OpenMultipart::new(name, attributes, entry.time));
         Ok(Answer::Begun(upload))
     }
 
+    /// Adds a part to an upload. Its content is the `staged` upload, or else the entry's data. `at`
+    /// is the offset at which the client expects the part in the final file.
     pub(crate) fn put_part(
         &mut self,
         entry: Entry<'_>,
@@ -72,12 +82,16 @@ impl Files {
     ) -> Reply {
         let freed = self.check_part(upload, &label, size)?;
         let content = self.take_content(entry, Content::at(at), size, staged, freed)?;
+        // A dry run must be rolled back afterwards, and the table of multipart uploads has no undo
+        // log.
         if self.uploads.is_dry_run {
             return Ok(Answer::Done);
         }
         Ok(self.add_part(entry, upload.id, label, content))
     }
 
+    /// Adds a part to an upload, with a range of an existing file as its content. Without a range,
+    /// the whole file is copied.
     pub(crate) fn copy_part(
         &mut self,
         entry: Entry<'_>,
@@ -98,8 +112,10 @@ impl Files {
             return Err(Refusal::BadValue { reason });
         }
         self.check_free_bytes(size.saturating_sub(freed))?;
-        // The store's limit counts bytes, but each piece also takes memory. So allow only 64
-        // pieces, plus one for each 4 KiB.
+
+        // The store's size limit counts only bytes, but each piece also takes memory. Copying a
+        // file with many tiny pieces could thus use much memory within that limit. So allow only 64
+        // pieces, plus one for each 4 KiB of the copy.
         let max_pieces = 64 + (size >> 12) as usize;
         check_count("pieces of so small a copy", file.content().count_pieces(&range), max_pieces)?;
         let content = file.content().slice(range, &self.cache);
@@ -117,16 +133,20 @@ impl Files {
         }
         check_text("the ETag", &label.etag, MAX_ETAG)?;
         check_text("the checksum", label.checksum.as_deref().unwrap_or_default(), MAX_CHECKSUM)?;
-        let freed = open.parts.get(&number).map(|part| part.info.size);
+
+        // A part replaces an earlier part with the same number, and then does not add to the count.
+        let replaced_size = open.parts.get(&number).map(|part| part.info.size);
         let (_, open_parts) = self.multiparts.counts();
-        let parts = open_parts + usize::from(freed.is_none());
-        check_count("parts of all open uploads", parts, MAX_OPEN_PARTS)?;
-        let freed = freed.unwrap_or(0);
+        let part_count = if replaced_size.is_some() { open_parts } else { open_parts + 1 };
+        check_count("parts of all open uploads", part_count, MAX_OPEN_PARTS)?;
+
+        let freed = replaced_size.unwrap_or(0);
         self.check_file_size(&open.name, (open.bytes() - freed).saturating_add(size))?;
         self.check_quota(&open.name, size, freed)?;
         Ok(freed)
     }
 
+    /// Stores a part that `check_part` has accepted, in place of any part with the same number.
     fn add_part(
         &mut self,
         entry: Entry<'_>,
@@ -136,7 +156,7 @@ impl Files {
     ) -> Answer {
         content.freeze();
         let info = PartInfo { label, size: content.size(), modified: entry.time };
-        let before = self.multiparts.bytes();
+        let bytes_before = self.multiparts.bytes();
         self.multiparts.change(id, |upload| {
             upload.touched = entry.time;
             if is_on(Bug::KeepsReplacedPart) && upload.parts.contains_key(&info.label.number) {
@@ -145,7 +165,7 @@ impl Files {
             upload.put(Part { info: info.clone(), content });
         });
         // A part that this one replaced counts as freed space.
-        self.multiparts.add_freed(before + info.size - self.multiparts.bytes());
+        self.multiparts.add_freed(bytes_before + info.size - self.multiparts.bytes());
         Answer::Part(info)
     }
 
@@ -153,6 +173,7 @@ impl Files {
     /// first completion created.
     pub(crate) fn earlier_completion(&self, command: &Command) -> Option<Answer> {
         let Command::CompleteMultipart { upload, completion } = command else { return None };
+        // A completed upload has become the file whose uuid is the upload's ID.
         let file = self.catalogue.get(upload.id)?;
         let is_same = file.name.as_str() == upload.name
             && file.attributes.parts() as usize == completion.parts.len().max(1)
@@ -167,6 +188,7 @@ impl Files {
         upload: &Multipart,
         completion: Completion,
     ) -> Reply {
+        // `FileStore::prepare` may already have done some or all of the join for this entry.
         let prepared = self.joining.take().filter(|joining| joining.index == entry.index);
 
         // Make all checks before the first change.
@@ -203,6 +225,7 @@ impl Files {
         Ok(self.write(upload.id, file))
     }
 
+    /// Discards an upload and its parts. Refuses if the upload does not exist.
     pub(crate) fn abort_multipart(&mut self, upload: &Multipart) -> Reply {
         self.multiparts.get(upload)?;
         self.multiparts.discard(upload.id);
@@ -212,18 +235,23 @@ impl Files {
 
 /// Returns the parts that `completion` lists, after checking their order, ETags and sizes.
 fn chosen_parts(upload: &OpenMultipart, completion: &Completion) -> Result<Vec<Rc<Part>>, Refusal> {
-    let Completion { parts, min_part_bytes: least, .. } = completion;
-    if parts.is_empty() || !parts.is_sorted_by(|one, next| one.0 < next.0) {
+    let Completion { parts: listed, min_part_bytes, .. } = completion;
+    let is_ascending = listed.is_sorted_by(|(number, _), (next_number, _)| number < next_number);
+    if listed.is_empty() || !is_ascending {
         return Err(Refusal::PartsOutOfOrder);
     }
+
     let find = |(number, etag): &(u32, String)| {
         let part = upload.parts.get(number).filter(|part| part.info.label.etag == *etag);
         part.cloned().ok_or(Refusal::NoSuchPart { number: *number })
     };
-    let parts: Vec<_> = parts.iter().map(find).collect::<Result<_, _>>()?;
+    let parts: Vec<_> = listed.iter().map(find).collect::<Result<_, _>>()?;
+
+    // Only the last part may be smaller than the minimum.
+    let least = *min_part_bytes;
     let mut all_but_last = parts[..parts.len() - 1].iter().map(|part| &part.info);
-    if let Some(PartInfo { label, size, .. }) = all_but_last.find(|part| part.size < *least) {
-        return Err(Refusal::PartTooSmall { number: label.number, size: *size, least: *least });
+    if let Some(PartInfo { label, size, .. }) = all_but_last.find(|part| part.size < least) {
+        return Err(Refusal::PartTooSmall { number: label.number, size: *size, least });
     }
     Ok(parts)
 }

@@ -19,10 +19,13 @@ use crate::tables::history::{Before, ChangeRecord};
 pub(crate) struct Target<'a> {
     pub(crate) uuid: Uuid,
     pub(crate) name: &'a str,
+    /// Whether an existing file with this name is deleted. Otherwise the command is refused.
     pub(crate) replace: bool,
 }
 
 impl Files {
+    /// Creates a file with attributes. Its content is the staged `upload`, or else the entry's
+    /// data.
     pub(crate) fn put(
         &mut self,
         entry: Entry<'_>,
@@ -41,6 +44,8 @@ impl Files {
         Ok(self.write(uuid, file))
     }
 
+    /// Creates a copy of the file `source`, which shares its content. The copy gets `attributes` if
+    /// they are given, and otherwise the attributes of the source.
     pub(crate) fn copy(
         &mut self,
         entry: Entry<'_>,
@@ -56,6 +61,7 @@ impl Files {
         let freed = self.check_new_file(uuid, &name, source.size(), replace)?;
         self.check_quota(&name, source.size(), freed)?;
         self.check_free_bytes(source.size().saturating_sub(freed))?;
+
         let content = source.content().for_copy(&self.cache);
         let attributes = match attributes {
             Some(attributes) => source.attributes.replaced(attributes, entry.time),
@@ -72,6 +78,8 @@ impl Files {
         Answer::Written(Written { file, modified, etag, replaced })
     }
 
+    /// Renames a file. If another file has the new name, `replace` decides whether that file is
+    /// deleted or the command is refused.
     pub(crate) fn move_file(
         &mut self,
         entry: Entry<'_>,
@@ -84,19 +92,20 @@ impl Files {
         let revision = file.revision();
         match self.catalogue.named(name.as_str()) {
             Some((uuid, _)) if !replace => return Err(Refusal::NameExists { name, uuid }),
-            Some((holder, _)) if holder == uuid => {
+            Some((existing, _)) if existing == uuid => {
                 // The file already has this name, so nothing changes.
                 return Ok(Answer::Renamed { uuid, from: name.clone(), name, revision });
             }
-            Some((holder, replaced)) => {
+            Some((existing, replaced)) => {
                 self.check_quota_for_rename(&file.name, &name, file.size(), replaced.size())?;
-                self.remove(entry.index, holder)?;
+                self.remove(entry.index, existing)?;
             }
             None => self.check_quota_for_rename(&file.name, &name, file.size(), 0)?,
         }
         self.rename_to(entry.index, uuid, name)
     }
 
+    /// Replaces the attributes of a file. Its ETag and its checksum stay unless new ones are given.
     pub(crate) fn set_attributes(
         &mut self,
         entry: Entry<'_>,
@@ -113,7 +122,8 @@ impl Files {
         Ok(written(uuid, file))
     }
 
-    /// Changes some attributes of a file, and keeps its time and its ETag.
+    /// Calls `change` to edit the attributes of a file, such as its tags. The file keeps its
+    /// modification time and its ETag.
     pub(crate) fn amend(
         &mut self,
         entry: Entry<'_>,
@@ -121,14 +131,16 @@ impl Files {
         change: impl FnOnce(&mut Attributes) -> Result<(), Refusal>,
     ) -> Reply {
         let (uuid, file) = self.catalogue.resolve(reference)?;
-        // Store the ETag, because a derived ETag would change with the revision.
+        // A file without a stored ETag derives one from its revision, which this command increases.
+        // Store the current ETag, so that it does not change.
         let mut attributes = Attributes { etag: Some(file.etag(uuid)), ..file.attributes.unpack() };
         change(&mut attributes)?;
         self.set_attributes(Entry { time: None, ..entry }, reference, attributes)
     }
 
-    /// Returns the attributes that a [`CopyObject`](crate::Command::CopyObject) gives to the copy;
-    /// `None` if it can share those of the original.
+    /// Returns the attributes that a [`CopyObject`](crate::Command::CopyObject) gives to the copy.
+    /// `given` and `tags` default to the original's. Returns `None` if the result equals the
+    /// original's attributes, which the copy can then share.
     pub(crate) fn attributes_of_copy(
         &self,
         source: &str,
