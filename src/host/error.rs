@@ -15,19 +15,19 @@ use crate::config::ConfigError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServerError {
-    /// Its settings are invalid.
+    /// The settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Its data directory cannot be used.
+    /// The data directory cannot be used.
     #[error("{error}{next}", error = .0, next = next_step_of(.0))]
     Directory(DataDirError),
-    /// It cannot listen for other servers.
+    /// The server cannot listen for other servers.
     #[error(transparent)]
     Peers(#[from] PeersError),
-    /// Its certificates cannot be used.
+    /// The server's certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// It cannot listen for HTTP clients.
+    /// The server cannot listen for HTTP clients.
     #[error("cannot serve HTTP at {address}: {error}; free the port, or change `http`")]
     Http {
         /// The address.
@@ -35,7 +35,7 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
-    /// It cannot listen for S3 clients.
+    /// The server cannot listen for S3 clients.
     #[error("cannot serve S3 at {address}: {error}; free the port, or change `s3`")]
     #[non_exhaustive]
     S3 {
@@ -44,7 +44,8 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
-    /// The host name on which it should listen does not resolve to an address of this machine.
+    /// The host name on which the server should listen does not resolve to an address of this
+    /// machine.
     #[error("cannot listen at {address}: {error}; correct the host name, or use an IP address")]
     #[non_exhaustive]
     Name {
@@ -53,7 +54,7 @@ pub enum ServerError {
         /// Why the name cannot be used.
         error: io::Error,
     },
-    /// Its storage failed while it ran.
+    /// The storage failed while the server was running.
     #[error(
         "the storage in {} failed, so the server stops: {error}{}",
         data.display(),
@@ -62,12 +63,12 @@ pub enum ServerError {
     Storage {
         /// The data directory.
         data: PathBuf,
-        /// The cluster and the server that it belongs to.
+        /// The cluster and the server that the data directory belongs to.
         identity: Identity,
         /// What is wrong.
         error: Box<StorageError>,
     },
-    /// One of its actors panicked.
+    /// One of the server's actors panicked.
     #[error("an assertion failed, so the server stops: {0}")]
     Assertion(String),
     /// The system denies a basic resource.
@@ -78,8 +79,8 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
-    /// The object store of its archive does not respond, and has never responded with these
-    /// settings.
+    /// The archive's object store does not respond at startup, and the server has never reached it
+    /// with the current settings.
     #[error("the archive cannot be used: {reason}")]
     #[non_exhaustive]
     Archive {
@@ -95,7 +96,7 @@ impl From<DataDirError> for ServerError {
 }
 
 impl ServerError {
-    /// The exit code of the process.
+    /// Returns the exit code of the process.
     ///
     /// | code | meaning | restarting |
     /// |---|---|---|
@@ -103,7 +104,7 @@ impl ServerError {
     /// | 1 | an assertion failed, or the system denies a basic resource | may help |
     /// | 2 | the settings or the certificates are invalid | does not help |
     /// | 3 | the data directory cannot be used, or its state is wrong | does not help |
-    /// | 4 | an address cannot be listened on, or a new archive reached | may help |
+    /// | 4 | an address cannot be listened on, or a new archive cannot be reached | may help |
     /// | 5 | the disk failed while the server ran | may help |
     /// | 128 + n | signal n ended it at once | |
     pub fn exit_code(&self) -> u8 {
@@ -124,8 +125,8 @@ impl ServerError {
 
 /// Returns the instructions for a server that must rejoin its cluster, without the final full stop.
 ///
-/// The text also covers a single-server cluster, because the log that lists the members is
-/// corrupted.
+/// The server cannot tell whether its cluster has other members, because the log that lists them is
+/// corrupted. So the text also says what to do in a single-server cluster.
 pub fn rejoin_instructions(data: &Path, Identity { cluster, server }: Identity) -> String {
     format!(
         "Run `jangada join --id {} --data {} --cluster {cluster} --damaged`, which moves the \
@@ -137,7 +138,8 @@ pub fn rejoin_instructions(data: &Path, Identity { cluster, server }: Identity) 
     )
 }
 
-/// The end of the message of a storage error: what to do if the server must rejoin.
+/// Returns the advice to append to the message of a storage error. The advice is empty unless the
+/// server must rejoin its cluster.
 fn next_step(data: &Path, identity: Identity, error: &StorageError) -> String {
     let alternative = match error {
         StorageError::NotFormatted => "",

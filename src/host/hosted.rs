@@ -1,6 +1,9 @@
-//! A state machine plugs into the process through [`Hosted`]. The file server provides the file
-//! store and its [`Services`], and a node provides a custom state machine, with versions and
-//! backups.
+//! This crate runs a server process for any state machine, which its caller describes with a
+//! [`Hosted`]. There are two callers:
+//!
+//! - `jangada-daemon` provides the file store, and [`Services`] such as the file API and S3.
+//! - `jangada-node` provides a custom state machine, and a `MachineAdmin` for its versions and
+//!   backups.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -26,6 +29,7 @@ use crate::monitoring::audit::ChangeFeed;
 /// The state machine that a process is to replicate, with everything that it adds to the process.
 pub struct Hosted {
     name: MachineName,
+    /// Creates an instance of the state machine.
     make: Box<dyn Fn() -> Box<dyn StateMachine> + Send>,
     pub(crate) admin: Option<Arc<dyn MachineAdmin>>,
     pub(crate) load_services: LoadServices,
@@ -42,11 +46,14 @@ type LoadServices = fn(
 ) -> Result<Arc<dyn Services>, ServerError>;
 
 /// What a state machine adds to its process: routes, metrics and background tasks. The default
-/// methods add nothing, which leaves the routes that administer the cluster.
+/// methods add nothing, so the process then serves only the routes that administer the cluster.
 pub trait Services: Send + Sync {
-    /// Passes the archive, if there is one, to these services before the server starts. Once the
-    /// server has had a leader, `identity` returns the unique identity of the cluster's series in
-    /// the archive.
+    /// Passes the archive to these services before the server starts. Not called if the server has
+    /// no archive.
+    ///
+    /// `identity` returns the string that uniquely identifies this cluster's series in the archive.
+    /// Its result is valid only once the server has had a leader. `is_log_empty` says whether the
+    /// server starts with an empty Raft log.
     fn before_start(
         &self,
         _archive: Archive,
@@ -91,8 +98,8 @@ pub trait Services: Send + Sync {
         Box::pin(async { CorruptedFiles::default() })
     }
 
-    /// Returns the settings of these services that must be the same on all servers, each with a
-    /// short hash of its value.
+    /// Returns the settings of these services that must be the same on all servers, as pairs of the
+    /// setting's name and a short hash of its value.
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
         Vec::new()
     }
@@ -102,7 +109,7 @@ pub trait Services: Send + Sync {
         [0, 0]
     }
 
-    /// Adds the metrics of these services to those of the process.
+    /// Adds the metrics of these services to the registry of the process.
     fn register_metrics(&self, _registry: &mut Registry) {}
 
     /// Returns the source of the changes that the audit log records.
@@ -110,8 +117,8 @@ pub trait Services: Send + Sync {
         None
     }
 
-    /// Keeps the bearer tokens in sync with the replicated state. The server fails if this
-    /// completes.
+    /// Keeps the bearer tokens in sync with the replicated state. The future must run forever: the
+    /// server fails if it completes.
     fn follow_tokens<'a>(
         &'a self,
         _admin: &'a dyn Admin,
@@ -120,18 +127,21 @@ pub trait Services: Send + Sync {
         Box::pin(std::future::pending())
     }
 
-    /// Runs the other background tasks on the server's thread. The server fails if this completes.
+    /// Runs all background tasks other than `follow_tokens`, on the server's thread. The future
+    /// must run forever: the server fails if it completes.
     fn run<'a>(&'a self, _admin: &'a dyn Admin, _server: ReplicaHandle) -> LocalFuture<'a, ()> {
         Box::pin(std::future::pending())
     }
 }
 
+/// The services of a state machine that adds nothing to its process.
 pub(crate) struct NoServices;
 
 impl Services for NoServices {}
 
 impl Hosted {
-    /// Describes the machine with this name. The server calls `make` on its own thread.
+    /// Describes a state machine without services. The server calls `make`, on its own thread, to
+    /// create an instance of the state machine.
     pub fn new(
         name: MachineName,
         make: impl Fn() -> Box<dyn StateMachine> + Send + 'static,
@@ -149,7 +159,8 @@ impl Hosted {
         Self { load_services, ..self }
     }
 
-    /// Gives the admin port the versions and the backups of the machine.
+    /// Adds the interface through which the HTTP API manages the versions and the backups of a
+    /// custom state machine.
     pub fn with_admin(self, admin: Arc<dyn MachineAdmin>) -> Self {
         Self { admin: Some(admin), ..self }
     }
@@ -160,7 +171,7 @@ impl Hosted {
 
     /// Returns the name of a custom state machine, and `None` for the file store.
     pub(crate) fn own_name(&self) -> Option<MachineName> {
-        Some(self.name).filter(|name| *name != MachineName::FILES)
+        if self.name == MachineName::FILES { None } else { Some(self.name) }
     }
 
     pub(crate) fn into_factory(self) -> StateMachineFactory {

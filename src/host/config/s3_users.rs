@@ -1,8 +1,9 @@
-//! Parses the S3 credentials that an operator has chosen, and the buckets that must exist.
+//! Parses the settings in which an operator declares S3 users (`s3-access-key`, `s3-secret-key` and
+//! the file `s3-users`) and the buckets that must exist (`buckets`).
 //!
-//! Such a secret is not replicated: it stays in the memory of the servers that have it in their
-//! settings. No error message of this module shows a secret, or a word that may be a misplaced
-//! secret.
+//! The secret key of such a user is not replicated: it stays in the memory of the servers that have
+//! it in their settings. No error message of this module shows a secret, or a word that may be a
+//! misplaced secret.
 
 use std::fmt;
 
@@ -26,18 +27,19 @@ const MAX_BUCKETS: usize = 1000;
 /// An access key whose ID and secret are in the settings.
 #[derive(Clone, PartialEq)]
 pub struct S3User {
-    /// Its permissions. The field `name` holds the ID of the access key.
+    /// The user's permissions. `key.name` holds the ID of the access key.
     pub key: KeyRequest,
-    /// Its secret.
+    /// The secret key.
     pub secret: String,
 }
 
-/// A bucket of the setting `buckets`.
+/// A bucket that the setting `buckets` lists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeclaredBucket {
-    /// Its name.
+    /// The name of the bucket.
     pub name: String,
-    /// Whether anyone may read its objects, if the setting says so.
+    /// Whether anyone may read the bucket's objects: `Some(true)` for `NAME:public`, `Some(false)`
+    /// for `NAME:private`, and `None` for a name without a suffix.
     pub is_public: Option<bool>,
 }
 
@@ -48,7 +50,8 @@ impl fmt::Debug for S3User {
 }
 
 impl Layers {
-    /// Returns the user of `s3-access-key`, and those of the file `s3-users`.
+    /// Returns the S3 users that the settings declare: the user of `s3-access-key`, who administers
+    /// all buckets, followed by the users in the file `s3-users`.
     pub(super) fn s3_users(&self) -> Result<Vec<S3User>, ConfigError> {
         let id = self.text_or_file("s3-access-key", "s3-access-key-file", check_id)?;
         let secret = self.text_or_file("s3-secret-key", "s3-secret-key-file", check_secret)?;
@@ -67,6 +70,7 @@ impl Layers {
                 )));
             }
         };
+
         if let Some(file) = self.get("s3-users", path)? {
             let text = read_text(&*Environment::system().files, &file, MAX_FILE_BYTES)?;
             add_users(&mut users, &text).map_err(|why| ConfigError::in_file(&file, why))?;
@@ -75,7 +79,8 @@ impl Layers {
     }
 
     /// Returns the value of the setting `key`, or the text of the file that the setting `file_key`
-    /// names. Fails if both are set.
+    /// names, after `check` has validated it. Returns `None` if neither is set, and fails if both
+    /// are.
     fn text_or_file(
         &self,
         key: &'static str,
@@ -91,12 +96,14 @@ impl Layers {
     }
 }
 
+/// Validates the ID of an access key, and returns it trimmed.
 fn check_id(text: &str) -> Result<String, String> {
     let why = "an access key must have 1 to 64 letters, digits and `-._@`";
     let id = trim(text);
     check_credential_name("key", id).map(|()| id.to_owned()).map_err(|_| why.to_owned())
 }
 
+/// Validates a secret key, and returns it trimmed.
 fn check_secret(text: &str) -> Result<String, String> {
     let secret = trim(text);
     let least = SECRET_LENGTH.start();
@@ -111,25 +118,27 @@ fn check_secret(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses the lines of the file `s3-users`.
+/// Parses the text of the file `s3-users`, and appends its users to `users`.
 fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
     let max_users = users.len() + MAX_USERS;
     for (number, line) in (1..).zip(text.lines()) {
-        if words(line).next().is_none_or(|first| first.starts_with('#')) {
+        let is_blank_or_comment = words(line).next().is_none_or(|first| first.starts_with('#'));
+        if is_blank_or_comment {
             continue;
         }
-        let wrong = |why: String| {
+
+        let line_error = |why: String| {
             format!(
                 "line {number}: {why}; each line must be ACCESS_KEY SECRET_KEY RIGHTS, such as \
                  `app SECRET write=media read=logs,docs`"
             )
         };
-        let user = parse_user(line).map_err(wrong)?;
+        let user = parse_user(line).map_err(line_error)?;
         if users.iter().any(|other| other.key.name == user.key.name) {
-            return Err(wrong("this access key is already defined".to_owned()));
+            return Err(line_error("this access key is already defined".to_owned()));
         }
         if users.len() == max_users {
-            return Err(wrong(format!("there are more than {MAX_USERS} users")));
+            return Err(line_error(format!("there are more than {MAX_USERS} users")));
         }
         users.push(user);
     }
@@ -140,17 +149,21 @@ fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
 fn parse_user(line: &str) -> Result<S3User, String> {
     let (id, rest) = first_word(line);
     let mut key = KeyRequest::new(check_id(id)?);
-    if ["read=", "write=", "admin="].iter().any(|it| rest.to_ascii_lowercase().starts_with(it)) {
+    let rights_follow_id = ["read=", "write=", "admin="]
+        .iter()
+        .any(|prefix| rest.to_ascii_lowercase().starts_with(prefix));
+    if rights_follow_id {
         return Err("the secret key is missing".to_owned());
     }
 
     // The secret may be in quotes.
-    let quoted = ['"', '\''].into_iter().find_map(|it| rest.strip_prefix(it)?.split_once(it));
+    let quoted =
+        ['"', '\''].into_iter().find_map(|quote| rest.strip_prefix(quote)?.split_once(quote));
     let (secret, rest) = quoted.unwrap_or_else(|| first_word(rest));
     let secret = check_secret(secret)?;
 
-    // The rights end at a comment. An item without `=`, such as `docs`, continues the previous
-    // right.
+    // Parse the rights, which end at a comment. An item without `=` names one more bucket for the
+    // previous right, as `docs` does in `read=logs,docs`.
     let rights = Vec::from_iter(words(rest).take_while(|word| !word.starts_with('#'))).join(" ");
     let mut right = String::new();
     for item in list(&rights) {

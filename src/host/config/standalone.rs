@@ -10,14 +10,17 @@ use super::keys::KEYS;
 use super::layers::Layers;
 use super::values::toml_string;
 
-/// The file in the data directory that has the generated `s3-secret`.
+/// The name of the file in the data directory that holds the generated `s3-secret`, from which the
+/// secrets of S3 access keys are derived.
 pub const STANDALONE_SECRET: &str = "s3-secret";
 /// The configuration file in the data directory that records the settings of the last start.
 pub const STANDALONE_SETTINGS: &str = "last-settings.toml";
-/// The origin of the defaults that this module adds.
+/// Each setting is stored with its *origin*, a text that says where its value came from. This is
+/// the origin of the defaults that this module adds.
 const ORIGIN: &str = "from `standalone`";
 
-/// What a standalone server decides for itself, because the settings leave it open.
+/// The choices that a standalone server makes for itself, because the operator has not set the
+/// corresponding settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Standalone {
     /// Whether `listen` is set. Otherwise the server opens no native port.
@@ -26,7 +29,7 @@ pub struct Standalone {
     pub(crate) may_move_http: bool,
     /// Whether the server generates its `s3-secret`.
     pub(crate) generates_secret: bool,
-    /// The text of [`STANDALONE_SETTINGS`].
+    /// The text to write to the file [`STANDALONE_SETTINGS`].
     pub(crate) settings: String,
 }
 
@@ -37,15 +40,18 @@ impl Layers {
         if !self.required("standalone", boolean).unwrap_or(false) {
             return;
         }
+
         let mut defaults = vec![("id", "1".to_owned()), ("s3", "127.0.0.1:9000".to_owned())];
         if let Some((data, _)) = self.0.get("data") {
             let secret = Path::new(data).join(STANDALONE_SECRET);
             defaults.push(("s3-secret", secret.display().to_string()));
         }
-        // Without a native port, there is no traffic to secure.
+        // Without `listen`, the server opens no native port, so there is no traffic to secure. Do
+        // not demand certificates then, unless the operator has configured TLS.
         if !["listen", "tls", "tls-ca"].into_iter().any(|key| self.is_given(key)) {
             defaults.push(("insecure", "true".to_owned()));
         }
+
         for (key, value) in defaults {
             if !self.is_given(key) {
                 self.0.insert(key, (value, ORIGIN.to_owned()));
@@ -71,27 +77,36 @@ impl Layers {
             has_native_port: self.is_given("listen"),
             may_move_http: !self.is_given("http"),
             generates_secret: !self.is_given("s3-secret"),
-            settings: self.record(),
+            settings: self.format_given_settings(),
         }))
     }
 
-    /// Formats the given settings as a configuration file, with absolute paths and no secret key.
-    fn record(&self) -> String {
+    /// Formats the settings that the operator has set as a configuration file. Paths are made
+    /// absolute, and `s3-secret-key` is left out.
+    fn format_given_settings(&self) -> String {
         let mut text = "# The settings of the last start, for `jangada cluster create --from`.\n\
                         # The server does not read this file.\n"
             .to_owned();
-        for key in KEYS.iter().filter(|key| key.name != "s3-secret-key" && self.is_given(key.name))
-        {
-            let value = &self.0[key.name].0;
+        for key in KEYS {
+            if key.name == "s3-secret-key" || !self.is_given(key.name) {
+                continue;
+            }
+
+            let (value, _origin) = &self.0[key.name];
+            // `key.value` is the placeholder in the setting's usage line, as in `--data DIR`.
             let is_path = matches!(key.value, Some("FILE" | "DIR")) && !self.is_off(key.name);
             let path = if is_path { absolute(expand_home(Path::new(value))).ok() } else { None };
-            let value = path.map_or_else(|| value.clone(), |it| it.display().to_string());
+            let value = match path {
+                Some(path) => path.display().to_string(),
+                None => value.clone(),
+            };
             text += &format!("{} = {}\n", key.name, toml_string(&value));
         }
         text
     }
 
-    /// Whether the operator has set this key, as opposed to a default or this module.
+    /// Returns whether the operator has set `key`. A default does not count, whether it is the
+    /// setting's general default or one that this module has added.
     fn is_given(&self, key: &str) -> bool {
         self.0.get(key).is_some_and(|(_, origin)| origin != "default" && origin != ORIGIN)
     }

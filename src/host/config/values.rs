@@ -1,5 +1,8 @@
 //! Parses the values of settings: sizes, durations, host names and the like. Letter case and spaces
 //! make no difference, except in paths.
+//!
+//! Each parser takes the text of one setting. Its error says only what is wrong with the value:
+//! the caller, `Layers::get`, adds the name of the setting.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -15,6 +18,8 @@ use crate::environment::Environment;
 
 /// Quotes a text as a TOML string. Invisible characters and control characters are escaped.
 pub fn toml_string(text: &str) -> String {
+    // `escape_debug` leaves a printable character as it is, with the exception of quotes and
+    // backslashes. A single quote needs no escape in TOML.
     let escaped = text.chars().map(|character| match character {
         '"' | '\\' => format!("\\{character}"),
         _ if character == '\'' || character.escape_debug().len() == 1 => character.to_string(),
@@ -23,6 +28,7 @@ pub fn toml_string(text: &str) -> String {
     format!("\"{}\"", escaped.collect::<String>())
 }
 
+/// Returns whether `text` is `word`, ignoring letter case and surrounding spaces.
 pub(super) fn is_word(text: &str, word: &str) -> bool {
     trim(text).eq_ignore_ascii_case(word)
 }
@@ -42,8 +48,9 @@ pub(super) fn origins(text: &str) -> Result<Vec<String>, String> {
     words_like("https://example.org", text, is_origin)
 }
 
-/// Parses a list of words that are compared literally with headers. A word that does not have the
-/// form of `example` would never match, so it is an error.
+/// Parses a list of words that the server will compare literally with request headers. A word that
+/// fails `has_valid_form` would never match, so it is an error. The error message shows `example`
+/// as the correct form.
 fn words_like(
     example: &str,
     text: &str,
@@ -56,6 +63,7 @@ fn words_like(
     Ok(words)
 }
 
+/// Parses a whole number, which may be zero.
 pub(super) fn whole(text: &str) -> Result<u64, String> {
     trim(text).parse().map_err(|_| "expected a whole number".to_owned())
 }
@@ -71,12 +79,14 @@ pub(super) fn positive_u32(text: &str) -> Result<u32, String> {
 
 /// Parses the number of HTTP workers, or `auto`.
 pub(super) fn workers(text: &str) -> Result<usize, String> {
-    /// One for each processor of a large machine.
+    /// The most workers that can be set: enough for one on each processor of a large machine.
     const MOST: usize = 256;
+
     if is_word(text, "auto") {
         // Use half of the processors, and at most four, because every request also takes time on
-        // the server's own thread. Two processors still get two workers: a request takes longer on
-        // its worker, so a single worker would leave part of the second processor idle.
+        // the single thread that runs Raft. Two processors still get two workers: a request takes
+        // longer on its worker than on that thread, so a single worker would be the bottleneck and
+        // leave part of the second processor idle.
         let processors = Environment::system().threads.processors();
         return Ok((processors / 2).clamp(processors.min(2), 4));
     }
@@ -103,29 +113,38 @@ pub(super) fn uuid(text: &str) -> Result<Uuid, String> {
         .map_err(|_| "expected a uuid, such as 176832c1-8c8f-4703-a65b-f2e73aea0b4e".to_owned())
 }
 
-/// Checks a log filter, and returns it without blanks. The logger would take a misspelled level
-/// for the name of a module, and log nothing else. With two slashes it would log nothing at all.
+/// Validates a log filter such as `info,jangada::net=debug`, and returns it without the blanks in
+/// its levels.
+///
+/// The logger itself does not reject a bad filter. It would take a misspelled level for the name of
+/// a module, and log only that module. Given two slashes, it would log nothing at all.
 ///
 /// # Errors
-/// What is invalid, and what would be valid.
+/// If the filter is invalid. The message says what would be valid.
 pub fn log_filter(text: &str) -> Result<String, String> {
     let is_level = |word: &str| word.parse::<log::LevelFilter>().is_ok();
-    // A pattern that lines must match may follow a slash.
+
+    // The filter has the form `LEVELS[/PATTERN]`, where log lines must match the pattern.
     let (levels, pattern) = text.split_once('/').unwrap_or((text, ""));
     if pattern.contains('/') {
         return Err("the pattern after the first `/` must not contain another `/`".to_owned());
     }
-    let mut parts: Vec<String> = list(levels).map(|it| jangada_text::words(it).collect()).collect();
+
+    // Split the levels at the commas, and remove the blanks from each part.
+    let mut parts: Vec<String> =
+        list(levels).map(|part| jangada_text::words(part).collect()).collect();
     if parts.is_empty() {
-        // Without any level, not even errors would be logged.
+        // Without any level, not even errors would be logged. Add an empty part, which the check
+        // below rejects.
         parts.push(String::new());
     }
-    let makes_sense = |part: &str| match part.split_once('=') {
+
+    let is_valid = |part: &str| match part.split_once('=') {
         Some((_, level)) => is_level(level),
         // A module without a level means all levels.
         None => is_level(part) || part.starts_with("jangada"),
     };
-    match parts.iter().find(|part| !makes_sense(part)) {
+    match parts.iter().find(|part| !is_valid(part)) {
         None => Ok(parts.join(",") + &text[levels.len()..]),
         Some(wrong) => Err(format!(
             "`{wrong}` has no valid level: use off, error, warn, info, debug or trace, or one of \
@@ -142,15 +161,16 @@ pub(super) fn log_format(text: &str) -> Result<LogFormat, String> {
     }
 }
 
-/// Parses a range such as `300ms..600ms`.
+/// Parses the range of the election timeout, such as `300ms..600ms`. Returns its minimum and its
+/// maximum.
 pub(super) fn timeouts(text: &str) -> Result<(Duration, Duration), String> {
-    let wanted = || "expected a range, such as `300ms..600ms`".to_owned();
+    let not_a_range = || "expected a range, such as `300ms..600ms`".to_owned();
     let (min, max) = jangada_text::duration_range(text)?;
     if max > Duration::from_secs(24 * 3600) {
         return Err("must be at most 24h".to_owned());
     }
     // With equal timeouts, servers would start elections at the same time again and again.
-    if min.is_zero() || min >= max { Err(wanted()) } else { Ok((min, max)) }
+    if min.is_zero() || min >= max { Err(not_a_range()) } else { Ok((min, max)) }
 }
 
 /// Parses a size such as `64MiB`, or a number of bytes.
@@ -162,7 +182,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
-/// Parses a time such as `7d` or `12h`, or `off`.
+/// Parses a period such as `7d` or `12h`. Returns `None` for `off`.
 pub(super) fn scrub_period(text: &str) -> Result<Option<Duration>, String> {
     const YEAR: u64 = 366 * 86_400;
     if is_word(text, "off") {
@@ -174,7 +194,7 @@ pub(super) fn scrub_period(text: &str) -> Result<Option<Duration>, String> {
     }
 }
 
-/// Parses a size such as `64MiB`, or `off`.
+/// Parses the size of the black box, such as `64MiB`. Returns `None` for `off`.
 pub(super) fn blackbox_bytes(text: &str) -> Result<Option<u64>, String> {
     if is_word(text, "off") {
         return Ok(None);

@@ -10,26 +10,32 @@ use super::archive::months_warnings;
 use super::keys::KEYS;
 use super::layers::{Layers, OVERRIDES_FILE};
 
-/// A size without a unit that is below this was probably meant in a larger unit.
+/// A size without a unit is a number of bytes. If the number is below this threshold, the operator
+/// has probably forgotten the unit, as in `64` for `64MiB`.
 const PLAUSIBLE_BYTES: u64 = 1024;
 
 impl Layers {
-    /// Returns a warning for each doubtful setting.
+    /// Returns a warning for each setting that is probably a mistake.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = months_warnings(self);
         for key in KEYS {
             let Some((text, origin)) = self.0.get(key.name) else { continue };
-            let doubt = match (key.name, key.value) {
+
+            // Choose the check by the name of the setting, or by the placeholder for its value in
+            // the usage line, such as `FILE`.
+            let mistake = match (key.name, key.value) {
                 ("http-hosts" | "http-origins", _) => list(text).find_map(never_matches),
                 ("advertise" | "advertise-http", _) => is_unspecified(text).then(|| {
                     "other hosts cannot connect to this address: use this host's name or IP address"
                         .to_owned()
                 }),
+                // An environment variable overrides the archive in the configuration file.
                 ("archive", _) => origin.ends_with(OVERRIDES_FILE).then(|| {
                     "`jangada cluster env` may have set this variable for another cluster: unset it and \
                      JANGADA_ARCHIVE_KEY"
                         .to_owned()
                 }),
+                // Unlike the other `FILE` settings below, `s3-cert` accepts the word `off`.
                 ("s3-cert", _) if self.is_off("s3-cert") => None,
                 ("buckets" | "s3-access-key" | "s3-access-key-file" | "s3-users", _)
                     if self.is_off("s3") && !text.is_empty() =>
@@ -41,15 +47,20 @@ impl Layers {
                         .to_owned()
                 }),
                 ("archive-keep" | "archive-interval" | "archive-grace", _) => {
-                    (key.default != Some(text) && matches!(self.archive(), Ok(None)))
-                        .then(|| "this setting has no effect while `archive` is off".to_owned())
+                    let is_default = key.default == Some(text);
+                    if !is_default && matches!(self.archive(), Ok(None)) {
+                        Some("this setting has no effect while `archive` is off".to_owned())
+                    } else {
+                        None
+                    }
                 }
                 (_, Some("SIZE")) => missing_unit(trim(text)),
                 _ => None,
             };
 
-            warnings
-                .extend(doubt.map(|why| format!("`{}` = `{text}` ({origin}): {why}", key.name)));
+            if let Some(why) = mistake {
+                warnings.push(format!("`{}` = `{text}` ({origin}): {why}", key.name));
+            }
         }
         warnings
     }
@@ -61,23 +72,29 @@ fn never_matches(word: &str) -> Option<String> {
     if word.contains('*') {
         return Some(format!("`{word}` matches no request: list each name, without a wildcard"));
     }
+
+    // Find the suffix that clients leave out of the header: the default port of an origin, or the
+    // trailing dot of a host name.
     let usual_port = if word.to_ascii_lowercase().starts_with("https:") { ":443" } else { ":80" };
     let omitted_suffix = if word.contains("://") { usual_port } else { "." };
     let sent = word.strip_suffix(omitted_suffix)?;
     Some(format!("`{word}` matches no request: write `{sent}`"))
 }
 
+/// Returns whether `address` is a wildcard address, such as `0.0.0.0:4001`.
 fn is_unspecified(address: &str) -> bool {
     trim(address).parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified())
 }
 
-/// Whether the last component of a path is a word such as `off`, which was hardly meant as a name.
+/// Returns whether the last component of `path` is a word such as `off`. The operator then probably
+/// meant to switch the setting on or off, and not to name a file.
 fn is_switch(path: &str) -> bool {
     ["off", "on", "none", "true", "false"].iter().any(|word| Path::new(path).ends_with(word))
 }
 
+/// Returns a warning if a size is a small number without a unit.
 fn missing_unit(text: &str) -> Option<String> {
-    let bytes = text.parse::<u64>().ok().filter(|it| *it < PLAUSIBLE_BYTES)?;
+    let bytes = text.parse::<u64>().ok().filter(|bytes| *bytes < PLAUSIBLE_BYTES)?;
     Some(format!(
         "without a unit, this means {bytes} bytes: write `{bytes}MiB`, or `{bytes}B` if you mean \
          it"

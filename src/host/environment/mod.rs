@@ -2,9 +2,13 @@
 //! wall clock, random numbers and further threads. `system` implements these with the operating
 //! system, and a test or a simulation can replace any of them.
 //!
-//! Timers and tasks are not part of it, because they come from the tokio runtime in which the
-//! server is started, whose clock may be virtual. Certificates are read by `jangada-net`. A
-//! `DiskMachine` needs a real directory, because the program's own code opens it.
+//! Three things bypass the environment:
+//!
+//! - Timers and tasks come from the tokio runtime in which the server is started, whose clock may
+//!   be virtual.
+//! - Certificates are read by `jangada-net`.
+//! - A `DiskMachine`, which is a custom state machine with its state on disk, needs a real
+//!   directory, because the application's own code opens that directory.
 
 pub(crate) mod network;
 mod system;
@@ -22,7 +26,7 @@ use jangada_storage::internal::DataPath;
 use network::Network;
 use uuid::Uuid;
 
-/// Everything that a server gets from outside. Clones share their parts.
+/// Everything that a server gets from outside. Clones share the same network, files and so on.
 #[derive(Clone)]
 pub struct Environment {
     /// Carries the connections to other servers and to HTTP clients.
@@ -31,7 +35,7 @@ pub struct Environment {
     pub files: Arc<dyn FileSystem>,
     /// Returns the time of the wall clock, counted from the Unix epoch.
     pub clock: Arc<dyn Fn() -> Duration + Send + Sync>,
-    /// Returns a new random uuid. A server derives its seed from one.
+    /// Returns a new random uuid. A server also derives its seed from such a uuid.
     pub random: Arc<dyn Fn() -> Uuid + Send + Sync>,
     /// Runs work that may block.
     pub threads: Arc<dyn Threads>,
@@ -44,6 +48,7 @@ pub struct Environment {
     pub blob_bytes: usize,
 }
 
+/// A function that opens the bucket of an object store, given its location and credentials.
 type OpenBucket =
     dyn Fn(&Location, &Credentials) -> Result<Arc<dyn Bucket>, jangada_client::Error> + Send + Sync;
 
@@ -64,7 +69,7 @@ pub trait FileSystem: Send + Sync {
     /// Reads a text file of at most `limit` bytes, or says why that failed.
     fn read_text(&self, path: &Path, limit: u64) -> Result<String, String>;
 
-    /// Describes what is at a path, following links; `None` if there is nothing.
+    /// Returns the metadata of `path`, following symbolic links, or `None` if nothing is there.
     fn status(&self, path: &Path) -> Option<FileStatus>;
 
     /// Returns how many files and sockets the process may have open; `None` if there is no limit.
@@ -73,13 +78,13 @@ pub trait FileSystem: Send + Sync {
     /// Returns the handle through which the storage accesses a data directory, or a file in it.
     fn locate(&self, path: &Path) -> DataPath;
 
-    /// Returns the path that a library must open for this folder if it uses `std::fs`, as the
-    /// database of a state machine does.
+    /// Translates `folder` into a path on the real disk, for code that bypasses this trait and
+    /// uses `std::fs`, such as the database of a state machine.
     fn native_path(&self, folder: &Path) -> PathBuf {
         folder.to_owned()
     }
 
-    /// Creates a temporary file on the same disk as this path, which need not exist.
+    /// Creates a temporary file on the same disk as the path `beside`, which need not exist.
     fn temporary_file(&self, beside: &Path) -> io::Result<Box<dyn TemporaryFile>>;
 
     /// Returns the hash of the program that is running, if its file can be read.
@@ -100,16 +105,16 @@ pub trait FileSystem: Send + Sync {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Fails unless this user can write to a file, or to a folder and what is directly in it. For a
-    /// path that does not exist, fails unless it can be created.
+    /// Checks that the process may write to a path. For a directory, this includes its direct
+    /// entries. For a path that does not exist, checks that it can be created.
     fn check_writable(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
 
-    /// Whether this is standard input, a pipe or a device, which can be read only once.
+    /// Returns whether `path` is standard input, a pipe or a device, which can be read only once.
     fn is_stream(&self, path: &Path) -> bool {
         jangada_text::is_standard(path)
-            || self.status(&jangada_text::expand_home(path)).is_some_and(|it| !it.is_file)
+            || self.status(&jangada_text::expand_home(path)).is_some_and(|status| !status.is_file)
     }
 }
 
@@ -118,9 +123,9 @@ pub trait FileSystem: Send + Sync {
 pub struct FileStatus {
     /// Whether it is a regular file.
     pub is_file: bool,
-    /// Its Unix permissions.
+    /// The Unix permission bits.
     pub mode: u32,
-    /// A number that changes whenever it is written, replaced or made readable.
+    /// A number that changes whenever the file is written, replaced or made readable.
     pub version: u64,
 }
 
@@ -129,8 +134,8 @@ pub trait Threads: Send + Sync {
     /// Returns how many threads can run at the same time.
     fn processors(&self) -> usize;
 
-    /// Returns the function that starts a thread for a server or its state machine. With `None`,
-    /// they share the thread of their caller.
+    /// Returns the function that starts a thread for a server or its state machine. `None` means
+    /// that both run on the thread that starts them.
     fn spawner(&self) -> Option<Spawner> {
         None
     }
@@ -139,7 +144,8 @@ pub trait Threads: Send + Sync {
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 
     /// Runs a job at once, and then after each pause of `interval`, until the returned trigger is
-    /// dropped. The job's argument is true if the trigger has cut the pause short.
+    /// dropped. Calling the trigger ends the current pause early. The job's argument is true for a
+    /// run that the trigger has caused.
     fn repeat(
         &self,
         name: &str,

@@ -23,13 +23,14 @@ pub trait Network: Send + Sync {
     /// Returns the addresses of `HOST:PORT`. It may block while it asks a name server.
     fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>>;
 
-    /// Whether this machine has the IP address of this socket address.
+    /// Returns whether the IP address in `address` belongs to this machine. The port is ignored.
     fn is_local(&self, address: SocketAddr) -> bool;
 
     /// Returns the address from which this machine would connect to `to`, without sending anything.
     fn source_for(&self, to: SocketAddr) -> io::Result<IpAddr>;
 
-    /// Connects to the HTTP port of another server. `tls` has the name in its certificate.
+    /// Connects to the HTTP port of another server. For HTTPS, `tls` holds the name that the other
+    /// server's certificate must have, and the TLS configuration.
     fn connect_http<'a>(
         &'a self,
         address: &'a str,
@@ -44,12 +45,11 @@ pub trait Network: Send + Sync {
 /// started frees its addresses.
 pub trait Acceptor {
     /// Listens on one more address, and returns it with the actual port in place of port 0. A
-    /// connection is closed if its client leaves sent data unacknowledged for longer than
-    /// `silence`.
-    fn listen(&mut self, address: SocketAddr, silence: Duration) -> io::Result<SocketAddr>;
+    /// connection is closed if its client does not acknowledge sent data within `ack_timeout`.
+    fn listen(&mut self, address: SocketAddr, ack_timeout: Duration) -> io::Result<SocketAddr>;
 
-    /// Begins to accept connections. Awaiting the returned future stops that, and waits for the
-    /// open connections.
+    /// Begins to accept connections. The returned future is the shutdown: awaiting it stops
+    /// accepting, and waits for the open connections to finish.
     fn start(self: Box<Self>, workers: Workers) -> io::Result<BoxFuture<'static, ()>>;
 }
 
@@ -57,20 +57,21 @@ pub trait Acceptor {
 pub struct Workers {
     /// The number of workers.
     pub count: usize,
-    /// How many connections each one serves at a time. Further clients have to wait.
+    /// How many connections each worker serves at a time. Further clients have to wait.
     pub connections: usize,
-    /// How long they wait for open connections when the acceptor stops.
+    /// How long the workers wait for open connections when the acceptor stops.
     pub shutdown_timeout: Duration,
     /// Creates the service for the connections to one listening address. Each worker calls this on
     /// its own thread, once for each address.
     pub service: Arc<dyn Fn(SocketAddr, StopSignal) -> ConnectionService + Send + Sync>,
 }
 
-/// Serves a connection, given with the address of its client, until it is closed.
+/// An actix service that takes an accepted socket and the address of its client, and serves the
+/// connection until it is closed.
 pub(crate) type ConnectionService =
     BoxServiceFactory<(), (Box<dyn ClientSocket>, SocketAddr), (), DispatchError, ()>;
 
-/// Returns a future that completes when the acceptor begins to stop.
+/// A function that returns a future, which completes when the acceptor begins to stop.
 pub type StopSignal = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// An accepted connection of an HTTP client.

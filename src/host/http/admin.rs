@@ -25,38 +25,41 @@ pub(crate) type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Probl
 
 /// Administers one server. Shared by all workers of the HTTP server.
 pub trait Admin: Send + Sync + 'static {
-    /// The status of the server, and of the cluster as far as it knows. Contacts no other server.
+    /// Returns the status of the server, and of the cluster as far as this server knows it.
+    /// Contacts no other server.
     fn status(&self) -> AdminFuture<'_, Status>;
 
-    /// Changes the members. Only the leader can. Completes when the change has begun.
+    /// Changes the members. Fails unless this server is the leader. Completes when the change has
+    /// begun.
     fn change_members(&self, change: ChangeMembers) -> AdminFuture<'_, ()>;
 
     /// Transfers leadership to the server `to`, or to the best candidate. Completes when the
     /// transfer has begun.
     fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()>;
 
-    /// The cluster's feature level, and the levels that the members support. Contacts no other
-    /// server.
+    /// Returns the cluster's feature level, and the levels that the members support. Contacts no
+    /// other server.
     fn level(&self) -> AdminFuture<'_, ClusterLevel>;
 
-    /// Raises the feature level. Only the leader can. Completes when the leader has applied the
-    /// change.
+    /// Raises the feature level. Fails unless this server is the leader. Completes when the leader
+    /// has applied the change.
     fn raise_level(&self, to: u32) -> AdminFuture<'_, ()>;
 
-    /// Names the disks that are too full, if no majority has `bytes` of free space. With `hopeful`,
-    /// space that the servers are about to free counts as free. Contacts no other server.
+    /// Checks whether a majority of the servers has `bytes` of free space. Returns `None` if so,
+    /// and otherwise a message that names the disks that are too full. If `hopeful` is true, space
+    /// that the servers are about to free counts as free. Contacts no other server.
     fn lack_of_space(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>>;
 
-    /// The bytes of content that still fit on each member's disk, by server ID, for the members
-    /// that have reported their free space. Contacts no other server.
+    /// Returns the bytes of content that still fit on each member's disk, by server ID, for the
+    /// members that have reported their free space. Contacts no other server.
     fn free_bytes(&self) -> BTreeMap<u64, u64> {
         BTreeMap::new()
     }
 
-    /// What the server knows of its own health. Contacts no other server.
+    /// Returns what the server knows of its own health. Contacts no other server.
     fn checkup(&self) -> AdminFuture<'_, Checkup>;
 
-    /// The incidents that no administrator has dismissed.
+    /// Returns the incidents that no administrator has dismissed.
     fn open_incidents(&self) -> Option<&OpenIncidents> {
         None
     }
@@ -66,32 +69,34 @@ pub trait Admin: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
-    /// The HTTP addresses of the members, as far as they are known.
+    /// Returns the HTTP addresses of the members, as far as they are known.
     fn http_addresses(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// The other servers that this one is connected to.
+    /// Returns the other servers that this one is connected to.
     fn connected_servers(&self) -> Vec<ServerId> {
         Vec::new()
     }
 
-    /// Whether another member has an archive, and knows that the cluster need not be restored.
+    /// Asks the connected members whether the cluster still has its data. Returns true if one of
+    /// them has an archive configured, and knows that the cluster need not be restored from it.
     fn has_peer_with_data(&self) -> AdminFuture<'_, bool> {
         Box::pin(async { Ok(false) })
     }
 
-    /// Whether all servers support commands that record the author of a change.
+    /// Returns whether the cluster's feature level allows commands that record the author of a
+    /// change, which means that all servers support them.
     fn keeps_authors(&self) -> bool {
         false
     }
 
-    /// The audit log, if there is one.
+    /// Returns the audit log, if there is one.
     fn audit_log(&self) -> Option<&AuditLog> {
         None
     }
 
-    /// The state of the archive, if there is one.
+    /// Returns the state of the archive, if there is one.
     fn archive(&self) -> Option<&Progress> {
         None
     }
@@ -106,46 +111,48 @@ pub trait Admin: Send + Sync + 'static {
     /// Answers a question as at the console (`why no-leader`), from the server's recorded history.
     fn why(&self, question: String) -> AdminFuture<'_, String>;
 
-    /// The admin interface of a custom state machine, and its server; `None` for the file store.
+    /// Returns the admin interface of a custom state machine, with the server handle that its
+    /// methods take. Returns `None` for the file store.
     fn node(&self) -> Option<(&dyn MachineAdmin, &ReplicaHandle)> {
         None
     }
 
-    /// The bootstrap ID, once the server knows it. A cluster that an older release
+    /// Returns the bootstrap ID, once the server knows it. A cluster that an older release
     /// has bootstrapped has none.
     fn founding(&self) -> Option<Uuid> {
         None
     }
 
-    /// The leader, as far as this server knows.
+    /// Returns the leader, as far as this server knows.
     fn leader(&self) -> Option<Leader>;
 
-    /// Whether the server's actors are responsive.
+    /// Checks that the server's actors are responsive.
     ///
     /// # Errors
-    /// Every reason to restart the process.
+    /// If the process should be restarted. The error lists every reason.
     fn live(&self) -> HealthResult;
 
-    /// Whether it can answer clients: it knows a leader, has caught up, and is not stopping.
+    /// Checks that the server can answer clients: it knows a leader, has caught up, and is not
+    /// stopping.
     ///
     /// # Errors
-    /// Every reason why not.
+    /// If the server is not ready. The error lists every reason.
     fn ready(&self) -> HealthResult;
 
-    /// The metrics, as OpenMetrics text without the final `# EOF`.
+    /// Returns the metrics, as OpenMetrics text without the final `# EOF`.
     fn metrics(&self) -> String;
 
-    /// Whether the server has begun to stop. Open watches must end then.
+    /// Returns whether the server has begun to stop. Open watches must end then.
     fn is_stopping(&self) -> bool;
 }
 
-/// The result of a health check: every reason why it failed.
+/// The result of a health check. The error lists every reason why the check failed.
 pub(crate) type HealthResult = Result<(), Vec<String>>;
 
-/// The operations that the admin port performs on a custom state machine. No method blocks, and
-/// each channel is closed if the server stops.
+/// The operations that the HTTP API performs on a custom state machine. No method blocks: each
+/// returns a channel that delivers the result, or that is closed if the server stops.
 pub trait MachineAdmin: Send + Sync {
-    /// Asks the members for their versions.
+    /// Asks the members for their versions of the state machine.
     fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions>;
 
     /// Raises the active version of the state machine.
@@ -158,7 +165,8 @@ pub trait MachineAdmin: Send + Sync {
         consistency: Consistency,
     ) -> mpsc::Receiver<Result<Bytes, String>>;
 
-    /// Restores the backup that is streamed through `backup`.
+    /// Restores the backup that is streamed through `backup`. If `replace` is true, the backup may
+    /// overwrite an existing state.
     fn import(
         &self,
         server: &ReplicaHandle,

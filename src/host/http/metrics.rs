@@ -22,8 +22,11 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The counters and gauges that all workers update.
 pub struct HttpMetrics {
+    /// Requests that were answered, by route and by class of status.
     requests: Family<Labels<2>, Counter>,
+    /// How long requests took, by route.
     durations: Family<Labels<1>, Histogram>,
+    /// Connections that are open.
     pub(crate) connections: Gauge,
     /// Requests being answered.
     pub in_flight: Gauge,
@@ -55,7 +58,8 @@ impl HttpMetrics {
         }
     }
 
-    /// Records a response to a request for the route with this label, and how long it took.
+    /// Records the status of a response, and how long the request took. `route` is the name of the
+    /// route, which becomes a label.
     pub fn record(&self, route: &'static str, status: u16, took: Duration) {
         self.requests.get_or_create(&[("route", route), ("status", status_class(status))]).inc();
         self.durations.get_or_create(&[("route", route)]).observe(took.as_secs_f64());
@@ -77,6 +81,7 @@ impl HttpMetrics {
     /// Appends the HTTP metrics and the final `# EOF` to the server's metrics.
     fn append_to(&self, text: &mut String) {
         let mut registry = Registry::with_prefix("jangada_http");
+
         registry.register("requests", "HTTP requests handled", self.requests.clone());
         let help =
             "Time from receiving the headers of an HTTP request to sending the response headers";
@@ -97,12 +102,13 @@ impl HttpMetrics {
         let help = "Bytes of file contents received";
         registry.register("received_bytes", help, self.received.clone());
         registry.register("sent_bytes", "Bytes of file contents sent", self.sent.clone());
+
         // Writing to memory does not fail.
         let _ = encode_registry(text, &registry).and_then(|()| encode_eof(text));
     }
 }
 
-/// Histograms of how long requests take.
+/// Creates a family of histograms for the durations of requests, with one label.
 pub fn durations() -> Family<Labels<1>, Histogram> {
     Family::new_with_constructor(|| Histogram::new(BOUNDS))
 }
@@ -118,26 +124,32 @@ pub fn status_class(status: u16) -> &'static str {
     }
 }
 
-/// Whether a client ranks OpenMetrics no lower than plain text, or sends no `Accept`. A client that
-/// accepts `*/*`, as `curl` does, gets plain text, which `promtool check metrics` can read.
+/// Returns whether a client ranks OpenMetrics no lower than plain text, or sends no `Accept`. A
+/// client that accepts `*/*`, as `curl` does, gets plain text, which `promtool check metrics` can
+/// read.
 fn prefers_open_metrics(request: &HttpRequest) -> bool {
     let Ok(Accept(accepted)) = Accept::parse(request) else { return true };
+    // Returns the highest `q` value that the client gives to any of these media types.
     let best_quality = |kinds: &[&str]| {
-        let matching = accepted.iter().filter(|it| kinds.contains(&it.item.essence_str()));
-        matching.map(|it| it.quality).max().unwrap_or(Quality::ZERO)
+        let matching = accepted.iter().filter(|entry| kinds.contains(&entry.item.essence_str()));
+        matching.map(|entry| entry.quality).max().unwrap_or(Quality::ZERO)
     };
     let open_metrics = best_quality(&["application/openmetrics-text", "application/*"]);
     let plain_text = best_quality(&["text/plain", "text/*"]);
     accepted.is_empty() || (open_metrics > Quality::ZERO && open_metrics >= plain_text)
 }
 
-/// Converts OpenMetrics to the text format 0.0.4. The samples are the same, but a family is named
-/// like its samples, and there is no type `info`.
+/// Converts OpenMetrics to Prometheus's text format 0.0.4. The samples are the same, and only the
+/// `#` lines differ:
+///
+/// - They name a metric with the suffix of its samples: `requests_total` instead of `requests`.
+/// - The type `info` does not exist, and becomes `gauge`.
 fn as_prometheus_text(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len());
     let mut help = "";
     for line in open_metrics.lines() {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            // Hold back the help text. The suffix of the name depends on the `TYPE` line after it.
             ["#", "HELP", _, words] => help = words,
             ["#", "TYPE", name, kind] => {
                 let (suffix, kind) = match kind {

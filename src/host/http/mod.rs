@@ -1,9 +1,12 @@
-//! Each process has an HTTP server. It serves the routes that administer the cluster, and carries
-//! those that the state machine adds.
+//! Each process has an HTTP server. It serves the routes that administer the cluster, and any
+//! routes that the state machine adds.
 //!
-//! `server` wraps each accepted socket in a `connection`. A `worker` takes each request from there,
-//! checks its `access`, and calls the handler that the table in `routes` names. Handlers know
-//! nothing of Raft's internals: they use the trait in `admin`.
+//! A request passes through these modules:
+//!
+//! 1. `server` accepts a socket, and `connection` wraps it to guard against slow clients.
+//! 2. `worker` takes each request from the connection, and has `access` check the sender.
+//! 3. The table in `routes` names the handler to call. Handlers know nothing of Raft's internals:
+//!    they use the trait in `admin`.
 //!
 //! Every error response is a `problem` with a stable code. Everything is bounded by configured
 //! limits: connections, requests, memory for bodies, and the time that a slow client may take.

@@ -1,5 +1,6 @@
 //! Every error of the HTTP API is a [`Problem`] (RFC 9457): a stable [`Code`] for programs, and a
-//! sentence for people. This module also decides which code each refusal of the cluster gets.
+//! sentence for people. This module also converts the errors of Raft and of the file store into
+//! problems, and chooses their codes.
 
 use std::fmt;
 use std::ops::Deref;
@@ -140,7 +141,7 @@ codes! {
     Internal: INTERNAL_SERVER_ERROR;
 }
 
-/// A problem: boxed [`Details`], so that a `Result` with one stays small.
+/// An error of the HTTP API. Its [`Details`] are boxed, so that a `Result<_, Problem>` stays small.
 #[derive(Clone, Debug, thiserror::Error, Serialize)]
 #[error("{}: {}", .0.code, .0.detail)]
 pub struct Problem(Box<Details>);
@@ -176,23 +177,25 @@ pub struct Details {
 
 /// The media type of problem details.
 const MEDIA_TYPE: &str = "application/problem+json";
-/// The longest detail, in bytes. Some details quote a header or the query, with escapes. A client
-/// without a token can trigger those, and hold their memory by never reading the response.
+/// The longest detail, in bytes. Some details quote a header or the query, with escapes. Without a
+/// limit, a client that has no token could provoke a huge detail, and tie up its memory by never
+/// reading the response.
 const MAX_DETAIL: usize = 4096;
 
 /// A response that is written directly to the connection, bypassing actix-web. The connection is
 /// closed afterwards.
 pub struct RawResponse {
-    /// Its status.
+    /// The HTTP status.
     pub status: StatusCode,
-    /// The media type of its body.
+    /// The media type of the body.
     pub kind: &'static str,
-    /// Its body.
+    /// The body.
     pub body: Vec<u8>,
 }
 
 impl RawResponse {
-    /// Returns the bytes to send at this Unix time. The response to `HEAD` has no body.
+    /// Returns the bytes to send. `now` is the Unix time for the `Date` header. If `is_head` is
+    /// true, the request's method was `HEAD`, and the body is left out.
     pub(crate) fn encode(&self, now: Duration, is_head: bool) -> Bytes {
         let Self { status, kind, body } = self;
         let date = HttpDate::from(UNIX_EPOCH + now);
@@ -206,7 +209,7 @@ impl RawResponse {
 }
 
 impl Code {
-    /// After how many seconds to retry, if that may help.
+    /// Returns the seconds after which the client should retry, or `None` if waiting does not help.
     fn retry_after(self) -> Option<u64> {
         match self.status() {
             StatusCode::SERVICE_UNAVAILABLE
@@ -235,6 +238,7 @@ impl Problem {
             detail.truncate(end.unwrap_or_default());
             detail.push('…');
         }
+
         let problem = Self(Box::new(Details {
             kind: format!("urn:jangada:problem:{code}"),
             title,
@@ -252,16 +256,17 @@ impl Problem {
         }
     }
 
-    /// Creates the problem for a refusal by the rules of the store. A `store_full` then means that
-    /// a limit is reached, and not that a disk is full.
+    /// Creates the problem for a request that the file store has refused. This differs from `new`
+    /// only for the code `store_full`, which here means that a limit of the store is reached, and
+    /// not that a disk is full. `is_final` treats the two cases differently.
     pub fn by_store(code: Code, detail: impl Into<String>) -> Self {
         let mut problem = Self::new(code, detail);
         problem.0.is_over_limit = true;
         problem
     }
 
-    /// Whether a retry under the same idempotency key must get this refusal again. That is not so
-    /// for a temporary problem, or for a request that did not arrive completely.
+    /// Returns whether a retry under the same idempotency key must get this refusal again. Returns
+    /// false for a temporary problem, and for a request that did not arrive completely.
     pub fn is_final(&self) -> bool {
         match self.code {
             Code::StoreFull => self.is_over_limit,
@@ -276,9 +281,10 @@ impl Problem {
         self
     }
 
-    /// Returns the problem for a request that only the leader can handle, at another server.
+    /// Returns the problem for a request that only the leader can handle, when this server is not
+    /// the leader. `leader` is `None` if this server knows no leader.
     pub(crate) fn not_leader(leader: Option<Leader>) -> Self {
-        let (code, who) = match &leader {
+        let (code, about_leader) = match &leader {
             Some(Leader { id, address: Some(address) }) => {
                 (Code::NotLeader, format!("; the leader is S{id}, at {address}"))
             }
@@ -287,10 +293,11 @@ impl Problem {
             }
             None => (Code::NoLeader, ", and knows no leader at the moment".to_owned()),
         };
-        Self::new(code, format!("this server is not the leader{who}")).with_leader(leader)
+        Self::new(code, format!("this server is not the leader{about_leader}")).with_leader(leader)
     }
 
-    /// Returns the problem for a request to the file API at a server of the machine `name`.
+    /// Returns the problem for a request to the file API, when this server runs the custom state
+    /// machine `name` instead of the file store.
     pub(crate) fn other_machine(name: &str) -> Self {
         let detail = format!(
             "this cluster replicates the state machine `{name}`, and has no files, locks or \
@@ -321,8 +328,9 @@ impl Problem {
         self.with_header(LOCATION, location)
     }
 
-    /// Turns "no such file" into a failed precondition, if a change that would have created the
-    /// file had `If-Unmodified-Since`.
+    /// Turns `no_such_file` into `precondition_failed` if `has_date` is true, which means that the
+    /// request had `If-Unmodified-Since`. This is for requests that normally create a missing file:
+    /// they fail on a missing file only because of that condition.
     pub fn or_failed_date(self, has_date: bool) -> Self {
         match self.code {
             Code::NoSuchFile if has_date => Self::new(Code::PreconditionFailed, &self.detail),
@@ -336,6 +344,9 @@ impl Problem {
     }
 
     /// Returns the problem for an error of the cluster or the file store.
+    ///
+    /// The error types are `#[non_exhaustive]`, so each `match` needs a `_` arm. The lint below
+    /// fails if that arm covers any existing variant, so the arm is unreachable.
     #[deny(clippy::wildcard_enum_match_arm)]
     fn from_client_error(error: &ClientError) -> Self {
         let code = match error {
@@ -408,7 +419,8 @@ impl Deref for Problem {
 }
 
 impl From<ClientError> for Problem {
-    /// If the error comes from reading the body of the request, returns the original problem.
+    /// Converts the error. An error in reading the request's body already wraps a problem, which is
+    /// returned unchanged.
     fn from(error: ClientError) -> Self {
         if let ClientError::Source(source) = &error
             && let Some(problem) = source.get_ref().and_then(|inner| inner.downcast_ref::<Self>())
@@ -419,9 +431,11 @@ impl From<ClientError> for Problem {
     }
 }
 
+/// Returns the text that an HTTP client gets for a refusal of the file store.
 fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
     match refusal {
-        // The client knows nothing of the batch: it asked to rename a file over another one.
+        // The server may turn one request into a batch of commands, for example to rename a file
+        // over another one. The client knows nothing of that batch, so report only the cause.
         jangada_files::Refusal::InBatch { reason, .. } => refusal_detail(reason),
         // The refusal's own text suggests the console's `list`, which does not exist here.
         jangada_files::Refusal::NoSuchFile { file } if file.ends_with('/') => {
@@ -435,9 +449,10 @@ fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
              servers, then run `jangada upgrade --raise`"
                 .to_owned()
         }
-        // The session belongs to this server, which opens another one for the next request. The
-        // data that an upload had staged in the old session is gone, and the rest of the upload may
-        // be in the new one.
+        // This server sends the commands of its HTTP clients in a session of its own. If the
+        // cluster evicts that session, the server opens a new one for the next request. The data
+        // that an upload had staged in the old session is then gone, and the rest of the upload may
+        // be in the new session. So all three refusals have the same cause.
         jangada_files::Refusal::SessionExpired { .. }
         | jangada_files::Refusal::NoSuchUpload { .. }
         | jangada_files::Refusal::UploadIncomplete { .. } => {
@@ -454,6 +469,10 @@ fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
     }
 }
 
+/// Returns the code for a refusal of the file store.
+///
+/// `Refusal` is `#[non_exhaustive]`, so the `match` needs a `_` arm. The lint below fails if that
+/// arm covers any existing variant, so the arm is unreachable.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
     use jangada_files::Refusal as Files;
@@ -489,6 +508,8 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         Files::NoSuchPart { .. } => Code::NoSuchPart,
         Files::BadRange { .. } => Code::RangeNotSatisfiable,
         Files::NotGranted { .. } => Code::Forbidden,
+        // A server has refused an earlier attempt of this request, and recorded its code in the
+        // store, so that a retry gets the same code.
         Files::Declined { code, .. } => {
             serde_json::from_value(code.as_str().into()).unwrap_or(Code::Refused)
         }
@@ -499,8 +520,8 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
         Files::Corrupted { .. } => Code::Damaged,
         Files::KeyReused { .. } => Code::KeyReused,
         Files::KeyForgotten { .. } => Code::KeyForgotten,
-        // The session of a client of this process, or data it had staged, was evicted: the request
-        // can be retried.
+        // The session in which this server sends its commands, or data that it had staged, was
+        // evicted or has reached a limit. The request can be retried.
         Files::SessionExpired { .. }
         | Files::NoSuchUpload { .. }
         | Files::UploadIncomplete { .. }
@@ -522,8 +543,8 @@ fn refusal_code(refusal: &jangada_files::Refusal) -> Code {
     }
 }
 
-/// Returns the problem for a query whose server has stopped. A query changes nothing, so its
-/// outcome is never unknown.
+/// Returns the problem for a query that got no answer because the server has stopped. A query
+/// changes nothing, so the code is `unavailable` rather than `outcome_unknown`.
 pub(crate) fn unanswered() -> Problem {
     Problem::new(Code::Unavailable, "the server is shutting down: try another server")
 }

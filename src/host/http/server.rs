@@ -47,7 +47,8 @@ pub trait Responder {
         payload: Payload,
     ) -> LocalFuture<'static, HttpResponse>;
 
-    /// Returns how this port refuses a request whose headers cannot be read.
+    /// Returns the function that formats the error response for a request whose headers cannot be
+    /// read. Such a request never reaches `answer`.
     fn refusal_format(&self) -> RefusalFormat {
         Problem::to_raw_response
     }
@@ -64,35 +65,46 @@ pub(crate) struct HttpAddresses {
     pub(crate) s3: Vec<SocketAddr>,
 }
 
-/// Serves HTTP on the `addresses` of an acceptor. Each worker calls `responder` once per address.
+/// Starts the HTTP server on an `acceptor` that already listens on `addresses`. Each worker calls
+/// `make_responder` once per address.
 ///
 /// Awaiting the returned future stops the server: it accepts no more connections, and waits for the
-/// requests in flight up to the shutdown timeout. Watches end with [`Admin::is_stopping`].
+/// requests in flight up to the shutdown timeout. Open watches end by themselves once
+/// [`Admin::is_stopping`] returns true.
 ///
 /// # Errors
 /// If the system refuses to use a socket.
 pub(crate) fn start(
     mut config: HttpConfig,
     (acceptor, addresses): (Box<dyn Acceptor>, HttpAddresses),
-    responder: impl Fn(Port, Worker) -> Rc<dyn Responder> + Send + Sync + 'static,
+    make_responder: impl Fn(Port, Worker) -> Rc<dyn Responder> + Send + Sync + 'static,
     admin: Arc<dyn Admin>,
     shutdown_timeout: Duration,
 ) -> io::Result<BoxFuture<'static, ()>> {
     config.limits.header_timeout += HEADER_TIMER_RESOLUTION;
-    let count = config.workers.max(1);
-    let connections = config.limits.connections.div_ceil(count);
-    let [api_tls, s3_tls] = [&config.tls, &config.s3_tls].map(|it| it.as_ref().map(tls_acceptor));
+    let worker_count = config.workers.max(1);
+    let connections_per_worker = config.limits.connections.div_ceil(worker_count);
+    let api_tls = config.tls.as_ref().map(tls_acceptor);
+    let s3_tls = config.s3_tls.as_ref().map(tls_acceptor);
     let shared = Arc::new(Shared::new(config, admin));
+
+    // Each worker calls this closure on its own thread, once for each listening address.
     let service = Arc::new(move |address, stopping| {
         let (port, tls) = if addresses.s3.contains(&address) {
             (Port::S3, s3_tls.clone())
         } else {
             (Port::Api, api_tls.clone())
         };
-        let responder = responder(port, Worker::new(Arc::clone(&shared)));
+        let responder = make_responder(port, Worker::new(Arc::clone(&shared)));
         connection_service(responder, tls, Arc::clone(&shared), stopping)
     });
-    acceptor.start(Workers { count, connections, shutdown_timeout, service })
+
+    acceptor.start(Workers {
+        count: worker_count,
+        connections: connections_per_worker,
+        shutdown_timeout,
+        service,
+    })
 }
 
 /// Builds the service that speaks HTTP on a connection, and passes its requests to `responder`.
@@ -103,6 +115,8 @@ fn connection_service(
     stopping: StopSignal,
 ) -> ConnectionService {
     let refusal_format = responder.refusal_format();
+
+    // The actix-web app has no routes of its own, and passes every request to the responder.
     let answer = move |request: HttpRequest, payload: web::Payload| {
         Rc::clone(&responder).answer(request, payload.into_inner())
     };
@@ -110,22 +124,29 @@ fn connection_service(
         let app = App::new().default_service(web::to(answer.clone()));
         map_config(app, |()| AppConfig::default())
     };
+
+    // A request with `Expect: 100-continue` goes first to the `expect` service, and then to the
+    // main service. Both can start a handler, so each needs an app.
     let http = HttpService::build()
         .graceful_shutdown_signal(move || stopping())
         .client_request_timeout(shared.config.limits.header_timeout)
         .client_disconnect_timeout(LINGER)
         .keep_alive(shared.config.limits.keep_alive)
         .on_connect_ext(|stream: &Connection, data| {
+            // Let handlers find the connection's `RequestTracker` through `conn_data`.
             data.insert(Rc::clone(&stream.requests));
         })
         .expect(apply_fn_factory(app(), expect_continue::start))
         .finish(apply_fn_factory(app(), expect_continue::resume));
-    let begin = move |accepted| connect(accepted, tls.clone(), Arc::clone(&shared), refusal_format);
-    boxed::factory(fn_service(begin).and_then(http))
+
+    let set_up =
+        move |accepted| connect(accepted, tls.clone(), Arc::clone(&shared), refusal_format);
+    boxed::factory(fn_service(set_up).and_then(http))
 }
 
-/// Offers HTTP/1.1 only. The limits do not work for HTTP/2: a connection may carry any number of
-/// requests, and it is not visible here which responses its client does not read.
+/// Returns a TLS acceptor that offers only HTTP/1.1. The server's limits would not work with
+/// HTTP/2: one connection may carry any number of concurrent requests, and the socket does not show
+/// which of their responses the client has stopped reading.
 fn tls_acceptor(tls: &Arc<Https>) -> TlsAcceptor {
     let mut config = tls.server_config();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];

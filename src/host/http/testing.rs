@@ -31,7 +31,7 @@ impl StubAdmin {
         Self { level: Some(level), ..Self::default() }
     }
 
-    /// Decides whether the server reports that it is ready.
+    /// Sets whether the server reports that it is ready.
     pub fn set_ready(&self, ready: bool) {
         self.unready.store(!ready, Relaxed);
     }
@@ -42,7 +42,7 @@ impl StubAdmin {
     }
 }
 
-/// The state that workers share, with these limits.
+/// Returns the state that workers share, with these limits and a default `StubAdmin`.
 pub fn shared(limits: Limits) -> Arc<Shared> {
     shared_with(limits, Arc::default())
 }
@@ -64,6 +64,7 @@ pub fn shared_with(limits: Limits, admin: Arc<StubAdmin>) -> Arc<Shared> {
     Arc::new(Shared::new(config, admin))
 }
 
+/// Returns a future that fails as if the server had ended.
 fn ended<T: Send + 'static>() -> AdminFuture<'static, T> {
     Box::pin(async { Err(Problem::new(Code::Unavailable, "there is no server")) })
 }

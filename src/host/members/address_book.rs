@@ -23,7 +23,7 @@ const FILE: &str = "addresses";
 /// The first line of the file. Each further line has the ID of a server and its address.
 const FORMAT: &str = "format 1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
-/// The time between two checks.
+/// How often the server checks for changed addresses to save.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Saves the peer addresses that a server's connections have learned. Clones write the same file.
@@ -34,7 +34,9 @@ pub(crate) struct AddressBook {
     peers: Peers,
     /// The servers whose addresses are in the settings, and need not be saved.
     configured: Vec<ServerId>,
-    /// The addresses of the last write, even if it failed. Locked while the file is written.
+    /// The addresses that the last write tried to store. They are recorded even if the write
+    /// failed, so a failed write is not retried until the addresses change. Locked while the file
+    /// is written.
     written: Arc<Mutex<Addresses>>,
 }
 
@@ -49,23 +51,33 @@ impl AddressBook {
     ) -> Self {
         let path = data.join(FILE);
         let files = &environment.files;
-        let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
-        let stored = read.unwrap_or(Ok(Addresses::new())).unwrap_or_else(|why| {
+        let read = if files.status(&path).is_some() {
+            files.read_text(&path, MAX_FILE_BYTES).and_then(|text| decode(&text))
+        } else {
+            Ok(Addresses::new())
+        };
+        let stored = read.unwrap_or_else(|why| {
             // Finding: no_link
             log::warn!("ignoring the saved peer addresses in {}: {why}", path.display());
             Addresses::new()
         });
-        for (id, address) in stored.iter().filter(|(id, _)| peers.address(**id).is_none()) {
-            peers.set_address(*id, address.as_str());
+
+        for (id, address) in &stored {
+            if peers.address(*id).is_none() {
+                peers.set_address(*id, address.as_str());
+            }
         }
         Self { environment, path, peers, configured, written: Arc::new(Mutex::new(stored)) }
     }
 
-    /// Saves every change. Runs until it is dropped.
+    /// Saves the addresses whenever they have changed. Runs until the future is dropped.
     pub(crate) async fn keep_saving(self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if self.written.try_lock().is_ok_and(|written| *written != self.known()) {
+            // The lock is held while the file is written. Skip this check then, instead of blocking
+            // the thread.
+            let has_changed = self.written.try_lock().is_ok_and(|written| *written != self.known());
+            if has_changed {
                 self.save().await;
             }
         }
@@ -77,7 +89,8 @@ impl AddressBook {
         self.environment.threads.run_blocking(Box::new(move || this.write_changes())).await;
     }
 
-    /// Returns the addresses that belong in the file.
+    /// Returns the addresses that belong in the file: the valid addresses of all known peers,
+    /// except the peers that the settings list.
     fn known(&self) -> Addresses {
         let with_address = |id| {
             let (address, _) = self.peers.address(id)?;
@@ -91,12 +104,14 @@ impl AddressBook {
             .collect()
     }
 
+    /// Rewrites the file if the addresses have changed since the last write. Blocks.
     fn write_changes(&self) {
         let mut written = lock(&self.written);
         let known = self.known();
         if known != *written {
             if let Err(error) = self.environment.files.locate(&self.path).replace(&encode(&known)) {
-                // No finding: the server still has the addresses, and a lost one shows as `no_link`.
+                // No finding: the server still has the addresses, and a lost one shows as
+                // `no_link`.
                 log::warn!("cannot save the peer addresses in {}: {error}", self.path.display());
             }
             *written = known;
@@ -115,8 +130,8 @@ fn decode(text: &str) -> Result<Addresses, String> {
         return Err(format!("the first line is not `{FORMAT}`"));
     }
     let entry = |line: &str| {
-        let (id, at) = line.split_once(' ').ok_or("expected a server ID and an address")?;
-        Ok((server_id(id)?, parse_address(at)?))
+        let (id, address) = line.split_once(' ').ok_or("expected a server ID and an address")?;
+        Ok((server_id(id)?, parse_address(address)?))
     };
     lines.map(entry).collect()
 }

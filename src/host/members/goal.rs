@@ -1,9 +1,10 @@
-//! A program asks for a membership change or a leadership transfer as a [`Goal`], and waits until
-//! the cluster has reached it.
+//! A program that embeds a node asks for a membership change or a leadership transfer as a
+//! [`Goal`], and waits until the cluster has reached it.
 //!
 //! A leader only starts such a change, and may lose its leadership before the change completes. So
 //! the server repeatedly asks the current leader for the state, and requests the remaining steps
-//! until the goal is reached. These requests are called *orders*, and go through the `Relay`.
+//! until the goal is reached. These requests are called *orders*, and the `Relay` carries them to
+//! the leader. The leader answers each order with a `Report` of its membership configuration.
 
 use std::time::Duration;
 
@@ -16,11 +17,11 @@ use super::relay::{Declined, Order, Relay, Report};
 /// A desired state of the cluster, which may hold already.
 #[derive(Clone, Debug)]
 pub enum Goal {
-    /// This server is a voter, and is reachable at this address.
+    /// The given server is a voter, and is reachable at this address.
     Voter(ServerId, String),
-    /// This server is not a member.
+    /// The given server is not a member.
     Gone(ServerId),
-    /// This server is the leader.
+    /// The given server is the leader.
     Leader(ServerId),
 }
 
@@ -41,33 +42,38 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Goal {
-    /// Whether the goal is reached under this leader, provided that this configuration is
-    /// committed.
+    /// Returns whether the goal is reached, given the cluster's `leader` and its configuration
+    /// `members`. This does not check that the configuration is committed.
     fn holds(&self, leader: Option<ServerId>, members: &Configuration) -> bool {
         match self {
             Self::Voter(id, _) => {
-                members.is_voter(*id) && members.outgoing().is_empty() && self.is_planned(members)
+                // A joint configuration, which still has outgoing voters, is only an intermediate
+                // step of a change.
+                let is_joint = !members.outgoing().is_empty();
+                members.is_voter(*id) && !is_joint && self.is_planned(members)
             }
             Self::Gone(id) => !members.is_member(*id),
             Self::Leader(id) => leader == Some(*id),
         }
     }
 
-    /// Whether this configuration leads to the goal without further orders.
+    /// Returns whether the configuration `members` leads to the goal without further orders, once
+    /// the change in progress is complete.
     fn is_planned(&self, members: &Configuration) -> bool {
-        let future = members.future_voters();
+        let future_voters = members.future_voters();
         match self {
-            Self::Voter(id, _) => future.contains(id),
-            Self::Gone(id) => !future.contains(id) && !members.learners().contains(id),
+            Self::Voter(id, _) => future_voters.contains(id),
+            Self::Gone(id) => !future_voters.contains(id) && !members.learners().contains(id),
             Self::Leader(_) => false,
         }
     }
 
+    /// Returns the order that makes the leader work towards this goal.
     fn order(&self) -> Order {
         let request = |change| ChangeRequest { change, expected: None };
         match self {
-            Self::Voter(id, at) => {
-                Order::Change(request(Change::Add(*id)), Some((*id, at.clone())))
+            Self::Voter(id, address) => {
+                Order::Change(request(Change::Add(*id)), Some((*id, address.clone())))
             }
             Self::Gone(id) => Order::Change(request(Change::Remove(*id)), None),
             Self::Leader(id) => Order::HandOver(Some(*id)),
@@ -82,12 +88,13 @@ impl Relay {
             self.connect_to_new_member(*id, address).await.map_err(Missed::Refused)?;
         }
         let report = self.order_until_reached(goal).await?;
+
         // Wait until the local server knows of the change, so that the caller finds it up to date.
-        // A server that is not a member is never told.
+        // Do not wait if the local server is not a member, because the leader then sends it no log.
         let deadline = Instant::now() + SHORT_TIMEOUT;
         while report.configuration.is_member(self.handle.id())
-            && let Some(seen) = self.handle.observe().await
-            && !goal.holds(seen.raft.leader, &seen.raft.configuration)
+            && let Some(local) = self.handle.observe().await
+            && !goal.holds(local.raft.leader, &local.raft.configuration)
             && Instant::now() < deadline
         {
             sleep(POLL_INTERVAL).await;
@@ -95,14 +102,14 @@ impl Relay {
         Ok(())
     }
 
-    /// Connects to a new member, which then learns the addresses of the others, and tells them its
-    /// own. This precedes the membership change, because an unreachable member would block all
-    /// further changes.
+    /// Connects to a new member, which then learns the addresses of the other servers, and tells
+    /// them its own address. This precedes the membership change, because an unreachable member
+    /// would block all further changes.
     async fn connect_to_new_member(&self, id: ServerId, address: &str) -> Result<(), String> {
         let peers = &self.peers;
         // Refuse to change the address of a member that is running.
-        let before = peers.address(id).map(|(address, _)| address);
-        if let Some(known) = before.as_ref().filter(|known| *known != address)
+        let previous_address = peers.address(id).map(|(address, _)| address);
+        if let Some(known) = previous_address.as_ref().filter(|known| *known != address)
             && peers.is_connected(id)
             && self.handle.cluster_view().members.contains(&id)
         {
@@ -113,6 +120,8 @@ impl Relay {
         peers.set_address(id, address);
         let began = Instant::now();
         while id != self.handle.id() && !peers.is_connected(id) {
+            // `refusal` is set if the server was reached, but one side refused the connection. Give
+            // up sooner in that case than if nothing responds at all.
             let why = match peers.refusal(id) {
                 Some(why) if began.elapsed() > SHORT_TIMEOUT => why,
                 None if began.elapsed() > PROGRESS_TIMEOUT => {
@@ -124,8 +133,8 @@ impl Relay {
                     continue;
                 }
             };
-            match before {
-                Some(before) => peers.set_address(id, before),
+            match previous_address {
+                Some(previous_address) => peers.set_address(id, previous_address),
                 None => peers.remove(id),
             }
             return Err(format!("there is no connection to {id} at {address}: {why}"));
@@ -139,18 +148,20 @@ impl Relay {
     /// goal proves impossible, or there is no progress for too long.
     async fn order_until_reached(&self, goal: &Goal) -> Result<Report, Missed> {
         let mut deadline = Instant::now() + PROGRESS_TIMEOUT;
+        // Whether the change may have started. This decides which kind of `Missed` is returned.
         let mut has_begun = false;
         // Whether a committed configuration has been seen that leads to the goal.
         let mut was_committed = false;
-        let why = loop {
+
+        let failure = loop {
             let no_leader = || {
                 "no leader can be reached: a majority of the servers must be running and connected"
                     .to_owned()
             };
 
-            // Check the leader's state, and send the order unless the change is under way. `why` is
-            // the error to report if the deadline has passed.
-            let why = match self.find_leader().await {
+            // Check the leader's state, and send the order unless the change is under way.
+            // `timeout_reason` is the error to report if the deadline has passed.
+            let timeout_reason = match self.find_leader().await {
                 None => no_leader(),
                 Some(report)
                     if report.is_committed
@@ -158,11 +169,14 @@ impl Relay {
                 {
                     return Ok(report);
                 }
+                // The change is under way, so only wait for it.
                 Some(report) if goal.is_planned(&report.configuration) => {
                     has_begun = true;
                     was_committed = was_committed || report.is_committed;
                     // A new member may take a long time to fetch a large state.
-                    if matches!(goal, Goal::Voter(id, _) if self.is_catching_up(*id, &report)) {
+                    if let Goal::Voter(id, _) = goal
+                        && self.is_catching_up(*id, &report)
+                    {
                         deadline = Instant::now() + PROGRESS_TIMEOUT;
                     }
                     format!(
@@ -170,11 +184,13 @@ impl Relay {
                         report.configuration
                     )
                 }
+                // The change was committed, but the configuration no longer leads to the goal.
                 Some(_) if was_committed => {
                     return Err(Missed::Refused(
                         "another membership change has undone this one".to_owned(),
                     ));
                 }
+                // The leader's configuration does not show the change, so send the order (again).
                 Some(report) => match self.ask(report.leader, goal.order()).await {
                     Ok(_) | Err(Declined::Unknown) => {
                         has_begun = true;
@@ -190,16 +206,16 @@ impl Relay {
             };
 
             if Instant::now() >= deadline {
-                break why;
+                break timeout_reason;
             }
             sleep(POLL_INTERVAL).await;
         };
 
-        Err(if has_begun { Missed::Unfinished(why) } else { Missed::Refused(why) })
+        Err(if has_begun { Missed::Unfinished(failure) } else { Missed::Refused(failure) })
     }
 
-    /// Whether the server `id` is not a voter yet, and nothing but catching up delays its
-    /// promotion.
+    /// Returns whether the server `id` is not a voter yet, and its promotion waits only for the new
+    /// voters to catch up with the log, rather than for a server that is down.
     fn is_catching_up(&self, id: ServerId, report: &Report) -> bool {
         let is_running = |id: &ServerId| *id == self.handle.id() || self.peers.is_connected(*id);
         let members = &report.configuration;

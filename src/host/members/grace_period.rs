@@ -9,8 +9,8 @@ use tokio::time::Instant;
 /// Returns the items for which a condition has held without interruption for at least `period`.
 ///
 /// `affected` lists the items for which the condition holds now. `since` is the caller's state
-/// between calls: it maps each such item to the time when it was first listed, and forgets the
-/// others.
+/// between calls: it maps each such item to the time when it was first listed, and drops an
+/// item as soon as a call does not list it.
 pub fn expired<T: Ord + Copy>(
     since: &mut BTreeMap<T, Instant>,
     period: Duration,
@@ -19,6 +19,7 @@ pub fn expired<T: Ord + Copy>(
 ) -> Vec<T> {
     let before = std::mem::take(since);
     *since = affected.map(|item| (item, before.get(&item).copied().unwrap_or(now))).collect();
+
     since.iter().filter(|(_, began)| now - **began >= period).map(|(item, _)| *item).collect()
 }
 

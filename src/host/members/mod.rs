@@ -1,6 +1,6 @@
-//! Raft's log says which servers are members, but neither where they are nor who should be one.
-//! These modules remember and forget the addresses of other servers, and drive membership changes
-//! to completion.
+//! Raft's log says which servers are members, but it has neither their addresses nor the membership
+//! that the operator wants. These modules remember and forget the addresses of other servers, and
+//! drive membership changes to completion.
 
 pub(crate) mod address_book;
 pub(crate) mod goal;

@@ -1,8 +1,9 @@
 //! Lets a file server ask a peer for local state that the log does not record, such as the history
 //! of its wall clock. A server that is new, or was down, needs this state to agree with the others.
 //!
-//! The question is a query that consists of [`QUESTION`]. It is accepted only from servers, and never
-//! reaches the state machine. A server of release 0.1.2 or earlier refuses it as malformed.
+//! The server asks with an ordinary read request, whose query is the fixed bytes [`QUESTION`]. The
+//! peer intercepts that request if it comes from a server, so that it does not reach the state
+//! machine. A peer of release 0.1.2 or earlier refuses it as malformed.
 
 use std::time::Duration;
 
@@ -26,8 +27,9 @@ pub(crate) struct PeerState {
     pub(crate) has_its_data: bool,
 }
 
-/// Returns a filter for incoming deliveries. It answers the question with the current `state`, if
-/// there is one, and passes all other deliveries on to `server`.
+/// Wraps `server`, the function that receives everything that arrives on the native port. The
+/// returned function answers `QUESTION` with the result of `state`, and passes all other deliveries
+/// on to `server`. If `state` is `None`, it passes on everything.
 pub(crate) fn intercept(
     state: Option<impl Fn() -> PeerState + Send + Sync>,
     server: impl Fn(Delivery) + Send + Sync,
@@ -43,8 +45,8 @@ pub(crate) fn intercept(
     }
 }
 
-/// Asks a peer for its state; `None` if the peer does not respond. An older release yields an empty
-/// state.
+/// Asks a peer for its state. Returns `None` if the peer does not respond, and an empty state if
+/// the peer runs an older release that does not understand the question.
 pub(crate) async fn ask(server: &ReplicaHandle, peer: ServerId) -> Option<PeerState> {
     let proposer = server.proposer(peer);
     let question = proposer.query(Bytes::from_static(QUESTION), Consistency::Stale);

@@ -1,10 +1,11 @@
 //! Forwards administrative commands (*orders* in the code) to the leader, over the connections
 //! between servers.
 //!
-//! A file server forwards them by HTTP, with the token of its client. But a program that embeds a
-//! node has no token, and the HTTP ports of its servers may listen on loopback only. So here an
-//! order is a write request whose payload begins with [`MARK`], which no command of a client does.
-//! It is accepted only from servers, and never reaches the log or the state machine.
+//! A file server forwards such commands by HTTP, with the token of its client. But a program that
+//! embeds a node has no token, and the HTTP ports of its servers may listen on loopback only. So a
+//! node sends an order as a write request whose payload begins with [`MARK`]. No command of a
+//! client begins with those bytes. The receiver accepts an order only from a server, and intercepts
+//! it before it can reach the log or the state machine.
 
 use std::time::Duration;
 
@@ -30,11 +31,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// state before the operation.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// Only send the report.
+    /// Change nothing, and only send the report.
     Report,
-    /// Change the members. The address of a new member comes with it, if that is known.
+    /// Change the members. The second field has the ID and the address of a new member, if the
+    /// address is known.
     Change(ChangeRequest, Option<(ServerId, String)>),
-    /// Transfer the leadership to this server, or to the best candidate.
+    /// Transfer the leadership to the given server or, with `None`, to the best candidate.
     HandOver(Option<ServerId>),
 }
 
@@ -61,10 +63,10 @@ pub(crate) enum Declined {
     Unknown,
 }
 
-/// An order of another server, still encoded.
+/// An order from another server: the handle for responding, and the order's JSON.
 pub(crate) type RelayedCall = (Caller, Bytes);
 
-/// Sends orders to the leader, and carries them out if that is this server.
+/// Sends orders to the leader, or carries them out itself if this server is the leader.
 #[derive(Clone)]
 pub(crate) struct Relay {
     pub(crate) handle: ReplicaHandle,
@@ -72,8 +74,11 @@ pub(crate) struct Relay {
     pub(crate) book: AddressBook,
 }
 
-/// Returns a filter for incoming deliveries, and a channel. If `is_on`, the filter diverts the
-/// orders of other servers to the channel. It passes everything else on to `server`.
+/// Wraps `server`, the function that receives everything that arrives on the native port. Returns
+/// the wrapper, and a channel for `Relay::serve`.
+///
+/// If `is_on` is true, the wrapper diverts the orders of other servers to the channel. It passes
+/// everything else on to `server`.
 pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
     is_on: bool,
     server: F,
@@ -84,7 +89,7 @@ pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
             if is_on && bytes.starts_with(MARK) && matches!(caller.from(), Role::Server(_)) =>
         {
             match orders.try_reserve() {
-                Ok(place) => place.send((caller, bytes.slice(MARK.len()..))),
+                Ok(permit) => permit.send((caller, bytes.slice(MARK.len()..))),
                 Err(_) => caller.answer(Err(CallError::Unreachable)),
             }
         }
@@ -94,16 +99,17 @@ pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
 }
 
 impl Order {
-    /// Decodes a call, if it is an order.
+    /// Decodes the order in a request. Returns `None` if the request is not a valid order.
     pub(crate) fn of(request: &Request) -> Option<Self> {
         let Request::Write(bytes) = request else { return None };
         serde_json::from_slice(bytes.strip_prefix(MARK)?).ok()
     }
 
-    /// Whether the order adds this server, and changes nothing else.
+    /// Returns whether the order adds the server `id`, and changes nothing else.
     pub(crate) fn only_adds(&self, id: ServerId) -> bool {
         let Self::Change(request, address) = self else { return false };
-        request.change == Change::Add(id) && address.as_ref().is_none_or(|(of, _)| *of == id)
+        request.change == Change::Add(id)
+            && address.as_ref().is_none_or(|(addressed_id, _)| *addressed_id == id)
     }
 }
 
@@ -113,7 +119,7 @@ pub(crate) fn respond(caller: Caller, response: &Result<Report, Declined>) {
 }
 
 impl Relay {
-    /// Answers the orders of other servers. Runs until it is dropped.
+    /// Answers the orders of other servers. Runs until the future is dropped.
     pub(crate) async fn serve(self, mut calls: mpsc::Receiver<RelayedCall>) {
         while let Some((caller, order)) = calls.recv().await {
             let answer = match serde_json::from_slice(&order) {
@@ -129,15 +135,17 @@ impl Relay {
 
     /// Finds the leader, and sends it an order.
     pub(crate) async fn at_leader(&self, order: Order) -> Result<Report, Declined> {
-        self.ask(self.find_leader().await.ok_or(Declined::NoLeader)?.leader, order).await
+        let leader = self.find_leader().await.ok_or(Declined::NoLeader)?.leader;
+        self.ask(leader, order).await
     }
 
-    /// Returns the leader's report. Tries the presumed leader first, and then every known server,
-    /// because a server that is not a member is not told who the leader is.
+    /// Returns the leader's report, or `None` if no leader can be reached. Asks the presumed leader
+    /// first, and then every known server, because this server does not learn who the leader is
+    /// unless it is a member.
     pub(crate) async fn find_leader(&self) -> Option<Report> {
-        let likely = self.handle.cluster_view().leader;
-        let others = self.peers.known().into_iter().filter(|id| Some(*id) != likely);
-        for id in likely.into_iter().chain(others) {
+        let presumed_leader = self.handle.cluster_view().leader;
+        let others = self.peers.known().into_iter().filter(|id| Some(*id) != presumed_leader);
+        for id in presumed_leader.into_iter().chain(others) {
             if let Ok(report) = self.ask(id, Order::Report).await {
                 return Some(report);
             }
@@ -152,7 +160,9 @@ impl Relay {
         }
         let proposer = self.handle.proposer(server);
         match tokio::time::timeout(TIMEOUT, proposer.propose(encode(MARK, &order))).await {
-            Ok(Ok(done)) => serde_json::from_slice(&done.answer).unwrap_or(Err(Declined::Unknown)),
+            Ok(Ok(response)) => {
+                serde_json::from_slice(&response.answer).unwrap_or(Err(Declined::Unknown))
+            }
             Ok(Err(CallError::Unreachable | CallError::Refused(_))) => Err(Declined::NoLeader),
             Ok(Err(CallError::Unknown)) | Err(_) => Err(Declined::Unknown),
         }
@@ -160,10 +170,12 @@ impl Relay {
 
     /// Starts an order on this server, which must be the leader.
     async fn carry_out(&self, order: Order) -> Result<Report, Declined> {
-        let own = self.handle.id();
-        if self.handle.cluster_view().leader != Some(own) {
+        let own_id = self.handle.id();
+        if self.handle.cluster_view().leader != Some(own_id) {
             return Err(Declined::NoLeader);
         }
+
+        // The report describes the state before the order is carried out.
         let raft = self.handle.observe().await.ok_or(Declined::NoLeader)?.raft;
         match order {
             Order::Report => {}
@@ -179,11 +191,13 @@ impl Relay {
             }
             Order::HandOver(to) => self.handle.hand_over(to).await?,
         }
+
         let is_committed = raft.configured_at <= raft.commit_index;
-        Ok(Report { leader: own, configuration: raft.configuration, is_committed })
+        Ok(Report { leader: own_id, configuration: raft.configuration, is_committed })
     }
 }
 
+/// Returns the bytes of `mark`, followed by `value` as JSON.
 fn encode(mark: &[u8], value: &impl Serialize) -> Bytes {
     let json = serde_json::to_vec(value).expect("invariant: no map has keys that are not text");
     [mark, &json].concat().into()

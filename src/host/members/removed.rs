@@ -1,10 +1,15 @@
 //! Remembers which servers were removed from the cluster.
 //!
-//! Raft's configuration cannot tell a removed server from a new member that this server has not yet
-//! heard of. So each server stores the removals that it has seen, and learns the rest from the other
-//! members. A server may also have missed that a removed server was added again. So it accepts that
-//! server as a member if any other server lists it as one, unless the other server was removed,
-//! too. The re-added server can also prove its membership with a [ticket](super::tickets).
+//! A peer that is missing from this server's Raft configuration may have been removed, or may be a
+//! new member whose addition this server has not seen yet. To tell the two apart, each server
+//! stores the removals that it has seen, and learns the rest from the other members.
+//!
+//! A removed server can be added again. Suppose that S1 has seen the removal of S3, but has missed
+//! that S3 was added again. S1 then *confirms* S3 as a member in either of two cases:
+//!
+//! - Another server lists S3 as a member, and that server is itself a member or was never removed.
+//! - S3 presents S1's current [ticket](super::tickets). A ticket is a random secret that only
+//!   members learn, and that each server replaces after every removal.
 //!
 //! Servers exchange all this as *rosters*. A roster has a server's current members, the removals
 //! that it knows of, and its tickets.
@@ -31,7 +36,7 @@ const FILE: &str = "removed";
 /// INDEX SECRET`. Format 1 has no tickets.
 const FORMAT: &str = "format 2";
 const MAX_FILE_BYTES: u64 = 8 << 10;
-/// The time between two exchanges with the other servers.
+/// How often this server exchanges rosters with the other servers.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The removed servers. Clones share their state.
@@ -44,16 +49,18 @@ pub(crate) struct RemovedServers {
 
 #[derive(Default)]
 struct State {
-    /// The members and the removals that this server knows of.
+    /// This server's roster: the members of its latest configuration, and the removals that it
+    /// knows of. The tickets are kept in `tickets` instead.
     own: Roster,
-    /// The log index of the last configuration that was recorded.
+    /// The log index of the last committed configuration that was passed to `record`.
     recorded_index: Index,
     /// The members of that configuration.
     recorded_members: Servers,
     /// The servers that are members according to a trusted peer, or have shown a valid ticket.
     confirmed: Servers,
+    /// The latest known ticket of each server, including this server's own.
     tickets: Tickets,
-    /// The index of the last removal that was recorded.
+    /// The log index of the last recorded configuration that removed a server.
     last_removal: Index,
 }
 
@@ -63,14 +70,19 @@ impl RemovedServers {
         let path = data.join(FILE);
         let files = &environment.files;
         let mut state = State::default();
-        match files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?)) {
-            Some(Ok(stored)) => (state.own.removed, state.tickets) = stored,
-            Some(Err(why)) => {
-                // No finding: the server learns the removals from the other members.
-                log::warn!("ignoring the list of removed servers in {}: {why}", path.display());
+        if files.status(&path).is_some() {
+            match files.read_text(&path, MAX_FILE_BYTES).and_then(|text| decode(&text)) {
+                Ok((removed, tickets)) => {
+                    state.own.removed = removed;
+                    state.tickets = tickets;
+                }
+                Err(why) => {
+                    // No finding: the server learns the removals from the other members.
+                    log::warn!("ignoring the list of removed servers in {}: {why}", path.display());
+                }
             }
-            None => {}
         }
+
         let state = Arc::new(Mutex::new(state));
         let this = Self { environment, path, state: state.clone() };
         events.watch(move |event| {
@@ -91,7 +103,7 @@ impl RemovedServers {
         }
     }
 
-    /// Whether a server was removed, and is not known to have been added again.
+    /// Returns whether a server was removed, and is not known to have been added again.
     pub(crate) fn contains(&self, id: ServerId) -> bool {
         lock(&self.state).is_removed(id)
     }
@@ -107,10 +119,13 @@ impl RemovedServers {
     }
 
     /// Stores the removals, and exchanges them with the other servers. Calls `on_removal` once for
-    /// each new removal. Runs until it is dropped.
+    /// each new removal. Runs until the future is dropped.
+    ///
+    /// `latest_members` returns the log index and the members of this server's latest
+    /// configuration.
     pub(crate) async fn follow(
         &self,
-        id: ServerId,
+        own_id: ServerId,
         peers: &Peers,
         latest_members: impl Fn() -> Option<(Index, Vec<ServerId>)>,
         on_removal: impl Fn(ServerId),
@@ -119,8 +134,14 @@ impl RemovedServers {
         let mut logged = lock(&self.state).own.removed.clone();
         loop {
             let (index, members) = latest_members().unwrap_or_default();
-            let own = lock(&self.state).roster_at(index, members);
-            for removed in own.removed.difference(&own.members).filter(|it| logged.insert(**it)) {
+            let own_roster = lock(&self.state).roster_at(index, members);
+
+            // Report each removal once, unless the server has become a member again.
+            for removed in own_roster.removed.difference(&own_roster.members) {
+                let is_new = logged.insert(*removed);
+                if !is_new {
+                    continue;
+                }
                 on_removal(*removed);
                 // Finding: secrets_exposed
                 log::warn!(
@@ -129,10 +150,11 @@ impl RemovedServers {
                 );
             }
 
-            let others = peers.exchange_rosters(&own);
+            let others = peers.exchange_rosters(&own_roster);
             let new_secret = || peers.ticket_secret(self.random_number());
-            lock(&self.state).merge(id, &others, new_secret);
+            lock(&self.state).merge(own_id, &others, new_secret);
 
+            // Save any change. A failed write is retried in the next iteration.
             let text = lock(&self.state).stored();
             if text != saved && self.save(text.clone()).await {
                 saved = text;
@@ -141,18 +163,22 @@ impl RemovedServers {
         }
     }
 
-    /// Returns 64 random bits. Each half of a uuid has some fixed bits, but in different places.
+    /// Returns 64 random bits. Each half of a random uuid has a few fixed bits, but at different
+    /// positions, so every bit of their XOR is random.
     fn random_number(&self) -> u64 {
         let (high, low) = self.environment.new_uuid().as_u64_pair();
         high ^ low
     }
 
-    /// Returns whether the file was written. The server reports a full or failing disk elsewhere.
+    /// Replaces the file with `text`, and returns whether that succeeded. A failure is not logged,
+    /// because the server reports a full or failing disk elsewhere.
     async fn save(&self, text: String) -> bool {
         let this = self.clone();
         let (sender, written) = tokio::sync::oneshot::channel();
-        let write =
-            move || _ = sender.send(this.environment.files.locate(&this.path).replace(&text));
+        let write = move || {
+            let result = this.environment.files.locate(&this.path).replace(&text);
+            _ = sender.send(result);
+        };
         self.environment.threads.run_blocking(Box::new(write)).await;
         matches!(written.await, Ok(Ok(())))
     }
@@ -163,14 +189,17 @@ impl State {
         self.own.removed.contains(&id) && !self.confirmed.contains(&id)
     }
 
-    /// Records a committed configuration. Members of the previous one that it lacks count as
-    /// removed.
+    /// Records a committed configuration. A server that was a member of the previous configuration,
+    /// but is not in `members`, counts as removed.
     fn record(&mut self, index: Index, members: Vec<ServerId>) {
         let previous_index = std::mem::replace(&mut self.recorded_index, index);
         let previous_members =
             std::mem::replace(&mut self.recorded_members, Servers::from_iter(members));
-        // The index goes back when a restarted server replays its log.
-        if previous_index < index && !previous_members.is_subset(&self.recorded_members) {
+
+        // When a restarted server replays its log, the index jumps back to an old configuration.
+        // The members that were added after it are missing from it, but have not been removed.
+        let is_newer = previous_index < index;
+        if is_newer && !previous_members.is_subset(&self.recorded_members) {
             self.last_removal = index;
             self.own.removed.extend(previous_members.difference(&self.recorded_members));
         }
@@ -183,10 +212,11 @@ impl State {
         Roster { tickets: self.tickets.for_members_at(index), ..self.own.clone() }
     }
 
-    /// Merges the rosters of the other servers into the state of this server, whose ID is `own`.
+    /// Merges the rosters of the other servers into the state of this server. `new_secret` draws
+    /// the secret for a new ticket, if one is needed.
     fn merge(
         &mut self,
-        own: ServerId,
+        own_id: ServerId,
         others: &[(ServerId, Roster)],
         new_secret: impl Fn() -> u64,
     ) {
@@ -195,21 +225,24 @@ impl State {
         let removals_before = removed.len();
         for (id, roster) in others.iter().filter(|(id, _)| members.contains(id)) {
             removed.extend(&roster.removed);
-            self.tickets.learn(own, *id, roster);
+            self.tickets.learn(own_id, *id, roster);
         }
 
         // Issue a new ticket after each removal, because the removed server knows the old one.
-        let issued_at = self.tickets.0.get(&own).map_or(Index(0), |ticket| ticket.since);
-        if removed.len() > removals_before || issued_at < self.last_removal {
-            self.tickets.issue(own, self.recorded_index, new_secret());
+        let issued_at = self.tickets.0.get(&own_id).map_or(Index(0), |ticket| ticket.since);
+        let has_learned_removal = removed.len() > removals_before;
+        let has_committed_removal = issued_at < self.last_removal;
+        if has_learned_removal || has_committed_removal {
+            self.tickets.issue(own_id, self.recorded_index, new_secret());
         }
 
         // Trust the member lists of members, and of servers that were never removed.
         let trusted = others.iter().filter(|(id, _)| members.contains(id) || !removed.contains(id));
         self.confirmed = trusted.flat_map(|(_, roster)| &roster.members).copied().collect();
 
-        // A server that shows this server's current ticket can confirm its own membership.
-        let proven = others.iter().filter(|(_, roster)| self.tickets.is_shown_by(own, roster));
+        // A server that shows this server's current ticket is believed about its own membership, if
+        // its roster lists it as a member.
+        let proven = others.iter().filter(|(_, roster)| self.tickets.is_shown_by(own_id, roster));
         self.confirmed.extend(proven.filter_map(|(id, roster)| roster.members.get(id)));
     }
 
@@ -224,6 +257,7 @@ impl State {
     }
 }
 
+/// Parses the content of the file. Returns the removed servers and the tickets.
 fn decode(text: &str) -> Result<(Servers, Tickets), String> {
     let mut lines = text.lines();
     if !matches!(lines.next(), Some("format 1" | FORMAT)) {

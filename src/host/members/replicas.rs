@@ -1,10 +1,11 @@
 //! Keeps the voters in step with the replicas that a platform runs, such as the pods of a
 //! StatefulSet.
 //!
-//! An update of the file with the replica count reaches each server at a different time, on
-//! Kubernetes about a minute late. So the file is only used to confirm that a server is gone. A
-//! running server is added and kept whatever the file says, so leaders with different files do not
-//! undo each other's changes.
+//! The platform writes the replica count to a file, which the setting `replicas-file` names. An
+//! update of that file reaches each server at a different time, on Kubernetes about a minute late.
+//! If the voters simply followed the file, successive leaders with different counts would undo each
+//! other's changes. So a running server is added and kept whatever the file says. The file is used
+//! only to confirm that a server that is not running is gone for good.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,11 +19,11 @@ use jangada_raft::{Change, ChangeRequest, Configuration, ServerId};
 use crate::config::pod::read_replicas;
 use crate::environment::FileSystem;
 
-/// The time between two checks.
+/// How often the leader compares the voters with the replicas.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// While this server is the leader, adjusts the voters to the replica count in `file`. Does nothing
-/// without a file. Runs until it is dropped.
+/// without a file. Runs until the future is dropped.
 pub(crate) async fn follow(
     files: &dyn FileSystem,
     file: Option<&Path>,
@@ -36,6 +37,8 @@ pub(crate) async fn follow(
         if handle.cluster_view().leader != Some(handle.id()) {
             continue;
         }
+
+        // Log a failure only if it differs from the previous attempt's.
         let problem = change_voters(files, file, &handle, peers).await.err();
         if problem != last_problem
             && let Some(why) = &problem
@@ -47,6 +50,7 @@ pub(crate) async fn follow(
     }
 }
 
+/// Starts a membership change if the voters differ from the result of `wanted_voters`.
 async fn change_voters(
     files: &dyn FileSystem,
     file: &Path,
@@ -61,7 +65,9 @@ async fn change_voters(
     if voters == seen.raft.configuration.future_voters() {
         return Ok(());
     }
+
     let wanted = Configuration::new(voters.iter().copied());
+    // With `expected`, Raft refuses the change if the configuration has changed since it was read.
     let expected = Some(seen.raft.configured_at);
     let change = handle.change(ChangeRequest { change: Change::Voters(voters), expected });
     change.await.map_err(|error| error.to_string())?;
@@ -73,13 +79,13 @@ async fn change_voters(
 /// A voter is dropped if its ID is above `replicas` and it is not running. Learners that an
 /// operator has added stay learners.
 fn wanted_voters(
-    now: &Configuration,
+    current: &Configuration,
     running: &BTreeSet<ServerId>,
     replicas: u64,
 ) -> Vec<ServerId> {
-    let kept = now.future_voters().iter().filter(|id| id.0 <= replicas || running.contains(id));
-    let new = running.iter().filter(|id| !now.is_member(**id));
-    kept.chain(new).copied().collect::<BTreeSet<_>>().into_iter().collect()
+    let kept = current.future_voters().iter().filter(|id| id.0 <= replicas || running.contains(id));
+    let added = running.iter().filter(|id| !current.is_member(**id));
+    kept.chain(added).copied().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@ impl FileSystem for OperatingSystem {
 
     fn status(&self, path: &Path) -> Option<FileStatus> {
         let meta = fs::metadata(path).ok()?;
+        // A write changes the modification time, a replacement changes the inode, and `chmod`
+        // changes the ctime. Hash them all into the version.
         let times = [meta.mtime(), meta.mtime_nsec(), meta.ctime(), meta.ctime_nsec()];
         let version =
             BuildHasherDefault::<DefaultHasher>::new().hash_one((meta.ino(), meta.len(), times));
@@ -39,25 +41,35 @@ impl FileSystem for OperatingSystem {
     }
 
     fn temporary_file(&self, beside: &Path) -> io::Result<Box<dyn TemporaryFile>> {
-        let folder = beside.ancestors().find(|it| it.is_dir());
-        Ok(Box::new(folder.map_or_else(tempfile::tempfile, tempfile::tempfile_in)?))
+        let file = match beside.ancestors().find(|ancestor| ancestor.is_dir()) {
+            Some(directory) => tempfile::tempfile_in(directory)?,
+            None => tempfile::tempfile()?,
+        };
+        Ok(Box::new(file))
     }
 
     fn append(&self, path: &Path, lines: &str) -> io::Result<()> {
         let mut file = File::options().append(true).create(true).mode(0o600).open(path)?;
         let before = file.metadata()?;
-        // After a failed write, truncate the file again: half a line would corrupt the next line.
-        file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(before.len())))?;
+        if let Err(error) = file.write_all(lines.as_bytes()) {
+            // Restore the previous length, because half a line would corrupt the next line.
+            let _ = file.set_len(before.len());
+            return Err(error);
+        }
+
+        // Only a regular file can be synced. The path may also be a pipe or a device.
         if before.is_file() { file.sync_data() } else { Ok(()) }
     }
 
     fn check_writable(&self, path: &Path) -> io::Result<()> {
-        let nearest = path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."));
+        // Find the path itself or, if it does not exist, its nearest existing ancestor.
+        let nearest = path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."));
         if nearest != path && !nearest.is_dir() {
             return Err(io::Error::other(format!("{} is not a directory", nearest.display())));
         }
 
-        // Check the path, or its nearest existing ancestor, and the entries of a directory.
+        // Check `nearest` and, if `path` is a directory, its entries. Skip `lost+found`, which
+        // belongs to the file system.
         let entries = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
         let entries = entries.filter(|entry| !entry.ends_with("lost+found"));
         for path in [nearest.to_owned()].into_iter().chain(entries) {
@@ -73,7 +85,7 @@ impl FileSystem for OperatingSystem {
 
     fn executable_hash(&self) -> Option<blake3::Hash> {
         static HASH: LazyLock<Option<blake3::Hash>> = LazyLock::new(|| {
-            // The link leads to the running file even if an upgrade has replaced it.
+            // `/proc/self/exe` leads to the running file even if an upgrade has replaced it.
             let file =
                 File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?));
             Some(blake3::Hasher::new().update_reader(file.ok()?).ok()?.finalize())

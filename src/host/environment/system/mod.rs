@@ -1,4 +1,5 @@
-//! A real server gets its environment from the operating system, through these modules.
+//! Implements the `Environment` of a real server with the operating system. This file has the
+//! clock, the random numbers and the threads, and the submodules have the files and the network.
 
 #![expect(
     clippy::disallowed_types,
@@ -25,6 +26,7 @@ use super::{Environment, Threads, Trigger};
 /// a failing object store, and then retries the whole restore point.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Implements the traits `Network`, `FileSystem` and `Threads` with real system calls.
 pub(super) struct OperatingSystem;
 
 impl Environment {
@@ -53,7 +55,7 @@ impl Threads for OperatingSystem {
     }
 
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-        // The job is dropped if the runtime is shutting down.
+        // Ignore the result. If the runtime is shutting down, it drops the job without running it.
         Box::pin(async { _ = tokio::task::spawn_blocking(job).await })
     }
 
@@ -63,17 +65,21 @@ impl Threads for OperatingSystem {
         interval: Duration,
         mut job: Box<dyn FnMut(bool) + Send>,
     ) -> io::Result<Trigger> {
-        let (trigger, triggers) = sync_channel(1);
+        let (sender, receiver) = sync_channel(1);
         thread::Builder::new().name(name.to_owned()).spawn(move || {
             job(false);
             loop {
-                match triggers.recv_timeout(interval) {
+                let is_triggered = match receiver.recv_timeout(interval) {
+                    Ok(()) => true,
+                    Err(RecvTimeoutError::Timeout) => false,
+                    // The trigger has been dropped.
                     Err(RecvTimeoutError::Disconnected) => return,
-                    received => job(received.is_ok()),
-                }
+                };
+                job(is_triggered);
             }
         })?;
+
         // If the channel is full, the job is about to run anyway.
-        Ok(Box::new(move || _ = trigger.try_send(())))
+        Ok(Box::new(move || _ = sender.try_send(())))
     }
 }

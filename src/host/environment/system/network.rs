@@ -66,7 +66,7 @@ impl Network for OperatingSystem {
 }
 
 impl Acceptor for TcpAcceptor {
-    fn listen(&mut self, address: SocketAddr, silence: Duration) -> io::Result<SocketAddr> {
+    fn listen(&mut self, address: SocketAddr, ack_timeout: Duration) -> io::Result<SocketAddr> {
         let socket =
             Socket::new(Domain::for_address(address), Type::STREAM, Some(socket2::Protocol::TCP))?;
         socket.set_reuse_address(true)?;
@@ -74,7 +74,9 @@ impl Acceptor for TcpAcceptor {
             // Make `[::]` accept IPv4 connections, too, whatever the system's default is.
             socket.set_only_v6(false)?;
         }
-        limit_unacknowledged(&socket, silence)?;
+        // Accepted connections inherit these options from the listening socket.
+        limit_unacknowledged(&socket, ack_timeout)?;
+
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
         let listener = TcpListener::from(socket);
@@ -119,11 +121,13 @@ impl Acceptor for TcpAcceptor {
     }
 }
 
+/// Switches off Nagle's algorithm on an accepted socket, and returns the socket with the address of
+/// its client.
 async fn prepare_socket(
     socket: TcpStream,
 ) -> Result<(Box<dyn ClientSocket>, SocketAddr), DispatchError> {
     let client = socket.peer_addr()?;
-    // If this fails, responses are only a little late.
+    // Ignore a failure, because it only delays responses a little.
     let _ = socket.set_nodelay(true);
     Ok((Box::new(socket), client))
 }
@@ -137,9 +141,12 @@ impl ClientSocket for TcpStream {
 /// Tells the kernel to close a connection if the client does not accept sent data for this long.
 #[cfg(target_os = "linux")]
 fn limit_unacknowledged(socket: &Socket, limit: Duration) -> io::Result<()> {
-    /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again
-    /// when less than half of this is unsent.
+    /// The limit on the unsent bytes in the socket's send buffer. The kernel may exceed the limit
+    /// by up to 64 KiB. It reports the socket as writable again when the unsent bytes fall below
+    /// half of the limit.
     const NOTSENT_LOWAT: u32 = 32 * 1024;
+
+    // The kernel takes the timeout as an `i32` of milliseconds.
     socket.set_tcp_user_timeout(Some(limit.min(Duration::from_millis(i32::MAX as u64))))?;
     // Keep the kernel's send buffer small, so that a slow client is noticed.
     socket.set_tcp_notsent_lowat(NOTSENT_LOWAT)

@@ -1,6 +1,12 @@
-//! Decides whether a request may be served. Its `Host` and `Origin` must be allowed, which keeps
-//! the pages of other sites out. Its token must have the role of the route, and be within its rate
-//! limit.
+//! Decides whether an HTTP request may be served. `AuthContext` has a method for each check:
+//!
+//! - `from_request` checks the headers `Host` and `Origin`, so that a page of another web site
+//!   cannot use a visitor's browser to reach this server.
+//! - `authorize` checks that the bearer token has the role that the route needs.
+//! - `check_rate` enforces the limit on requests per second.
+//!
+//! An `Operation` describes a route. A token with a *scope* can access only the files whose names
+//! have certain prefixes.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
@@ -21,31 +27,39 @@ use crate::http::problem::{Code, Problem};
 use crate::http::routes::operation::{Hosts, Operation};
 use crate::http::worker::shared::Shared;
 
-/// The sender of a request.
+/// What the server knows about the sender of a request.
 #[derive(Default)]
 pub struct AuthContext {
-    /// Its token, if the request has a valid one.
+    /// The sender's token, if the request has a valid one.
     pub token: Option<Arc<Token>>,
-    /// The request has a token that is not valid.
+    /// Whether the request has a token that this server does not accept.
     has_unknown_token: bool,
-    /// The origin of a cross-origin request, which is an allowed one.
+    /// The `Origin` header, if the request is cross-origin. It has been checked against the allowed
+    /// origins.
     pub(crate) origin: Option<HeaderValue>,
 }
 
 impl AuthContext {
-    /// Checks where a request comes from, before anything else is done with it.
+    /// Looks up the token of a request, and checks its host and its origin. This comes before
+    /// anything else is done with the request. `operation` is `None` if no route matches.
     ///
     /// # Errors
-    /// If its host is not a name of this server, or its origin is not allowed.
+    /// If the request's host is not a name of this server, or its origin is not allowed.
     pub(crate) fn from_request(
         request: &HttpRequest,
         operation: Option<&Operation>,
         shared: &Shared,
     ) -> Result<Self, Problem> {
         // Find the token first, because some routes accept any host from a sender with a token.
-        let presented = shared.config.tokens.as_ref().zip(bearer_token(request));
-        let token = presented.and_then(|(tokens, token)| tokens.find(token));
-        let takes_any_host = match operation.map_or(Hosts::Own, |it| it.hosts) {
+        let mut token = None;
+        let mut has_unknown_token = false;
+        if let Some(tokens) = &shared.config.tokens
+            && let Some(presented) = bearer_token(request)
+        {
+            token = tokens.find(presented);
+            has_unknown_token = token.is_none();
+        }
+        let takes_any_host = match operation.map_or(Hosts::Own, |operation| operation.hosts) {
             Hosts::Any => true,
             Hosts::AnyWithToken => token.is_some(),
             Hosts::Own => false,
@@ -87,13 +101,14 @@ impl AuthContext {
             return Err(Problem::new(Code::OriginRefused, detail));
         }
 
-        Ok(Self { has_unknown_token: presented.is_some() && token.is_none(), token, origin })
+        Ok(Self { token, has_unknown_token, origin })
     }
 
     /// Checks that the sender may use this route.
     ///
     /// # Errors
-    /// If the route needs a token, a role that the token lacks, or a token without a scope.
+    /// If the route needs a role, and the request has no valid token, the token lacks that role, or
+    /// the token has a scope although the route concerns the whole cluster.
     pub(crate) fn authorize(&self, operation: &Operation, shared: &Shared) -> Result<(), Problem> {
         let Some(role) = operation.role else { return Ok(()) };
         match &self.token {
@@ -110,6 +125,7 @@ impl AuthContext {
                 let detail = format!("the token `{}` lacks the role `{role}`", token.name);
                 Err(Problem::new(Code::Forbidden, detail))
             }
+            // A server without a token file lets everyone do everything.
             None if shared.config.tokens.is_none() => Ok(()),
             None if self.has_unknown_token => {
                 let detail = "this server does not know the token: it is wrong, has been \
@@ -126,8 +142,8 @@ impl AuthContext {
         }
     }
 
-    /// Logs that the token of a request was refused, at a limited rate. A request without a token is
-    /// not logged.
+    /// Logs that the token of a request was refused, at a limited rate. A request without a token
+    /// is not logged.
     pub(crate) fn log_refusal(&self, request: &HttpRequest, shared: &Shared) {
         let what = match &self.token {
             Some(token) => {
@@ -139,7 +155,10 @@ impl AuthContext {
             None if self.has_unknown_token => "an unknown or revoked token".to_owned(),
             None => return,
         };
-        let address = request.peer_addr().map(|it| it.ip().to_string()).unwrap_or_default();
+
+        // The limiter drops repeated and excessive lines. `left_out` is how many it has dropped
+        // since the last line that was logged.
+        let address = request.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
         if let Some(left_out) = lock(&shared.logged_refusals).allow_new(format!("{address} {what}"))
         {
             // No finding: the request was refused.
@@ -162,21 +181,22 @@ impl AuthContext {
         if is_allowed { Ok(()) } else { Err(Problem::new(Code::TooManyRequests, detail)) }
     }
 
-    /// Whether the sender has this role. The request must already have been authorized for its
-    /// route. On a server without tokens, every sender has every role.
+    /// Returns whether the sender has this role. The request must already have been authorized for
+    /// its route. On a server without tokens, every sender has every role.
     pub fn has_role(&self, role: Role) -> bool {
         self.token.as_ref().is_none_or(|token| token.has_role(role))
     }
 
-    /// The owner of the request's idempotency key: the name of the token, or empty.
+    /// Returns the name of the token, or `""` if there is none. Each such name has its own
+    /// namespace of idempotency keys.
     pub fn owner(&self) -> &str {
         self.token.as_ref().map_or("", |token| &token.name)
     }
 
-    /// Whether this is a CORS preflight request from an allowed origin.
+    /// Returns whether this is a CORS preflight request from an allowed origin.
     pub(crate) fn is_preflight(&self, request: &HttpRequest) -> bool {
-        let asks = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-        self.origin.is_some() && asks && *request.method() == Method::OPTIONS
+        let has_preflight_header = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
+        self.origin.is_some() && has_preflight_header && *request.method() == Method::OPTIONS
     }
 
     /// Returns the response to a CORS preflight request.
@@ -192,20 +212,24 @@ impl AuthContext {
     }
 }
 
+/// Returns the token in the header `Authorization: Bearer TOKEN`, if the request has one.
 fn bearer_token(request: &HttpRequest) -> Option<&str> {
     let (scheme, token) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// The host, and port if there is one, that the request is addressed to. Headers that proxies add,
-/// such as `X-Forwarded-Host`, are ignored.
+/// Returns the `HOST[:PORT]` that the request is addressed to, if it names one. Headers that
+/// proxies add, such as `X-Forwarded-Host`, are ignored.
 ///
 /// # Errors
-/// If it is malformed (RFC 9112, section 3.2). actix-web has refused a repeated or missing one.
+/// If the host is malformed (RFC 9112, section 3.2). actix-web has already refused a request whose
+/// `Host` header is repeated or missing.
 fn request_host(request: &HttpRequest) -> Result<Option<&str>, Problem> {
     let header = request.headers().get(HOST).map(HeaderValue::as_bytes);
     let target = request.uri().authority().map(|authority| authority.as_str().as_bytes());
-    // Both must be well-formed. An authority in the request target overrides the header.
+
+    // The request line may name a host too, as in `GET http://example.org/ HTTP/1.1`. That host
+    // overrides the header, but both must be well-formed.
     let mut effective = None;
     for host in header.into_iter().chain(target) {
         effective = str::from_utf8(host).ok().filter(|host| host_name(host).is_some());
@@ -217,7 +241,8 @@ fn request_host(request: &HttpRequest) -> Result<Option<&str>, Problem> {
     Ok(effective)
 }
 
-/// The name or address in `HOST[:PORT]`; `None` if it has another form (RFC 3986, section 3.2.2).
+/// Returns the name or address in `HOST[:PORT]`, or `None` if `host` has another form (RFC 3986,
+/// section 3.2.2).
 fn host_name(host: &str) -> Option<&str> {
     let (name, port) = match host.strip_prefix('[') {
         Some(rest) => {
@@ -228,6 +253,8 @@ fn host_name(host: &str) -> Option<&str> {
         }
         None => host.split_at(host.find(':').unwrap_or(host.len())),
     };
+
+    // `port` is empty, or begins with the colon.
     let is_name_byte =
         |byte: u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:".contains(&byte);
     let digits = if port.is_empty() { port } else { port.strip_prefix(':')? };
@@ -236,8 +263,9 @@ fn host_name(host: &str) -> Option<&str> {
     is_valid.then_some(name)
 }
 
-/// Whether the server may be addressed by this name. IP addresses are always allowed: unlike a
-/// name, an attacker cannot make them resolve to this server (DNS rebinding).
+/// Returns whether the server may be addressed by this name. The check prevents DNS rebinding, in
+/// which an attacker makes their own domain resolve to this server. That attack needs a name, so IP
+/// addresses are always allowed.
 fn is_allowed_host(name: &str, config: &HttpConfig) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     name.parse::<IpAddr>().is_ok()
@@ -246,11 +274,12 @@ fn is_allowed_host(name: &str, config: &HttpConfig) -> bool {
         || config.tls.as_ref().is_some_and(|tls| tls.has_name(name))
 }
 
-/// Whether the origin is this server itself, as the request addressed it.
+/// Returns whether `origin`, without its scheme, equals the `host` that the request is addressed
+/// to.
 fn is_same_origin(origin: &HeaderValue, host: Option<&str>) -> bool {
     let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
     match (origin, host) {
-        (Some((_, page)), Some(host)) => page.eq_ignore_ascii_case(host),
+        (Some((_scheme, origin_host)), Some(host)) => origin_host.eq_ignore_ascii_case(host),
         _ => false,
     }
 }

@@ -1,5 +1,6 @@
-//! The roles of a token say what it may do, and its prefixes say to which files. Both are written as
-//! one list, such as `read,write,prefix=app/`.
+//! Parses and formats the permissions of a bearer token. Its *roles* say what the token may do. Its
+//! *prefixes*, if it has any, limit it to the files whose names begin with one of them. Both are
+//! written as one list, such as `read,write,prefix=app/`.
 
 use std::fmt;
 
@@ -16,7 +17,7 @@ pub enum Role {
     Read,
     /// Change files.
     Write,
-    /// Change members, leader and snapshots.
+    /// Change the members, transfer leadership, and take snapshots.
     Admin,
     /// Inject faults.
     Chaos,
@@ -41,7 +42,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// Parses a list into its roles and its prefixes.
+/// Parses a list such as `read,write,prefix=app/`. Returns its roles and its decoded prefixes.
 pub(super) fn parse_roles(list: &str) -> Result<(Vec<Role>, Vec<String>), String> {
     let mut roles = Vec::new();
     let mut prefixes = Vec::new();
@@ -71,7 +72,7 @@ pub(super) fn parse_roles(list: &str) -> Result<(Vec<Role>, Vec<String>), String
     }
 }
 
-/// Returns the list that [`parse_roles`] parses.
+/// Formats roles and prefixes as one list. This is the inverse of [`parse_roles`].
 pub(super) fn role_list<'a>(roles: &[Role], prefixes: impl Iterator<Item = &'a str>) -> String {
     Vec::from_iter(roles.iter().map(Role::to_string).chain(prefixes.map(prefix_role))).join(",")
 }

@@ -1,6 +1,13 @@
-//! Clients identify themselves with bearer tokens. This module parses the file that lists the hash
-//! and the roles of each token, merges it with the replicated tokens, and keeps each token's share
-//! of the server's limits.
+//! Clients identify themselves with bearer tokens. This module holds the tokens that a server
+//! accepts, and enforces each token's limits on requests per second and on concurrent watches.
+//!
+//! Tokens come from two sources, which `Tokens` merges:
+//!
+//! - The *token file* of this server lists the hash and the roles of each token.
+//! - The *replicated tokens* are stored in the cluster's replicated state. They can also override
+//!   or revoke a token of the file.
+//!
+//! A token with a *scope* can access only the files whose names have certain prefixes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,9 +36,12 @@ pub struct Tokens(Mutex<Sources>);
 struct Sources {
     /// The tokens of the token file.
     file: Vec<Arc<Token>>,
-    /// The tokens of the replicated state, valid and revoked, as of a log index.
-    replicated: (u64, Vec<BearerToken>),
-    /// Whether a leader has confirmed the replicated tokens, and the server has been ready since.
+    /// The tokens of the replicated state, valid and revoked, as of `replicated_index`.
+    replicated: Vec<BearerToken>,
+    /// The log index at which `replicated` was read.
+    replicated_index: u64,
+    /// Whether the server is known to have missed no revocation: a leader has confirmed the
+    /// replicated tokens, and the server has been ready ever since.
     is_current: bool,
     /// The tokens that are valid now: those of both sources, without the revoked ones.
     accepted: Vec<Arc<Token>>,
@@ -43,13 +53,14 @@ pub struct Token {
     /// Identifies the token in logs, and separates its idempotency keys from those of other tokens.
     pub(crate) name: String,
     roles: Vec<Role>,
-    /// The text of its [`Scope`], if it reaches only some files.
+    /// The text of the token's [`Scope`], or `None` if the token can access all files.
     scope: Option<String>,
     hash: Hash,
-    /// Its own limit of requests per second.
+    /// The token's own limit of requests per second. With `None`, the server's default applies.
     rate: Option<u32>,
     limiter: RateLimiter,
     id: TokenId,
+    /// Set when the token is revoked, removed or changed, so that requests in progress can notice.
     is_withdrawn: AtomicBool,
     /// Limits the number of concurrent watches with this token.
     pub(crate) watches: Arc<Semaphore>,
@@ -63,11 +74,13 @@ enum Hash {
     Sha256(blake3::Hash),
 }
 
-/// A token bucket that holds the requests of one second.
+/// Limits requests per second with the token-bucket algorithm, where "token" has nothing to do with
+/// bearer tokens. A full bucket allows a burst of one second's worth of requests. The level is
+/// `None` until the first request.
 #[derive(Debug, Default)]
 pub struct RateLimiter(Mutex<Option<Level>>);
 
-/// The level of a bucket at some time.
+/// How full the bucket of a `RateLimiter` was at the time `at`.
 #[derive(Clone, Copy, Debug)]
 struct Level {
     at: Instant,
@@ -76,7 +89,8 @@ struct Level {
 }
 
 const MAX_TOKENS: usize = 1000;
-/// The most watches of one token, which leaves some for others.
+/// The most concurrent watches of one token. This is below the server's total limit, so that one
+/// client cannot take all watches.
 pub(crate) const MAX_WATCHES: usize = 192;
 
 impl Hash {
@@ -90,7 +104,8 @@ impl Hash {
         ]
     }
 
-    /// Parses a word of a token file; `None` if it names no kind of hash.
+    /// Parses a word such as `blake3:0f3a…`. Returns `None` if the word does not begin with
+    /// `blake3:` or `sha256:`, and `Some(Err(_))` if its digits are invalid.
     fn parse(word: &str) -> Option<Result<Self, blake3::HexError>> {
         let (kind, digits) = word.split_once(':')?;
         let kind = match kind.to_ascii_lowercase().as_str() {
@@ -102,7 +117,8 @@ impl Hash {
     }
 }
 
-/// The hash of a token as in a token file: `blake3:`, then what `b3sum` prints for the token.
+/// Returns the hash of a token as it is written in a token file: `blake3:`, then what `b3sum`
+/// prints for the token.
 pub fn hash_token(token: &str) -> String {
     format!("blake3:{}", blake3::hash(token.as_bytes()))
 }
@@ -124,21 +140,24 @@ impl Tokens {
                 continue;
             }
 
-            let wrong = |reason: String| {
+            let line_error = |reason: String| {
                 format!(
                     "line {line} of the token file: {reason}; each line must be NAME ROLES HASH \
                      [RATE/s], such as `backup read,write blake3:0f3a… 100/s`"
                 )
             };
-            let token = Token::parse(&words).map_err(wrong)?;
+            let token = Token::parse(&words).map_err(line_error)?;
             if tokens.iter().any(|other| other.name == token.name) {
-                return Err(wrong(format!("the name `{}` is already used", token.name)));
+                return Err(line_error(format!("the name `{}` is already used", token.name)));
             }
             if let Some(other) = tokens.iter().find(|other| other.hash == token.hash) {
-                return Err(wrong(format!("the same token is already listed as `{}`", other.name)));
+                return Err(line_error(format!(
+                    "the same token is already listed as `{}`",
+                    other.name
+                )));
             }
             if tokens.len() == MAX_TOKENS {
-                return Err(wrong(format!("there are more than {MAX_TOKENS} tokens")));
+                return Err(line_error(format!("there are more than {MAX_TOKENS} tokens")));
             }
             tokens.push(Arc::new(token));
         }
@@ -150,20 +169,22 @@ impl Tokens {
         })))
     }
 
-    /// Whether there are no tokens, so that every client is refused.
+    /// Returns whether there are no tokens, so that every client is refused.
     pub(crate) fn is_empty(&self) -> bool {
         lock(&self.0).accepted.is_empty()
     }
 
-    /// Replaces the tokens of the token file with those that `others` has read from a newer file.
-    pub(crate) fn replace(&self, others: &Self) {
-        let file = lock(&others.0).file.clone();
+    /// Replaces the tokens of the token file with those in `reloaded`, which was parsed from a
+    /// newer version of the file. The replicated tokens are kept.
+    pub(crate) fn replace(&self, reloaded: &Self) {
+        let file = lock(&reloaded.0).file.clone();
         let sources = &mut lock(&self.0);
         sources.file = file;
         sources.combine();
     }
 
-    /// Finds the presented token, if it has the roles to read and write, which the native port needs.
+    /// Finds the token that a client has presented on the native port. Returns `None` unless the
+    /// token has both roles `read` and `write`, which that port requires.
     pub(crate) fn find_native(&self, presented: &str) -> Option<Arc<Token>> {
         self.find(presented)
             .filter(|token| token.has_role(Role::Read) && token.has_role(Role::Write))
@@ -186,14 +207,15 @@ impl Tokens {
 /// The methods of [`Tokens`] that are for the other crates, and not for programs.
 #[ext(TokensExt)]
 pub impl Tokens {
-    /// The largest token file.
+    /// The maximum size of a token file.
     const MAX_FILE_BYTES: u64 = 1 << 20;
 
     /// Sets the replicated tokens as of a log index, unless those of a later index are already set.
     fn set_replicated(&self, index: u64, tokens: &[BearerToken]) {
         let sources = &mut lock(&self.0);
-        if index >= sources.replicated.0 {
-            sources.replicated = (index, tokens.to_vec());
+        if index >= sources.replicated_index {
+            sources.replicated = tokens.to_vec();
+            sources.replicated_index = index;
             sources.combine();
         }
     }
@@ -208,8 +230,8 @@ pub impl Tokens {
         lock(&self.0).is_current = is_current;
     }
 
-    /// Whether the server is known to have missed no revocation. It may miss some while it is down
-    /// or disconnected.
+    /// Returns whether the server is known to have missed no revocation. It may miss some while it
+    /// is down or disconnected.
     fn is_current(&self) -> bool {
         lock(&self.0).is_current
     }
@@ -220,23 +242,26 @@ impl Sources {
     /// token of the file with the same hash.
     fn combine(&mut self) {
         let by_hash = |token: Arc<Token>| (token.hash.to_string(), token);
-        let mut new: BTreeMap<_, _> = self.file.iter().cloned().map(by_hash).collect();
-        for record in &self.replicated.1 {
+        let mut merged: BTreeMap<_, _> = self.file.iter().cloned().map(by_hash).collect();
+        for record in &self.replicated {
             match Token::from_record(record) {
-                Ok(token) if !record.is_revoked => new.insert(record.hash.clone(), Arc::new(token)),
-                _ => new.remove(&record.hash),
+                Ok(token) if !record.is_revoked => {
+                    merged.insert(record.hash.clone(), Arc::new(token))
+                }
+                // The record is revoked, or this server cannot parse it.
+                _ => merged.remove(&record.hash),
             };
         }
 
         // Keep the old instance of an unchanged token, so that its limits are not reset. Mark every
         // other old token as withdrawn, for the requests that still hold it.
         for (hash, old) in self.accepted.drain(..).map(by_hash) {
-            match new.get_mut(&hash).filter(|new| new.is(&old)) {
-                Some(new) => *new = old,
-                None => old.is_withdrawn.store(true, Relaxed),
+            match merged.get_mut(&hash) {
+                Some(new) if new.has_same_definition(&old) => *new = old,
+                _ => old.is_withdrawn.store(true, Relaxed),
             }
         }
-        self.accepted = new.into_values().collect();
+        self.accepted = merged.into_values().collect();
     }
 }
 
@@ -265,18 +290,19 @@ impl Token {
         record.rate = self.rate;
         record.roles = role_list(
             &self.roles,
-            self.scope().into_iter().flat_map(|it| Scope::new(it).prefixes()),
+            self.scope().into_iter().flat_map(|scope| Scope::new(scope).prefixes()),
         );
         record
     }
 
-    /// Returns the text of its scope, if it reaches only some files.
+    /// Returns the text of the token's scope, or `None` if the token can access all files.
     pub fn scope(&self) -> Option<&str> {
         self.scope.as_deref()
     }
 
     /// Returns the token's scope for the native port. Native clients choose their own session IDs,
-    /// so the scope names this token as the owner.
+    /// so one client could use the session of another. To prevent that, the scope names this token
+    /// as its owner, which gives the token its own namespace of sessions.
     pub(crate) fn native_scope(&self) -> Option<Scope<'_>> {
         self.scope().map(|scope| Scope::new(scope).with_owner(self.id))
     }
@@ -286,12 +312,12 @@ impl Token {
         Author::new(via, &self.name, address).with_token(self.id)
     }
 
-    /// Whether it has been revoked, removed or changed since it was found.
+    /// Returns whether the token has been revoked, removed or changed since it was looked up.
     pub fn is_withdrawn(&self) -> bool {
         self.is_withdrawn.load(Relaxed)
     }
 
-    /// Parses the words of one line of a token file.
+    /// Parses the words of one line of a token file: `NAME ROLES HASH [RATE/s]`.
     fn parse(words: &[&str]) -> Result<Self, String> {
         let [name, rest @ ..] = words else { return Err("it is empty".to_owned()) };
         if rest.len() < 2 {
@@ -317,29 +343,28 @@ impl Token {
 
         let rate = match rate.as_str() {
             "" => None,
-            rate => {
-                let parts = rate.split_once('/');
-                let per_second = parts.filter(|(_, unit)| unit.trim().eq_ignore_ascii_case("s"));
-                let number = per_second.and_then(|(number, _)| number.trim().parse().ok());
-                let number = number.filter(|number| *number > 0);
-                Some(number.ok_or_else(|| format!("`{rate}` is not a rate"))?)
-            }
+            rate => Some(Self::parse_rate(rate).ok_or_else(|| format!("`{rate}` is not a rate"))?),
         };
 
-        let name = (*name).to_owned();
-        let limiter = RateLimiter::default();
-        let watches = Arc::new(Semaphore::new(MAX_WATCHES));
         Ok(Self {
-            name,
+            name: (*name).to_owned(),
             roles,
             scope,
             hash,
             rate,
-            limiter,
+            limiter: RateLimiter::default(),
             id: TokenId::of(&hash.to_string()),
             is_withdrawn: AtomicBool::new(false),
-            watches,
+            watches: Arc::new(Semaphore::new(MAX_WATCHES)),
         })
+    }
+
+    /// Parses a rate such as `100/s`. Returns `None` if the rate is malformed or zero.
+    fn parse_rate(text: &str) -> Option<u32> {
+        let (number, unit) = text.split_once('/')?;
+        let number: u32 = number.trim().parse().ok()?;
+        let is_valid = number > 0 && unit.trim().eq_ignore_ascii_case("s");
+        is_valid.then_some(number)
     }
 
     /// Returns the owner whose memory quota is charged for the body of a request with this token.
@@ -347,26 +372,26 @@ impl Token {
         token.map_or(Owner::WithoutToken, |token| Owner::token(&token.name))
     }
 
-    /// Whether both tokens have the same hash, name, roles, scope and rate.
-    fn is(&self, other: &Self) -> bool {
+    /// Returns whether both tokens have the same hash, name, roles, scope and rate.
+    fn has_same_definition(&self, other: &Self) -> bool {
         (self.hash, &self.name, &self.roles, &self.scope, self.rate)
             == (other.hash, &other.name, &other.roles, &other.scope, other.rate)
     }
 
-    /// Whether it has the role, or one that includes it.
+    /// Returns whether the token has this role. `Read` includes `Metrics`.
     pub(crate) fn has_role(&self, role: Role) -> bool {
         self.roles.contains(&role) || (role == Role::Metrics && self.has_role(Role::Read))
     }
 
-    /// Counts a request, and returns `false` if it exceeds the rate limit. `rate` is the default
-    /// for a token without a limit of its own.
-    pub(crate) fn try_acquire(&self, rate: Option<u32>, now: Instant) -> bool {
-        self.rate.or(rate).is_none_or(|rate| self.limiter.try_acquire(rate, now))
+    /// Counts a request, and returns `false` if it exceeds the rate limit. `default_rate` applies
+    /// to a token without a limit of its own.
+    pub(crate) fn try_acquire(&self, default_rate: Option<u32>, now: Instant) -> bool {
+        self.rate.or(default_rate).is_none_or(|rate| self.limiter.try_acquire(rate, now))
     }
 }
 
 impl RateLimiter {
-    /// Counts a request; `false` if there are more than `rate` per second.
+    /// Counts a request. Returns `false` if it exceeds `rate` requests per second.
     pub fn try_acquire(&self, rate: u32, now: Instant) -> bool {
         let capacity = Duration::from_secs(1).as_nanos();
         let cost = capacity / u128::from(rate.max(1));
@@ -431,7 +456,10 @@ mod tests {
         let parse = |text: String| Tokens::parse(&text).unwrap().find("x").unwrap();
         let clean = parse(line("a", "read,write", "x") + " 5/s");
         let hash = hash_token("x").to_uppercase();
-        assert!(parse(format!("\u{feff}a\u{a0}Read, WRITE\t{hash} 5 / s # Ada's")).is(&clean));
+        assert!(
+            parse(format!("\u{feff}a\u{a0}Read, WRITE\t{hash} 5 / s # Ada's"))
+                .has_same_definition(&clean)
+        );
     }
 
     #[test]
@@ -441,7 +469,7 @@ mod tests {
         let token = tokens.find("x").unwrap();
         let roles = "read,prefix=A%2Cadmin%20%C3%A9/,prefix=b/";
         assert_eq!((token.scope(), &*token.to_record().roles), (Some("A,admin é/\nb/"), roles));
-        assert!(Token::from_record(&token.to_record()).unwrap().is(&token));
+        assert!(Token::from_record(&token.to_record()).unwrap().has_same_definition(&token));
         tokens.replace(&file("read,prefix=b/"));
         assert!(token.is_withdrawn());
     }

@@ -3,8 +3,13 @@
 //!
 //! The request is handled like any other, and `100 Continue` is sent when the handler begins to
 //! read the body. If it responds earlier, for example with an error, that response is sent instead.
-//! A request without a body always gets `100 Continue`: boto3 would otherwise take the status of
-//! its response for that of the next one, too.
+//!
+//! actix-http handles such a request in two calls, and sends `100 Continue` between them unless the
+//! first call fails. The first call goes to `start`, which runs the handler until it reads the
+//! body. The second call goes to `resume`, which continues the same handler.
+//!
+//! A request without a body always gets `100 Continue`. Otherwise boto3 would keep the status of
+//! the response, and wrongly apply it to the next response, too.
 
 use std::cell::Cell;
 use std::future::{poll_fn, ready};
@@ -31,16 +36,18 @@ struct LazyPayload {
 /// Tells the connection's task when the handler first reads the body.
 #[derive(Default)]
 struct Demand {
-    /// The handler has begun to read the body.
+    /// Whether the handler has begun to read the body.
     is_wanted: Cell<bool>,
     /// Wakes the connection's task, which waits for `is_wanted`. The handler may read the body in
     /// another task.
     connection: Cell<Option<Waker>>,
 }
 
-/// Begins to handle a request with `Expect`. Returns when the handler reads the body, with a
-/// request that lets [`resume`] continue the same response. An earlier response is returned as the
-/// error.
+/// Begins to handle a request that has the header `Expect`.
+///
+/// When the handler first reads the body, the future resolves to a placeholder request, from which
+/// [`resume`] continues the handler. If the handler responds before that, the future resolves to an
+/// error that wraps the response, which actix-http then sends instead of `100 Continue`.
 pub(crate) fn start<S>(
     mut request: Request,
     app: &S,
@@ -61,7 +68,7 @@ where
 
     Box::pin(async move {
         // Run the handler until it responds or asks for the body.
-        let early = poll_fn(|context| match response.as_mut().poll(context) {
+        let early_response = poll_fn(|context| match response.as_mut().poll(context) {
             Poll::Ready(answer) => Poll::Ready(Some(answer)),
             Poll::Pending if demand.is_wanted.get() => Poll::Ready(None),
             Poll::Pending => {
@@ -71,11 +78,11 @@ where
         })
         .await;
 
-        match early {
+        match early_response {
             Some(Ok(mut answer)) => {
                 if !demand.is_wanted.get() {
                     // The client need not send the body any more, but actix-http would mistake the
-                    // next input for that body.
+                    // next request for that body. So close the connection after this response.
                     answer.response_mut().head_mut().set_connection_type(ConnectionType::Close);
                 }
                 Err(Error::from(InternalError::from_response("", answer.into())))

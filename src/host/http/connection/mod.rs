@@ -8,15 +8,17 @@
 //! - **Problem details** for input that is not HTTP: actix-web responds with a bare status, which
 //!   is replaced here.
 //! - **One request at a time.** actix-web reads all available input and parses every request in it
-//!   before it responds to the first. Each takes kilobytes of memory until then, and anyone can
-//!   send thousands of tiny ones, without a token. It also frames each response for the request
-//!   that it has parsed last, so a `HEAD` would strip the body from an earlier response. So input
-//!   is passed on in small pieces, up to the end of a request, and not at all while the client
-//!   reads no response.
+//!   before it responds to the first. Each parsed request takes kilobytes of memory until then, and
+//!   anyone can send thousands of tiny requests, without a token. actix-web also frames each
+//!   response for the request that it has parsed last, so a pipelined `HEAD` would strip the body
+//!   from an earlier response. So the connection forwards input to actix-web in small pieces, and
+//!   only up to the end of one request. It forwards nothing while the client is not reading its
+//!   response.
 //!
 //! Here, a *bare response* is an error response without a body that actix-web generates itself, and
-//! a *problem* is this server's error response. The handlers tell the connection about the current
-//! request through its [`RequestTracker`].
+//! a *problem* is this server's error response. A *watch* is a request whose response streams
+//! changes until the client closes the connection. The handlers tell the connection about the
+//! current request through its [`RequestTracker`].
 
 pub(crate) mod expect_continue;
 pub(crate) mod permit;
@@ -44,22 +46,23 @@ use crate::environment::network::ClientSocket;
 pub(crate) struct Connection {
     io: MaybeTlsStream,
     pub(crate) requests: Rc<RequestTracker>,
-    reading: Timer,
-    writing: Timer,
-    /// Bytes passed on since the reader last had to wait.
+    read_timer: Timer,
+    write_timer: Timer,
+    /// The bytes that were forwarded to actix-web since a read last returned `Pending`.
     forwarded_bytes: u64,
     /// Input that was read, but may not be passed to actix-web yet. At most [`READ_BUDGET`] bytes.
     held: Bytes,
-    /// When writing became blocked, if it is.
-    blocked: Option<Instant>,
-    /// How long writing may stay blocked.
+    /// When writing to the socket became blocked, or `None` if writing is not blocked.
+    write_blocked_since: Option<Instant>,
+    /// Calculates how long writing may stay blocked.
     pace: ReadPace,
-    /// How long the kernel waits for the client to accept what was written.
+    /// The timeout that is currently set on the socket: how long the kernel waits for the client to
+    /// accept what was written.
     system_timeout: Duration,
     /// What is known of the request whose headers are arriving.
     arriving: Arriving,
-    /// The problem that is being sent, in place of a bare response of actix-web or because the
-    /// headers are too large.
+    /// The unsent bytes of a problem that the connection sends by itself, either in place of a bare
+    /// response of actix-web or because the headers are too large. Usually empty.
     replacement: Bytes,
     /// Puts a problem into the form that the clients of this port understand.
     pub(crate) refusal_format: RefusalFormat,
@@ -73,7 +76,10 @@ pub type RefusalFormat = fn(&Problem) -> RawResponse;
 /// handler sees it.
 #[derive(Default)]
 struct Arriving {
+    /// Whether the method is `HEAD`, in which case the refusal must have no body.
     is_head: bool,
+    /// Whether the request line is complete. If it is not, oversized input means that the URL is
+    /// too long, rather than the headers.
     has_first_line: bool,
 }
 
@@ -81,39 +87,43 @@ struct Arriving {
 pub(crate) type MaybeTlsStream =
     Either<Box<dyn ClientSocket>, Box<TlsStream<Box<dyn ClientSocket>>>>;
 
-/// The state of the requests of one connection, shared between the stream below HTTP and the
-/// handlers above it.
+/// The state of the requests of one connection, shared between the `Connection` and the
+/// handlers. actix-web sits between the two, so they cannot call each other.
 pub struct RequestTracker {
     /// The number of requests being answered.
     in_flight: Cell<usize>,
     /// When the headers of the next request must be complete.
     deadline: Cell<Option<Instant>>,
-    /// The input is the rest of a body that was refused.
-    refused: Cell<bool>,
-    /// The bytes of input since the last request began, which are the headers of the next request.
+    /// Whether the arriving input is the rest of the body of a refused request.
+    is_body_refused: Cell<bool>,
+    /// How many bytes of the next request's headers have arrived.
     header_bytes: Cell<usize>,
-    /// The latest request is a watch or waits for a lock, which lasts until the client closes it.
+    /// Whether the latest request is a watch, or is waiting for a lock. Such a request is aborted
+    /// when the client closes its side of the connection.
     is_watch: Cell<bool>,
-    /// The client has closed its side of the connection.
+    /// Whether the client has closed its side of the connection.
     has_ended: Cell<bool>,
-    /// Input has arrived that belongs to no known request, and nothing has been written since. Only
-    /// then can output be a bare response of actix-web, rather than a body that looks like one.
-    fresh: Cell<bool>,
-    /// How many more bytes of its body the latest request waits for.
-    wanted: Cell<u64>,
-    /// To be woken when more input may be passed on.
+    /// Whether the next output can be a bare response of actix-web. This is true if input has
+    /// arrived while no request was being answered, and nothing has been written since. At any
+    /// other time, output that looks like a bare response is part of a body, and must not be
+    /// replaced.
+    may_be_bare_response: Cell<bool>,
+    /// How many more bytes of its body the handler of the latest request is waiting for.
+    wanted_body_bytes: Cell<u64>,
+    /// Wakes the task that reads from the connection, once more input may be forwarded.
     blocked_reader: Cell<Option<Waker>>,
     /// How long headers may take.
     header_timeout: Duration,
-    /// How long a connection may take from the end of a request, or a piece of its response, to the
-    /// end of the next request's headers.
+    /// The time within which the headers of the next request must be complete. It starts when a
+    /// request has been handled, and restarts whenever a piece of the response is written.
     idle_timeout: Duration,
 }
 
-/// Counts a request as being answered until it is dropped.
+/// A guard that counts a request as being answered for as long as the guard lives.
 pub struct InFlight(Rc<RequestTracker>);
 
-/// Until it is dropped, a request ends when its client closes the connection.
+/// A guard for a request that is waiting, such as for a lock. For as long as the guard lives, the
+/// request is aborted if the client closes its side of the connection.
 pub struct Waiting(Rc<RequestTracker>);
 
 /// A timer whose deadline may change.
@@ -122,30 +132,35 @@ struct Timer(Option<Pin<Box<Sleep>>>);
 
 /// How long the rest of a refused body is still read, so that its client gets to read the response.
 pub(crate) const LINGER: Duration = Duration::from_secs(30);
-/// The largest headers of a request. Anyone can send them, and actix-web would buffer 128 KiB.
+/// The maximum size of a request's headers. Anyone can send headers, without a token, so this is
+/// lower than the 128 KiB that actix-web would buffer.
 pub(crate) const MAX_HEADER_BYTES: usize = 32 * 1024;
-/// The most input that is passed on at a time: a whole small upload.
+/// The most bytes that are forwarded to actix-web at a time. This is enough for the headers and the
+/// body of a small upload.
 const READ_BUDGET: u64 = 2048;
-/// The most input that is passed on at a time while a handler reads a body, which should be fast.
+/// Replaces `READ_BUDGET` while a handler reads a body. It is larger, so that uploads are fast.
 const BODY_READ_BUDGET: u64 = 16 * 1024;
 /// Replaces [`BODY_READ_BUDGET`] while more than [`LARGE_BODY_BYTES`] of a body are left. A busy
 /// worker serves its connections round-robin, so a small budget would starve an upload that
 /// competes with hundreds of other clients.
 const LARGE_BODY_READ_BUDGET: u64 = 128 * 1024;
 const LARGE_BODY_BYTES: u64 = 1 << 20;
-/// How actix-web's own responses begin, and the problems that replace them.
+/// The first bytes of each bare response of actix-web, with the code and the detail of the problem
+/// that replaces it.
 const BARE_RESPONSES: [(&[u8], Code, &str); 3] = [
     (b"HTTP/1.1 400 ", Code::BadRequest, NOT_VALID),
     (b"HTTP/1.1 408 ", Code::TooSlow, "the headers of the request did not arrive in time"),
     (b"HTTP/1.1 431 ", Code::HeadersTooLarge, HEADERS_TOO_LARGE),
 ];
-/// The hint is for clients such as curl, which send the query of a URL as it was typed.
+/// The detail for a request that cannot be parsed. Its hint about percent-encoding is for clients
+/// such as curl, which send the query of a URL as it was typed.
 const NOT_VALID: &str = "this is not a valid HTTP/1.1 request: does the URL have characters that \
                          must be percent-encoded?";
 const HEADERS_TOO_LARGE: &str = "the headers of the request are too large";
-/// A bare response has this header; those of this server have a body.
+/// Identifies a bare response. This server's own error responses have a body, and so never have
+/// this header.
 const ZERO_LENGTH_HEADER: &[u8] = b"\r\ncontent-length: 0\r\n";
-/// No bare response is longer, in bytes.
+/// The maximum length of a bare response, in bytes.
 const MAX_BARE_RESPONSE: usize = 256;
 
 impl Connection {
@@ -154,12 +169,12 @@ impl Connection {
         let requests = RequestTracker {
             in_flight: Cell::new(0),
             deadline: Cell::new(None),
-            refused: Cell::new(false),
+            is_body_refused: Cell::new(false),
             header_bytes: Cell::new(0),
             is_watch: Cell::new(false),
             has_ended: Cell::new(false),
-            fresh: Cell::new(true),
-            wanted: Cell::new(0),
+            may_be_bare_response: Cell::new(true),
+            wanted_body_bytes: Cell::new(0),
             blocked_reader: Cell::new(None),
             header_timeout: limits.header_timeout,
             idle_timeout: limits.keep_alive + limits.silence + limits.header_timeout,
@@ -167,11 +182,11 @@ impl Connection {
         Self {
             io,
             requests: Rc::new(requests),
-            reading: Timer::default(),
-            writing: Timer::default(),
+            read_timer: Timer::default(),
+            write_timer: Timer::default(),
             forwarded_bytes: 0,
             held: Bytes::new(),
-            blocked: None,
+            write_blocked_since: None,
             pace: ReadPace::new(limits),
             system_timeout: limits.silence,
             arriving: Arriving::default(),
@@ -185,12 +200,13 @@ impl Connection {
     fn on_written(&mut self, bytes: usize) {
         let waited = self.unblock();
         let timeout = self.pace.on_written(bytes, waited);
-        if mem::replace(&mut self.system_timeout, timeout) != timeout {
+        if timeout != self.system_timeout {
+            self.system_timeout = timeout;
             let socket = match &self.io {
                 Either::Left(socket) => socket,
                 Either::Right(tls) => tls.get_ref().0,
             };
-            // If that fails, the connection has ended.
+            // Ignore an error, which means that the connection has already ended.
             let _ = socket.limit_unacknowledged(timeout);
         }
         self.requests.on_written();
@@ -198,47 +214,54 @@ impl Connection {
 
     /// Records that writing is possible again. Returns how long it was blocked.
     fn unblock(&mut self) -> Duration {
-        let Some(since) = self.blocked.take() else { return Duration::ZERO };
+        let Some(since) = self.write_blocked_since.take() else { return Duration::ZERO };
         self.requests.wake_reader();
         since.elapsed()
     }
 
     /// Records that writing is blocked. Fails when that has lasted too long.
     fn poll_write_stalled<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
-        let since = *self.blocked.get_or_insert_with(Instant::now);
-        self.writing.poll_expired(self.pace.deadline(since), context).map(|()| Err(too_slow()))
+        let since = *self.write_blocked_since.get_or_insert_with(Instant::now);
+        self.write_timer.poll_expired(self.pace.deadline(since), context).map(|()| Err(too_slow()))
     }
 
-    /// Reads some input, if it may be passed on to actix-web now.
+    /// Fills `buffer` with as much input as may be forwarded to actix-web now. Any further input
+    /// that was read from the socket is kept in `held`.
     fn poll_read_limited(
         &mut self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Wait while the client reads no response, or while input for a later request is held back.
-        let wanted = self.requests.wanted.get();
+        let wanted_body_bytes = self.requests.wanted_body_bytes.get();
+        // Reset the count, so that it is zero if this call returns `Pending`.
         let forwarded = mem::take(&mut self.forwarded_bytes);
-        // Any input that arrives during a response, and is not its body, belongs to a later
-        // request.
-        let is_early = wanted == 0 && self.requests.is_answering();
-        if self.blocked.is_some() || (is_early && !self.held.is_empty()) {
+        // Input that arrives while a request is being answered, and that its handler is not waiting
+        // for, is treated as part of a later request.
+        let is_for_later_request = wanted_body_bytes == 0 && self.requests.is_answering();
+
+        // Wait while the client is not reading its response, or while input for a later request is
+        // already held back.
+        let is_write_blocked = self.write_blocked_since.is_some();
+        if is_write_blocked || (is_for_later_request && !self.held.is_empty()) {
             self.requests.blocked_reader.set(Some(context.waker().clone()));
             return Poll::Pending;
         }
 
         // Limit how much is passed on in a row. The budget depends on how much of a body a handler
         // is waiting for.
-        let room = match wanted {
+        let budget = match wanted_body_bytes {
             0 => READ_BUDGET.saturating_sub(forwarded),
-            1..=LARGE_BODY_BYTES => BODY_READ_BUDGET.saturating_sub(forwarded).min(wanted),
+            1..=LARGE_BODY_BYTES => {
+                BODY_READ_BUDGET.saturating_sub(forwarded).min(wanted_body_bytes)
+            }
             _ => LARGE_BODY_READ_BUDGET.saturating_sub(forwarded),
         };
-        // Lets actix-web process what it has before it reads more.
+        // Yields, so that actix-web processes the input that it has before it reads more.
         let pause = |context: &Context<'_>| {
             context.waker().wake_by_ref();
             Poll::Pending
         };
-        if room == 0 {
+        if budget == 0 {
             return pause(context);
         }
 
@@ -247,32 +270,33 @@ impl Connection {
         if self.held.is_empty() {
             // Read even input that must be held back, to notice when the client closes its side.
             ready!(
-                Pin::new(&mut AsyncReadExt::take(&mut self.io, room)).poll_read(context, buffer)
+                Pin::new(&mut AsyncReadExt::take(&mut self.io, budget)).poll_read(context, buffer)
             )?;
         } else {
-            let length = self.held.len().min(room as usize).min(buffer.remaining());
+            let length = self.held.len().min(budget as usize).min(buffer.remaining());
             buffer.put_slice(&self.held.split_to(length));
         }
 
         // Outside a body, pass on the headers of at most one request, and hold back the rest.
         let input = &buffer.filled()[start..];
-        let due = match wanted {
-            // The bytes that were just forwarded may be a whole request whose handler has not
-            // started.
-            0 if is_early || forwarded > 0 => 0,
-            0 if !self.requests.refused.get() => before_second_request(input),
+        let to_forward = match wanted_body_bytes {
+            // If bytes were just forwarded, they may be a whole request whose handler has not
+            // started yet. This input would then belong to a later request, too.
+            0 if is_for_later_request || forwarded > 0 => 0,
+            0 if !self.requests.is_body_refused.get() => before_second_request(input),
+            // The input is a body, which a handler is waiting for or has refused.
             _ => input.len(),
         };
-        if due < input.len() {
-            self.held = [&input[due..], &self.held].concat().into();
-            buffer.set_filled(start + due);
-            if due == 0 {
+        if to_forward < input.len() {
+            self.held = [&input[to_forward..], &self.held].concat().into();
+            buffer.set_filled(start + to_forward);
+            if to_forward == 0 {
                 return pause(context);
             }
         }
 
-        self.requests.wanted.set(wanted.saturating_sub(due as u64));
-        self.forwarded_bytes = forwarded + due as u64;
+        self.requests.wanted_body_bytes.set(wanted_body_bytes.saturating_sub(to_forward as u64));
+        self.forwarded_bytes = forwarded + to_forward as u64;
         Poll::Ready(Ok(()))
     }
 
@@ -284,7 +308,9 @@ impl Connection {
         }
         self.requests.on_read(input.len());
         let header_bytes = self.requests.header_bytes.get();
-        self.arriving.has_first_line |= header_bytes > 0 && input.contains(&b'\n');
+        if header_bytes > 0 && input.contains(&b'\n') {
+            self.arriving.has_first_line = true;
+        }
         header_bytes > MAX_HEADER_BYTES
     }
 
@@ -315,16 +341,17 @@ impl RequestTracker {
     pub fn begin(self: Rc<Self>) -> InFlight {
         self.in_flight.set(self.in_flight.get() + 1);
         self.deadline.set(None);
-        self.refused.set(false);
+        self.is_body_refused.set(false);
         self.header_bytes.set(0);
         self.is_watch.set(false);
         InFlight(self)
     }
 
-    /// Records that the latest request was refused before its body was read. Most clients send all
-    /// of it before they read the response.
+    /// Records that the latest request was refused before its body was read. Most clients send the
+    /// whole body before they read the response, so the connection keeps reading for up to
+    /// `LINGER`.
     pub(crate) fn refuse(&self) {
-        self.refused.set(true);
+        self.is_body_refused.set(true);
     }
 
     /// Records that the latest request is a watch, which the client ends by closing its side of the
@@ -334,8 +361,8 @@ impl RequestTracker {
         self.is_watch.set(true);
     }
 
-    /// Treats the latest request like a [watch](Self::watch) until the result is dropped. Returns
-    /// `None` if the client has closed its side already.
+    /// Treats the latest request like a [watch](Self::watch) until the returned guard is dropped.
+    /// Returns `None` if the client has closed its side already.
     pub fn wait(self: Rc<Self>) -> Option<Waiting> {
         self.watch();
         let waiting = Waiting(self);
@@ -344,16 +371,16 @@ impl RequestTracker {
 
     /// Records that the handler of the latest request waits for `left` more bytes of its body.
     pub(crate) fn read_body(&self, left: u64) {
-        if self.wanted.get() == 0 {
-            self.wanted.set(left);
+        if self.wanted_body_bytes.get() == 0 {
+            self.wanted_body_bytes.set(left);
             self.wake_reader();
         }
     }
 
-    /// Records that at most `left` bytes of the body remain. Some may have arrived with the
-    /// headers.
+    /// Records that at most `left` bytes of the body remain. The connection's own count can be too
+    /// high, because a part of the body may have been forwarded together with the headers.
     pub(crate) fn limit_body(&self, left: u64) {
-        self.wanted.set(self.wanted.get().min(left));
+        self.wanted_body_bytes.set(self.wanted_body_bytes.get().min(left));
     }
 
     fn is_answering(&self) -> bool {
@@ -366,25 +393,27 @@ impl RequestTracker {
         }
     }
 
-    /// Records input. If no request is being answered, it begins a new one, or is the rest of a
-    /// refused body, and a deadline applies.
+    /// Records that `bytes` of input have arrived. If no request is being answered, the input is
+    /// either the headers of a new request or the rest of a refused body. In both cases, the client
+    /// gets a deadline to finish sending.
     fn on_read(&self, bytes: usize) {
         if self.in_flight.get() == 0 {
-            self.fresh.set(true);
-            let timeout = if self.refused.get() { LINGER } else { self.header_timeout };
+            self.may_be_bare_response.set(true);
+            let timeout = if self.is_body_refused.get() { LINGER } else { self.header_timeout };
             let deadline = Instant::now() + timeout;
             // More input never postpones an existing deadline.
             let earliest = self.deadline.get().map_or(deadline, |before| before.min(deadline));
             self.deadline.set(Some(earliest));
-            if !self.refused.get() {
+            if !self.is_body_refused.get() {
                 self.header_bytes.set(self.header_bytes.get() + bytes);
             }
         }
     }
 
-    /// Records output: the response to the last request is still being sent.
+    /// Records that output was written. The connection is not idle while a response is being sent,
+    /// so this postpones the deadline for the next request.
     fn on_written(&self) {
-        self.fresh.set(false);
+        self.may_be_bare_response.set(false);
         if self.deadline.get().is_some() {
             self.deadline.set(Some(Instant::now() + self.idle_timeout));
         }
@@ -393,11 +422,11 @@ impl RequestTracker {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let RequestTracker { in_flight, deadline, idle_timeout, wanted, .. } = &*self.0;
+        let RequestTracker { in_flight, deadline, idle_timeout, wanted_body_bytes, .. } = &*self.0;
         in_flight.set(in_flight.get() - 1);
         if in_flight.get() == 0 {
             deadline.set(Some(Instant::now() + *idle_timeout));
-            wanted.set(0);
+            wanted_body_bytes.set(0);
         }
         self.0.wake_reader();
     }
@@ -410,8 +439,10 @@ impl Drop for Waiting {
 }
 
 impl Timer {
-    /// Becomes ready at `at`, even if an earlier poll had another deadline. A later deadline resets
-    /// the timer only when the earlier one has expired.
+    /// Becomes ready at `at`, even if an earlier poll had another deadline.
+    ///
+    /// If the deadline has moved forward in time, the inner `Sleep` is not reset at once. It first
+    /// expires at the old deadline, and only then is it reset to `at`.
     fn poll_expired(&mut self, at: Instant, context: &mut Context<'_>) -> Poll<()> {
         let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(at)));
         if at < sleep.deadline() {
@@ -431,6 +462,8 @@ impl Timer {
 /// requests. An empty line ends the headers, so input with two empty lines is cut after the first.
 /// The input may begin in the middle of an empty line.
 fn before_second_request(input: &[u8]) -> usize {
+    // A newline ends an empty line if, apart from a `\r`, it follows another newline or is at the
+    // start of the input.
     let mut empty_lines = memchr::memchr_iter(b'\n', input)
         .filter(|at| matches!(input[..*at], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r']));
     match (empty_lines.next(), empty_lines.next()) {
@@ -439,14 +472,14 @@ fn before_second_request(input: &[u8]) -> usize {
     }
 }
 
-/// The problem to send instead, if this is a bare response of actix-web.
+/// Returns the problem to send instead of `answer`, if `answer` is a bare response of actix-web.
 fn problem_for_bare_response(answer: &[u8]) -> Option<Problem> {
     let (_, code, detail) =
-        BARE_RESPONSES.iter().find(|(begins, ..)| answer.starts_with(begins))?;
-    let bare = answer.len() <= MAX_BARE_RESPONSE
+        BARE_RESPONSES.iter().find(|(prefix, ..)| answer.starts_with(prefix))?;
+    let is_bare = answer.len() <= MAX_BARE_RESPONSE
         && answer.ends_with(b"\r\n\r\n")
         && answer.windows(ZERO_LENGTH_HEADER.len()).any(|part| part == ZERO_LENGTH_HEADER);
-    bare.then(|| Problem::new(*code, *detail))
+    is_bare.then(|| Problem::new(*code, *detail))
 }
 
 fn too_slow() -> io::Error {
@@ -466,9 +499,11 @@ impl AsyncRead for Connection {
         if read.is_ready() {
             let bytes = buffer.filled().len() - before;
             if bytes > 0 {
-                if this.on_read(&buffer.filled()[before..]) {
-                    // The headers are too large. actix-web takes an empty read for the end of the
-                    // input, so it flushes and closes the connection.
+                let are_headers_too_large = this.on_read(&buffer.filled()[before..]);
+                if are_headers_too_large {
+                    // Discard the input, and queue a refusal. actix-web takes the empty read for
+                    // the end of the input, so it flushes, which sends the refusal, and then closes
+                    // the connection.
                     buffer.set_filled(before);
                     let problem = if this.arriving.has_first_line {
                         Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE)
@@ -478,7 +513,7 @@ impl AsyncRead for Connection {
                     this.refuse_with(&problem);
                 }
             } else if this.requests.is_watch.get() {
-                // A watch lasts until the client closes the connection, so end it now.
+                // The client has closed its side of the connection, which ends its watch.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             } else {
                 this.requests.has_ended.set(true);
@@ -486,12 +521,13 @@ impl AsyncRead for Connection {
             return read;
         }
 
-        // No input is available, so enforce the deadline. While a response is blocked, only the
-        // pace at which the client reads it counts.
-        if this.blocked.is_none()
+        // No input is available, so enforce the deadline for reading. It does not apply while
+        // writing is blocked, because `poll_write_stalled` then decides whether the client is too
+        // slow.
+        if this.write_blocked_since.is_none()
             && let Some(deadline) = this.requests.deadline.get()
         {
-            this.reading.poll_expired(deadline, context).map(|()| Err(too_slow()))
+            this.read_timer.poll_expired(deadline, context).map(|()| Err(too_slow()))
         } else {
             Poll::Pending
         }
@@ -505,11 +541,12 @@ impl AsyncWrite for Connection {
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.requests.fresh.get()
+        if this.requests.may_be_bare_response.get()
             && this.replacement.is_empty()
             && let Some(problem) = problem_for_bare_response(buffer)
         {
-            // actix-web only flushes after this. That sends the replacement.
+            // Drop the bare response, but report it as written. actix-web writes nothing more after
+            // it, and only flushes. The flush sends the replacement.
             this.refuse_with(&problem);
             return Poll::Ready(Ok(buffer.len()));
         }
@@ -637,9 +674,9 @@ mod tests {
                 let payload = payload.into_inner();
                 let mut body = Body::new(&request, payload, &Limits::default(), 1).unwrap();
                 let requests = request.conn_data::<Rc<RequestTracker>>().unwrap();
-                let before = requests.wanted.get() > 0;
+                let before = requests.wanted_body_bytes.get() > 0;
                 body.chunk(1).await.unwrap();
-                format!("{before}, then {}", requests.wanted.get() > 0)
+                format!("{before}, then {}", requests.wanted_body_bytes.get() > 0)
             };
             let app = App::new().default_service(web::to(answer));
             let http = HttpService::build()

@@ -1,5 +1,5 @@
-//! Limits the connections of one host. Anyone can open connections without a token, so no single
-//! host may use all of them.
+//! Limits the number of HTTP connections from one client host. Anyone can open connections without
+//! a token, so a single host could otherwise take all connections and lock everyone else out.
 
 use std::collections::btree_map::Entry;
 use std::io;
@@ -10,30 +10,32 @@ use jangada_net::internal::{host_of, lock};
 
 use crate::http::worker::shared::Shared;
 
-/// Counts a connection until it is dropped.
+/// A guard that counts one connection towards the limit of its client's host, until it is dropped.
 pub(crate) struct ConnectionPermit {
     pub(crate) shared: Arc<Shared>,
-    from: IpAddr,
+    /// The client's address. For IPv6 this is only the /64 prefix, which one host usually owns.
+    host: IpAddr,
 }
 
 impl ConnectionPermit {
     /// Counts a new connection from this address.
     ///
     /// # Errors
-    /// If its host has seven eighths of all connections already.
+    /// If the client's host already has seven eighths of the maximum number of connections.
     pub(crate) fn acquire(shared: Arc<Shared>, address: IpAddr) -> io::Result<Self> {
-        let from = host_of(address);
-        let all = shared.config.limits.connections;
+        let host = host_of(address);
+        let max_total = shared.config.limits.connections;
+        let max_per_host = max_total - max_total / 8;
         {
             let mut hosts = lock(&shared.connections_by_host);
-            let count = hosts.entry(from).or_default();
-            if *count >= all - all / 8 {
+            let count = hosts.entry(host).or_default();
+            if *count >= max_per_host {
                 return Err(io::Error::other("too many connections from one address"));
             }
             *count += 1;
         }
         shared.metrics.connections.inc();
-        Ok(Self { shared, from })
+        Ok(Self { shared, host })
     }
 }
 
@@ -41,7 +43,7 @@ impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.shared.metrics.connections.dec();
         let mut hosts = lock(&self.shared.connections_by_host);
-        if let Entry::Occupied(mut count) = hosts.entry(self.from) {
+        if let Entry::Occupied(mut count) = hosts.entry(self.host) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();

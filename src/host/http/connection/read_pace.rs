@@ -1,9 +1,15 @@
 //! Distinguishes a client that reads slowly from one that has stopped reading.
 //!
-//! A server cannot see the client's reads, only when the client's kernel accepts bytes. The kernel
-//! may accept megabytes at once, and then nothing until the application has read much of them:
-//! Linux waits until a sixteenth of its buffer is free. So a pause does not count as a stall while
-//! a slow client could still be reading what it was already sent.
+//! A server cannot see the client's reads. It sees only when the client's kernel accepts bytes.
+//! That kernel may accept megabytes at once, and then nothing until the application has read much
+//! of them: Linux waits until a sixteenth of its buffer is free. So a pause does not count as a
+//! stall while a slow client could still be reading what it was already sent.
+//!
+//! While writing is blocked, `ReadPace` keeps two allowances, and the client is disconnected only
+//! when both have run out:
+//!
+//! - `read_by` is the time that the slowest permitted client needs for the bytes already sent.
+//! - `credit` allows short pauses, as long as the client keeps up a minimum average rate.
 
 use std::time::Duration;
 
@@ -11,14 +17,18 @@ use tokio::time::Instant;
 
 use crate::config::limits::Limits;
 
-/// The fewest bytes that a client must read, on average, in each period of `Limits::silence`.
+/// Defines the slowest permitted client: on average, it reads this many bytes in each period of
+/// `Limits::silence`, the timeout for a stalled client.
 const LEAST_BYTES: f64 = 96.0 * 1024.0;
 /// The most bytes that a client may have to read before its kernel accepts more.
 const MAX_UNSEEN_BYTES: f64 = 4.0 * 1024.0 * 1024.0;
 
 /// Tracks how long writing to one connection may stay blocked.
 pub(super) struct ReadPace {
-    silence: Duration,
+    /// The setting `Limits::silence`: how long a client may stall. This is also the maximum
+    /// `credit`.
+    stall_timeout: Duration,
+    /// The rate at which written bytes restore `credit`: this many bytes earn one second.
     min_bytes_per_second: u64,
     /// How long writing may stay blocked, regardless of how much is unread. Pauses use up this
     /// credit, and written bytes restore it.
@@ -30,21 +40,32 @@ pub(super) struct ReadPace {
 impl ReadPace {
     pub(super) fn new(limits: &Limits) -> Self {
         let Limits { silence, min_bytes_per_second, .. } = *limits;
-        Self { silence, min_bytes_per_second, credit: silence, read_by: Instant::now() }
+        Self {
+            stall_timeout: silence,
+            min_bytes_per_second,
+            credit: silence,
+            read_by: Instant::now(),
+        }
     }
 
-    /// Records that `bytes` were written, after a pause of `waited`. Returns the longest that the
-    /// system should wait for the client to accept them.
+    /// Records that `bytes` were written, after writing was blocked for `waited`. Returns the
+    /// timeout to set on the socket: how long the kernel should wait for the client to accept the
+    /// bytes.
     pub(super) fn on_written(&mut self, bytes: usize, waited: Duration) -> Duration {
         let now = Instant::now();
         let bytes = bytes as f64;
+
+        // Charge the pause to the credit, and add what the written bytes have earned.
         let earned = Duration::from_secs_f64(bytes / self.min_bytes_per_second.max(1) as f64);
-        self.credit = (self.credit.saturating_sub(waited) + earned).min(self.silence);
-        let longest = self.time_to_read(MAX_UNSEEN_BYTES);
-        let unread = self.read_by.saturating_duration_since(now) + self.time_to_read(bytes);
-        self.read_by = now + unread.min(longest);
-        // The timeout has only two values, because each change costs a system call.
-        if unread > self.silence / 2 { longest } else { self.silence }
+        self.credit = (self.credit.saturating_sub(waited) + earned).min(self.stall_timeout);
+
+        // Extend the time that the slowest client needs to read everything that was written.
+        let max_backlog_time = self.time_to_read(MAX_UNSEEN_BYTES);
+        let backlog_time = self.read_by.saturating_duration_since(now) + self.time_to_read(bytes);
+        self.read_by = now + backlog_time.min(max_backlog_time);
+
+        // Choose between only two timeouts, because each change costs a system call.
+        if backlog_time > self.stall_timeout / 2 { max_backlog_time } else { self.stall_timeout }
     }
 
     /// Returns when to disconnect a client that has accepted no data since the time `since`.
@@ -54,7 +75,7 @@ impl ReadPace {
 
     /// Returns how long the slowest permitted client takes to read this many bytes.
     fn time_to_read(&self, bytes: f64) -> Duration {
-        self.silence.mul_f64(bytes / LEAST_BYTES)
+        self.stall_timeout.mul_f64(bytes / LEAST_BYTES)
     }
 }
 

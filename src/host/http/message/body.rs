@@ -1,5 +1,9 @@
 //! Handlers read the body of a request through a [`Body`], one chunk at a time. It enforces the
 //! limits on size and speed, so that no client can tie up memory for long.
+//!
+//! In this file, a *part* is a run of bytes of any size, as actix-web delivers it. `Body::chunk`
+//! assembles the parts into chunks of the size that the handler asks for. The *announced length* is
+//! the value of `Content-Length`.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -36,13 +40,15 @@ pub struct Body {
     /// The announced length, if any.
     length: Option<u64>,
     limits: Limits,
+    /// When the body was opened. The minimum rate is measured from this time.
     began: Instant,
+    /// The bytes that have been received so far, including those in `rest`.
     read: u64,
     has_ended: bool,
-    /// Received, but not consumed yet.
+    /// The bytes that have been received, but not returned to the handler yet.
     rest: Bytes,
-    /// The tracker of the connection, which passes on a body only while it is being read. A test
-    /// may have none.
+    /// The link to the connection, which reads a body from the socket only while a handler is
+    /// waiting for it. `None` in tests that have no connection.
     requests: Option<Rc<RequestTracker>>,
 }
 
@@ -63,7 +69,7 @@ impl Body {
         Ok(body)
     }
 
-    /// Fails if more bytes are announced than its limit allows.
+    /// Fails if the announced length exceeds the limit of this body.
     pub fn check_length(&self) -> Result<(), Problem> {
         match self.length {
             Some(length) if length > self.limits.body => Err(too_large(self.limits.body)),
@@ -116,16 +122,21 @@ impl Body {
     /// Opens the body of a request without checking its size or its headers. Only the timeouts
     /// apply.
     pub fn raw(request: &HttpRequest, payload: Payload, limits: &Limits) -> Self {
-        let length = content_length(request.headers());
-        let limits = Limits { body: u64::MAX, ..limits.clone() };
-        let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
-        let began = Instant::now();
-        let rest = Bytes::new();
-        Self { payload, length, limits, began, read: 0, has_ended: false, rest, requests }
+        Self {
+            payload,
+            length: content_length(request.headers()),
+            limits: Limits { body: u64::MAX, ..limits.clone() },
+            began: Instant::now(),
+            read: 0,
+            has_ended: false,
+            rest: Bytes::new(),
+            requests: request.conn_data::<Rc<RequestTracker>>().cloned(),
+        }
     }
 
     /// Opens the body of a request that writes or appends to a file. The caller must [check its
-    /// length](Self::check_length) later, because the request may be a retry.
+    /// length](Self::check_length) later. It is not checked here, because the request may be a
+    /// retry, which must get the answer of its earlier attempt rather than a new refusal.
     ///
     /// # Errors
     /// If [`new`](Self::new) would fail, or if the request has no body at all, not even an empty
@@ -148,9 +159,10 @@ impl Body {
             return Err(Problem::new(Code::LengthRequired, detail));
         }
 
-        // An announced length is checked at once against the replicated limit on the size of a
-        // file, which is the same on all servers. So for such a body, this server's own limit
-        // applies only if an operator has lowered it.
+        // There are two limits: the cluster's replicated limit on the size of a file, which is the
+        // same on all servers, and this server's own limit on a body. An announced length is
+        // checked against the cluster's limit before the body is read. So such a body is exempt
+        // from this server's limit, unless an operator has lowered that limit below its default.
         let is_exempt = content_length(headers).is_some() && limits.body >= Limits::default().body;
         let limit = if is_exempt { u64::MAX } else { limits.body };
         Self::of_any_length(request, payload, limits, limit)
@@ -161,7 +173,7 @@ impl Body {
         self.length.is_none_or(|length| length > CHUNK_BYTES as u64)
     }
 
-    /// The least memory, in bytes, that is needed to stream the body chunk by chunk.
+    /// Returns the least memory, in bytes, that is needed to stream the body chunk by chunk.
     pub fn memory_to_stream(&self) -> usize {
         match self.length {
             Some(length) if !self.has_several_chunks() => length as usize,
@@ -169,7 +181,7 @@ impl Body {
         }
     }
 
-    /// The memory, in bytes, that is needed to read the whole body at once.
+    /// Returns the memory, in bytes, that is needed to read the whole body at once.
     pub fn memory_to_collect(&self) -> usize {
         self.length.unwrap_or(self.limits.body) as usize
     }
@@ -184,52 +196,58 @@ impl Body {
         self.length
     }
 
-    /// Whether the whole announced length has been consumed. False if no length was announced.
+    /// Returns whether the whole announced length has been consumed. False if no length was
+    /// announced.
     pub fn is_complete(&self) -> bool {
         self.length == Some(self.consumed())
     }
 
-    /// Reads the next `most` bytes, or all that are left. The result is empty at the end of the
-    /// body.
+    /// Reads the next `max_bytes` bytes, or all that are left. The result is empty at the end of
+    /// the body.
     ///
     /// # Errors
     /// If the body is too large, too slow, or incomplete.
-    pub async fn chunk(&mut self, most: usize) -> Result<Bytes, Problem> {
-        let mut whole = BytesMut::new();
+    pub async fn chunk(&mut self, max_bytes: usize) -> Result<Bytes, Problem> {
+        let mut chunk = BytesMut::new();
         loop {
             // Use the bytes that have arrived already. If they fill the chunk alone, they are not
             // copied.
-            let room = most - whole.len();
-            if self.rest.len() >= room || self.rest.is_empty() {
-                let part = self.rest.split_to(room.min(self.rest.len()));
-                if whole.is_empty() && part.len() == room {
+            let missing = max_bytes - chunk.len();
+            if self.rest.len() >= missing || self.rest.is_empty() {
+                let part = self.rest.split_to(missing.min(self.rest.len()));
+                if chunk.is_empty() && part.len() == missing {
                     return Ok(part);
                 }
-                whole.extend_from_slice(&part);
+                chunk.extend_from_slice(&part);
             } else {
-                let announced = self.length.map_or(0, |length| length - self.consumed());
-                whole.reserve(room.min(self.rest.len() + announced as usize));
-                whole.extend_from_slice(&self.rest);
+                // The chunk needs further parts, so reserve space for the announced bytes, too.
+                let unconsumed = self.length.map_or(0, |length| length - self.consumed());
+                chunk.reserve(missing.min(self.rest.len() + unconsumed as usize));
+                chunk.extend_from_slice(&self.rest);
                 self.rest.clear();
             }
-            if whole.len() == most {
-                return Ok(whole.freeze());
+            if chunk.len() == max_bytes {
+                return Ok(chunk.freeze());
             }
 
-            // Wait for more. After an error, what was received is kept, so that the body can still
-            // be hashed.
-            let keep = |rest: &Bytes| [&whole[..], rest].concat().into();
-            match self.next_part().await.inspect_err(|_| self.rest = keep(&self.rest))? {
-                Some(part) if whole.is_empty() && self.length == Some(self.read) => {
-                    // Most bodies arrive in one piece, which is not copied.
-                    if part.len() <= most {
-                        return Ok(part);
-                    }
-                    self.rest = part;
+            // Wait for the next part.
+            let part = match self.next_part().await {
+                Ok(Some(part)) => part,
+                Ok(None) => return Ok(chunk.freeze()),
+                Err(problem) => {
+                    // Put the collected bytes back, so that the caller can still read and hash the
+                    // whole body.
+                    self.rest = [&chunk[..], &self.rest[..]].concat().into();
+                    return Err(problem);
                 }
-                Some(part) => self.rest = part,
-                None => return Ok(whole.freeze()),
+            };
+
+            // Most bodies arrive in a single part, which is returned without a copy.
+            let is_last_part = self.length == Some(self.read);
+            if is_last_part && chunk.is_empty() && part.len() <= max_bytes {
+                return Ok(part);
             }
+            self.rest = part;
         }
     }
 
@@ -247,34 +265,36 @@ impl Body {
         Ok(std::mem::take(&mut self.rest))
     }
 
-    /// The number of bytes received and consumed.
+    /// Returns the number of bytes that have been handed to the caller.
     fn consumed(&self) -> u64 {
         self.read - self.rest.len() as u64
     }
 
     /// Waits for the next part of the body, of any size. Returns `None` at the end.
     pub async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
-        // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
-        let has_announced_bytes = self.read > 0 && self.length == Some(self.read);
-        if self.has_ended || has_announced_bytes {
+        // Stop at the announced length. actix-web does not end the body there if the request has
+        // `Upgrade: websocket`.
+        let has_reached_length = self.read > 0 && self.length == Some(self.read);
+        if self.has_ended || has_reached_length {
             return Ok(None);
         }
 
-        // Wait for data, but no longer than the client may stay silent.
-        let silence = self.limits.silence;
+        // Wait for data, but no longer than the client may stall.
+        let stall_timeout = self.limits.silence;
         let payload = &mut self.payload;
         let requests = &self.requests;
         let left = self.length.map_or(u64::MAX, |length| length - self.read);
         let next = poll_fn(|context| {
             let next = Pin::new(&mut *payload).poll_next(context);
-            // The connection reads the body only now that it is needed, because actix-web buffers
-            // 128 KiB, and thousands of uploads may be waiting for memory.
+            // Ask the connection to read more of the body. It does not read ahead, because
+            // actix-web would buffer 128 KiB for each upload, and thousands of uploads may be
+            // waiting for memory.
             if let (Poll::Pending, Some(requests)) = (&next, requests) {
                 requests.read_body(left);
             }
             next
         });
-        let part = match timeout(silence, next).await {
+        let part = match timeout(stall_timeout, next).await {
             Ok(Some(Ok(part))) => part,
             Ok(Some(Err(error))) => return Err(payload_problem(&error)),
             Ok(None) => {
@@ -282,7 +302,7 @@ impl Body {
                 return Ok(None);
             }
             Err(_) => {
-                let seconds = silence.as_secs_f64();
+                let seconds = stall_timeout.as_secs_f64();
                 let detail = format!("no part of the body arrived for {seconds} s: send it again");
                 return Err(Problem::new(Code::TooSlow, detail));
             }
@@ -300,7 +320,7 @@ impl Body {
         }
 
         // Enforce the minimum rate, after a grace period.
-        let time_past_grace = self.began.elapsed().saturating_sub(silence);
+        let time_past_grace = self.began.elapsed().saturating_sub(stall_timeout);
         if too_slow(self.read, time_past_grace, self.limits.min_bytes_per_second) {
             let min_bytes_per_second = self.limits.min_bytes_per_second;
             let detail = format!(
@@ -313,8 +333,8 @@ impl Body {
     }
 }
 
-/// Whether the body of a request may exceed [`MAX_HEADER_BYTES`]. If no handler reads such a body,
-/// the connection could mistake it for oversized headers of the next request.
+/// Returns whether the body of a request may exceed [`MAX_HEADER_BYTES`]. If no handler reads such
+/// a body, the connection could mistake it for oversized headers of the next request.
 pub(crate) fn is_large(request: &HttpRequest) -> bool {
     let headers = request.headers();
     let has_unknown_length = headers.contains_key(TRANSFER_ENCODING);
@@ -322,12 +342,13 @@ pub(crate) fn is_large(request: &HttpRequest) -> bool {
         || content_length(headers).is_some_and(|length| length > MAX_HEADER_BYTES as u64)
 }
 
-/// The announced length of a body. actix-web has already rejected values that are not numbers.
+/// Returns the announced length of a body. actix-web has already rejected values that are not
+/// numbers.
 fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Whether `bytes` in `time` are below the minimum rate.
+/// Returns whether receiving `bytes` in `time` is slower than the minimum rate.
 fn too_slow(bytes: u64, time: Duration, min_bytes_per_second: u64) -> bool {
     u128::from(bytes) * 1000 < u128::from(min_bytes_per_second) * time.as_millis()
 }

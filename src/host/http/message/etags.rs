@@ -1,5 +1,6 @@
 //! Parses the ETags in `If-Match` and `If-None-Match` (RFC 9110, section 13). Only files have
-//! ETags, but every route must honour these headers.
+//! ETags, but every route must honour these headers. A file's ETag is its version, written as
+//! `"UUID.REVISION"`.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
@@ -9,35 +10,39 @@ use uuid::Uuid;
 
 use crate::http::problem::{Code, Problem};
 
-/// The versions that a header names.
+/// The file versions that an `If-Match` or `If-None-Match` header names.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Versions {
-    /// `*`: any.
+    /// The header is `*`, which matches any version.
     Any,
     /// The listed versions. ETags that are not in this server's format are left out.
     These(Vec<Version>),
 }
 
 impl Versions {
-    /// Parses the value of `If-Match` or `If-None-Match`: `*`, or ETags separated by commas. `None`
-    /// if it is neither. A weak tag (`W/…`) counts as the version that it names.
+    /// Parses the value of `If-Match` or `If-None-Match`: `*`, or ETags separated by commas.
+    /// Returns `None` if the value is neither. A weak tag (`W/…`) counts as the version that it
+    /// names.
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         if text == "*" {
             return Some(Versions::Any);
         }
+
         let separators = [' ', '\t', ','];
         let mut versions = Vec::new();
         let mut rest = text.trim_start_matches(separators);
         while !rest.is_empty() {
             let tag = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"')?;
             // A tag ends at its quote, not at a comma: tags of other servers may contain commas.
-            let (tag, behind) = tag.split_once('"')?;
-            if !behind.is_empty() && !behind.starts_with(separators) {
+            let (tag, after_tag) = tag.split_once('"')?;
+            if !after_tag.is_empty() && !after_tag.starts_with(separators) {
                 return None;
             }
-            versions.extend(parse_version(tag));
-            rest = behind.trim_start_matches(separators);
+            if let Some(version) = parse_version(tag) {
+                versions.push(version);
+            }
+            rest = after_tag.trim_start_matches(separators);
         }
         Some(Versions::These(versions))
     }
@@ -45,27 +50,31 @@ impl Versions {
     /// Reads the header with this name, if the request has it.
     ///
     /// # Errors
-    /// If it is malformed, or names too many versions.
+    /// If the header is malformed, or names too many versions.
     pub fn in_header(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Self>, Problem> {
         if !headers.contains_key(name) {
             return Ok(None);
         }
-        // Several lines are one list (RFC 9110, section 5.3).
+
+        // If the header is repeated, its lines together form one list (RFC 9110, section 5.3).
         let lines = headers.get_all(name).map(HeaderValue::to_str);
         let lines = lines.collect::<Result<Vec<_>, _>>().ok();
         let versions = lines.and_then(|lines| Versions::parse(&lines.join(",")));
-        let is_allowed = |versions: &Versions| match versions {
-            Versions::Any => true,
-            Versions::These(versions) => versions.len() <= MAX_VERSIONS,
+
+        let is_valid = match &versions {
+            Some(Versions::Any) => true,
+            Some(Versions::These(listed)) => listed.len() <= MAX_VERSIONS,
+            None => false,
         };
-        versions.filter(is_allowed).map(Some).ok_or_else(|| {
+        if !is_valid {
             let detail =
                 format!("`{name}` must be * or a list of at most {MAX_VERSIONS} quoted ETags");
-            Problem::new(Code::BadHeader, detail)
-        })
+            return Err(Problem::new(Code::BadHeader, detail));
+        }
+        Ok(versions)
     }
 
-    /// Whether the header matches this version.
+    /// Returns whether the header matches the version `found`.
     pub fn include(&self, found: Version) -> bool {
         match self {
             Versions::Any => true,

@@ -6,12 +6,14 @@ use actix_web::HttpRequest;
 
 /// Returns for how long the client of a request is willing to wait, if it says so.
 pub fn preferred_wait(request: &HttpRequest) -> Option<Duration> {
-    request.headers().get_all("prefer").filter_map(|it| it.to_str().ok()).find_map(wait)
+    request.headers().get_all("prefer").filter_map(|value| value.to_str().ok()).find_map(wait)
 }
 
-/// Finds `wait=SECONDS` among the preferences. A malformed one is ignored (RFC 7240, section 2).
+/// Finds `wait=SECONDS` in the value of a `Prefer` header. A malformed preference is ignored (RFC
+/// 7240, section 2).
 fn wait(preferences: &str) -> Option<Duration> {
     preferences.split(',').find_map(|preference| {
+        // A preference may have parameters after a `;`, which are ignored.
         let (name, value) = preference.split(';').next()?.split_once('=')?;
         let seconds = value.trim().trim_matches('"').parse().ok()?;
         name.trim().eq_ignore_ascii_case("wait").then(|| Duration::from_secs(seconds))

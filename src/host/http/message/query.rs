@@ -15,7 +15,7 @@ use crate::http::problem::{Code, Problem};
 /// Parses the query parameters of a request.
 ///
 /// # Errors
-/// If one is missing, repeated or invalid.
+/// If a parameter is missing, repeated or invalid.
 pub fn from_request<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, Problem> {
     parse(request.query_string())
 }
@@ -31,59 +31,73 @@ pub fn check_encoding(query: &str) -> Result<(), Problem> {
 /// Parses a query that is still percent-encoded. The error names the invalid parameter.
 pub fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
     check_encoding(query)?;
-    let read = |part: &str| Query::<T>::from_query(part).map(Query::into_inner);
-    let bad = |error: QueryPayloadError| {
-        // The error does not always name the parameter. Parse each on its own to find the bad one.
-        let mut parts = query.split('&').filter(|part| !part.is_empty());
-        let own_error =
-            |part| read(part).err().filter(|it| !it.to_string().contains("missing field"));
-        let (culprit, error) = match parts.find_map(|part| Some((part, own_error(part)?))) {
-            Some((part, error)) => (format!("the parameter `{part}`"), error),
+    Query::<T>::from_query(query).map(Query::into_inner).map_err(|error| {
+        let (culprit, error) = match find_invalid_parameter::<T>(query) {
+            Some((parameter, error)) => (format!("the parameter `{parameter}`"), error),
             None => (format!("the query `?{query}`"), error),
         };
-        // Leave out the prefix of the outer error, which only says that this is about a query.
+        // Report the inner error, because the outer one only adds that this is about a query.
         let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
         Problem::new(Code::BadParameter, format!("{culprit}: {reason}"))
-    };
-    read(query).map_err(bad)
+    })
+}
+
+/// Returns the first `NAME=VALUE` of a query that is invalid for `T`, with its error. The error for
+/// the whole query does not always name the parameter, so this parses each parameter on its own.
+fn find_invalid_parameter<T: DeserializeOwned>(query: &str) -> Option<(&str, QueryPayloadError)> {
+    query.split('&').filter(|parameter| !parameter.is_empty()).find_map(|parameter| {
+        let error = Query::<T>::from_query(parameter).err()?;
+        // On its own, even a valid parameter fails if `T` requires other parameters.
+        let lacks_other_parameters = error.to_string().contains("missing field");
+        if lacks_other_parameters { None } else { Some((parameter, error)) }
+    })
 }
 
 /// Parses a JSON body.
 ///
 /// # Errors
-/// If it does not match `T`.
+/// If the body does not match `T`, or has an array where `T` expects an object.
 pub fn parse_json<T: DeserializeOwned + Serialize>(body: &[u8]) -> Result<T, Problem> {
-    let bad = |reason: String| {
+    let bad_body = |reason: String| {
         Problem::new(Code::BadBody, format!("the body is not the expected JSON: {reason}"))
     };
-    let sent: Value = serde_json::from_slice(body).map_err(|error| bad(error.to_string()))?;
-    let array = |what: &str| bad(format!("{what} is an array, but must be an object"));
-    if sent.is_array() {
-        return Err(array("it"));
-    }
-    let parsed: T = serde_json::from_slice(body).map_err(|error| bad(error.to_string()))?;
+    let unexpected_array =
+        |what: &str| bad_body(format!("{what} is an array, but must be an object"));
 
-    // Serialize the result again, to see which fields `T` defines as objects.
-    let meant = serde_json::to_value(&parsed).expect("invariant: requests serialize");
-    match array_for_object(&sent, &meant) {
-        Some(field) => Err(array(&format!("`{field}`"))),
+    // serde accepts an array for a struct, and assigns its elements to the fields in the order of
+    // their declaration. Refuse that, first for the body as a whole.
+    let sent: Value = serde_json::from_slice(body).map_err(|error| bad_body(error.to_string()))?;
+    if sent.is_array() {
+        return Err(unexpected_array("it"));
+    }
+    let parsed: T = serde_json::from_slice(body).map_err(|error| bad_body(error.to_string()))?;
+
+    // Then refuse arrays for nested structs. Serializing the result again shows which fields `T`
+    // defines as objects.
+    let expected = serde_json::to_value(&parsed).expect("invariant: requests serialize");
+    match array_for_object(&sent, &expected) {
+        Some(field) => Err(unexpected_array(&format!("`{field}`"))),
         None => Ok(parsed),
     }
 }
 
-/// Finds a field that is an array in `sent`, but an object in `meant`. serde accepts an array for a
-/// struct, and assigns its elements to the fields in the order of their declaration.
-fn array_for_object<'a>(sent: &'a Value, meant: &Value) -> Option<&'a str> {
-    sent.as_object()?.iter().find_map(|(field, sent)| match &meant[field] {
-        meant if meant.is_object() && sent.is_array() => Some(field.as_str()),
-        meant => array_for_object(sent, meant),
+/// Returns the name of a field, at any depth, that is an array in `sent` but an object in
+/// `expected`.
+fn array_for_object<'a>(sent: &'a Value, expected: &Value) -> Option<&'a str> {
+    sent.as_object()?.iter().find_map(|(field, sent_value)| {
+        let expected_value = &expected[field];
+        if expected_value.is_object() && sent_value.is_array() {
+            Some(field.as_str())
+        } else {
+            array_for_object(sent_value, expected_value)
+        }
     })
 }
 
-/// Decodes a part of a URL, once.
+/// Percent-decodes a part of a URL. It decodes only once, so `%2541` becomes `%41`.
 ///
 /// # Errors
-/// If it is not UTF-8 in percent-encoding.
+/// If an escape is malformed, or the decoded bytes are not UTF-8.
 pub fn percent_decode(encoded: &str) -> Result<String, &'static str> {
     let mut decoded = Vec::with_capacity(encoded.len());
     let mut rest = encoded.bytes();

@@ -17,9 +17,10 @@ use crate::http::worker::memory::Reservation;
 pub(crate) struct BufferedBody {
     /// What is still to be sent.
     pub(crate) bytes: Bytes,
-    /// The most bytes that are passed on at a time: actix-web copies them.
+    /// The most bytes that are handed to actix-web at a time. actix-web copies each piece into its
+    /// write buffer, so this limits the size of the copy.
     pub(crate) piece: usize,
-    /// Counts the body towards the memory limit until it is dropped.
+    /// Counts the body towards the memory limit until the body is dropped.
     pub(crate) _memory: Option<Reservation>,
 }
 
@@ -39,11 +40,14 @@ pub fn to_json(answer: &impl Serialize) -> Vec<u8> {
 }
 
 /// Turns a response into the response to `HEAD`, which has the length of the body but no body.
-/// actix-http omits the body, too, but it looks at the latest request that it has received, which
-/// may be a later, pipelined request.
+///
+/// actix-http also omits the body for `HEAD`, but that is not reliable: it goes by the method of
+/// the latest request that it has received, which may be a later, pipelined request.
 pub fn without_body(response: HttpResponse) -> HttpResponse {
     response.map_body(|head, body| match body.size() {
         BodySize::Sized(length @ 1..) => {
+            // Send an empty stream without chunked encoding. For such a body, actix-http keeps the
+            // `Content-Length` that is set here.
             head.no_chunking(true);
             head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
             BoxBody::new(HeadBody(BodySize::Stream))
@@ -59,13 +63,14 @@ impl MessageBody for BufferedBody {
         BodySize::Sized(self.bytes.len() as u64)
     }
 
-    /// Returns the next piece. actix-http polls again once it is sent, and drops this at the end.
+    /// Returns the next piece. actix-http polls again once the piece is sent, and drops the body at
+    /// the end, which releases its memory.
     fn poll_next(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Infallible>>> {
-        let Self { bytes, piece, .. } = self.get_mut();
-        let piece = bytes.split_to(bytes.len().min(*piece));
+        let Self { bytes, piece: max_piece_bytes, .. } = self.get_mut();
+        let piece = bytes.split_to(bytes.len().min(*max_piece_bytes));
         Poll::Ready((!piece.is_empty()).then_some(Ok(piece)))
     }
 }

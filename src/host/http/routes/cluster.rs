@@ -53,16 +53,18 @@ pub struct Version {
     api: String,
 }
 
-/// Parameters of `why`.
+/// The query parameters of `GET /v1/cluster/why`.
 #[derive(Debug, Deserialize)]
 pub struct Why {
+    /// The question, such as `why no-leader`.
     q: String,
 }
 
-/// Parameters of changes to the cluster.
+/// The query parameters of the requests that change the cluster.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AdminParameters {
+    /// Whether a follower redirects the client to the leader, instead of forwarding the request.
     redirect: bool,
 }
 
@@ -72,6 +74,7 @@ impl Worker {
         Ok(json(HttpResponse::Ok(), &status))
     }
 
+    /// Starts a membership change.
     pub(super) async fn members(
         &self,
         request: &HttpRequest,
@@ -84,6 +87,7 @@ impl Worker {
         self.accepted_or_forwarded(request, body, result).await
     }
 
+    /// Starts a leadership transfer.
     pub(super) async fn transfer(
         &self,
         request: &HttpRequest,
@@ -98,10 +102,12 @@ impl Worker {
         self.accepted_or_forwarded(request, body, result).await
     }
 
+    /// Responds with this server's health report, for `jangada doctor`.
     pub(super) async fn checkup(&self) -> Result<HttpResponse, Problem> {
         Ok(json(HttpResponse::Ok(), &self.shared.admin.checkup().await?))
     }
 
+    /// Removes an incident from this server's health report.
     pub(super) async fn dismiss(
         &self,
         request: &HttpRequest,
@@ -112,6 +118,7 @@ impl Worker {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Responds with the cluster's feature level, and the levels that the members support.
     pub(super) async fn level(&self) -> Result<HttpResponse, Problem> {
         Ok(json(HttpResponse::Ok(), &self.shared.admin.level().await?))
     }
@@ -145,12 +152,17 @@ impl Worker {
         let admin = &self.shared.admin;
         let PointRequest { ticket, resend } =
             if body.is_empty() { PointRequest::default() } else { parse_json(&body)? };
+
+        // Only the leader writes to the archive, so a follower forwards the request.
         let leader = admin.leader();
-        if leader.as_ref().is_none_or(|it| it.id != self.shared.config.server.0) {
+        let is_leader =
+            leader.as_ref().is_some_and(|leader| leader.id == self.shared.config.server.0);
+        if !is_leader {
             return self
                 .accepted_or_forwarded(request, body, Err(Problem::not_leader(leader)))
                 .await;
         }
+
         let no_archive = || {
             Problem::new(
                 Code::Refused,
@@ -158,11 +170,17 @@ impl Worker {
             )
         };
         let archive = admin.archive().ok_or_else(no_archive)?;
+
+        // `resend` names corrupted objects, whose chunks the restore point must upload again.
         archive.resend(resend);
+        // Without a ticket, this requests a new restore point. With the ticket from an earlier
+        // response, it keeps waiting for that point. `None` means that this server is no longer the
+        // leader.
         let progress = archive.ask(ticket.as_deref(), preferred_wait(request)).await;
         Ok(json(HttpResponse::Ok(), &progress.ok_or_else(|| Problem::not_leader(None))?))
     }
 
+    /// Answers a question such as `why no-leader`, from the server's recorded history.
     pub(super) async fn why(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
         let Why { q } = query::from_request(request)?;
         let answer = self.shared.admin.why(q).await?;
@@ -170,6 +188,7 @@ impl Worker {
         Ok(HttpResponse::Ok().insert_header((CONTENT_TYPE, kind)).body(answer))
     }
 
+    /// Injects a fault. The body is a console command, such as `cut S1 -> S2`.
     pub(super) async fn chaos(
         &self,
         request: &HttpRequest,
@@ -197,12 +216,14 @@ impl Worker {
         let mut body = Body::new(request, payload, limits, MAX_SMALL_BODY as u64)?;
         // Asking for one byte more than the limit reads the whole body, or fails.
         let body = body.chunk(MAX_SMALL_BODY + 1).await?;
+        // Keep the body for the audit log.
         request.extensions_mut().insert(ReadBody(body.clone()));
         Ok(body)
     }
 
-    /// Responds that the operation has begun. If only the leader can do it, forwards the request
-    /// there.
+    /// Turns the `result` of starting an operation on this server into a response. Success becomes
+    /// `202 Accepted`. If the operation failed because this server is not the leader, forwards the
+    /// request to the leader instead.
     async fn accepted_or_forwarded(
         &self,
         request: &HttpRequest,
@@ -230,15 +251,19 @@ impl Worker {
         leader: ServerId,
         address: &str,
     ) -> Result<HttpResponse, Problem> {
-        let within = self.shared.config.limits.request_timeout;
-        let connected = timeout(within, self.connect_to(leader, address)).await;
+        let time_limit = self.shared.config.limits.request_timeout;
+
+        // If connecting fails, the leader has certainly not seen the request.
+        let connected = timeout(time_limit, self.connect_to(leader, address)).await;
         let (connection, host) =
-            connected.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
+            connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
                 let detail = format!("the leader, {leader}, does not answer: {error}");
                 Problem::new(Code::Unavailable, detail)
             })?;
-        let relayed = timeout(within, self.relay(request, body, connection, &host)).await;
-        relayed.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
+
+        // After any later failure, the leader may have carried out the request.
+        let relayed = timeout(time_limit, self.relay(request, body, connection, &host)).await;
+        relayed.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
             let detail =
                 format!("contact with the leader, {leader}, was lost before it responded: {error}");
             Problem::new(Code::OutcomeUnknown, detail)
@@ -279,11 +304,12 @@ impl Worker {
             }
         }
 
+        // Send the request, and read the whole response.
         let (head, mut answer) = connection.send(forwarded.body(body)?).await?.into_parts();
-        let mut body = Vec::new();
+        let mut response_body = Vec::new();
         while let Some(bytes) = answer.next().await? {
-            body.extend_from_slice(&bytes);
-            if body.len() > MAX_SMALL_BODY {
+            response_body.extend_from_slice(&bytes);
+            if response_body.len() > MAX_SMALL_BODY {
                 return Err(format!("its response has more than {MAX_SMALL_BODY} bytes").into());
             }
         }
@@ -294,7 +320,7 @@ impl Worker {
                 response.insert_header((name, value.as_bytes()));
             }
         }
-        Ok(response.body(body))
+        Ok(response.body(response_body))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Recognizes requests for the file API at a server that runs a custom state machine. Such a server
-//! tells an authorized client what it replicates instead (409 `other_machine`), which helps more
-//! than a 404. A test of the file server checks that this list covers its routes.
+//! has no files. It tells an authorized client which state machine it runs (409 `other_machine`),
+//! which is more helpful than a 404. A test of the file server checks that this list covers its
+//! routes.
 
 use std::sync::LazyLock;
 
@@ -9,7 +10,8 @@ use super::operation::{Operation, Route};
 use super::parameters::ANY;
 use crate::http::access::roles::Role::{self, Admin, Read, Write};
 
-/// Finds the name and the role that a request would have at a file server.
+/// The router for the file API's routes, without their handlers. It provides the name of a route,
+/// for the metrics, and the role that a file server would require for it.
 pub static REFUSED_FILE_ROUTES: LazyLock<FileRouter<()>> =
     LazyLock::new(|| FileRouter::new(ROUTES));
 
@@ -63,13 +65,23 @@ static ROUTES: &[Route<()>] = &[
     refused("POST", "/v1/revocations", "restore_revocations", Admin),
 ];
 
-/// Returns a route that accepts all parameters, and is exempt from the limits on requests.
+/// Returns a route without a handler. It accepts any query, and skips the usual checks of limits
+/// and conditional headers, so that their errors do not hide `other_machine`.
 const fn refused(
     method: &'static str,
     path: &'static str,
     name: &'static str,
     role: Role,
 ) -> Route<()> {
-    let open = Operation { is_monitoring: true, parameters: &[ANY], ..Operation::DEFAULT };
-    Route { operation: Operation { name, method, path, role: Some(role), ..open }, handler: () }
+    let operation = Operation {
+        name,
+        method,
+        path,
+        role: Some(role),
+        // Not a monitoring route, but this is the flag that skips those checks.
+        is_monitoring: true,
+        parameters: &[ANY],
+        ..Operation::DEFAULT
+    };
+    Route { operation, handler: () }
 }

@@ -28,20 +28,24 @@ pub enum Subject {
     AccessKey(String),
 }
 
-/// The paths of a route table. Paths with an action are matched first, so that a suffix is treated
-/// as an action for every method. Otherwise `PUT` could store a file at a path where `GET` returns
-/// something else.
+/// Matches requests against the paths of a route table, whose handlers have the type `H`.
+///
+/// Paths with an action are matched first, so that a suffix is treated as an action for every
+/// method. Otherwise `PUT /v1/files/a/stat` would store a file named `a/stat`, although `GET` of
+/// the same path returns the metadata of `a`.
 pub struct FileRouter<H: 'static>(Vec<Pattern<H>>);
 
 /// One path of the route table, with the routes that have it.
 struct Pattern<H: 'static> {
     /// The text before the first placeholder, or the whole path if it has none.
-    front: &'static str,
-    /// The text behind the last placeholder, if there is one. It is empty, or an action: `/stat`.
-    action: Option<&'static str>,
+    prefix: &'static str,
+    /// The text after the last placeholder: an action such as `/stat`, or `""` if the path ends
+    /// with the placeholder. `None` if the path has no placeholder.
+    suffix: Option<&'static str>,
     routes: Vec<&'static Route<H>>,
 }
 
+/// The route that matches a request, and what the request's path refers to.
 type Found<H> = (&'static Route<H>, Subject);
 
 impl<H> FileRouter<H> {
@@ -50,15 +54,17 @@ impl<H> FileRouter<H> {
         let mut patterns: Vec<Pattern<H>> = Vec::new();
         for route in routes {
             let path = route.operation.path;
-            let front = path.split_once('{').map_or(path, |(front, _)| front);
-            let action = path.rsplit_once('}').map(|(_, action)| action);
-            match patterns.iter_mut().find(|it| (it.front, it.action) == (front, action)) {
+            let prefix = path.split_once('{').map_or(path, |(prefix, _)| prefix);
+            let suffix = path.rsplit_once('}').map(|(_, suffix)| suffix);
+            match patterns.iter_mut().find(|known| known.prefix == prefix && known.suffix == suffix)
+            {
                 Some(pattern) => pattern.routes.push(route),
-                None => patterns.push(Pattern { front, action, routes: vec![route] }),
+                None => patterns.push(Pattern { prefix, suffix, routes: vec![route] }),
             }
         }
+
         // `false` sorts first, so the patterns with an action come first.
-        patterns.sort_by_key(|pattern| pattern.action.is_none_or(str::is_empty));
+        patterns.sort_by_key(|pattern| pattern.suffix.is_none_or(str::is_empty));
         Self(patterns)
     }
 
@@ -76,8 +82,9 @@ impl<H> FileRouter<H> {
     }
 }
 
-/// Whether the query has `verbatim=true`, which says that the file name extends to the end of the
-/// path. Encoding the `/` before an action has the same effect, but proxies may decode it.
+/// Returns whether the query has `verbatim=true`, which says that the file name extends to the end
+/// of the path. A client could get the same effect by writing `%2Fstat` for `/stat`, but a proxy
+/// may decode that.
 pub fn is_verbatim(query: &str) -> Result<bool, Problem> {
     #[derive(Deserialize)]
     struct Name {
@@ -89,8 +96,8 @@ pub fn is_verbatim(query: &str) -> Result<bool, Problem> {
 impl<H> Pattern<H> {
     /// Returns the part of a path that stands for the placeholders, if the path matches.
     fn capture<'a>(&self, path: &'a str, verbatim: bool) -> Option<&'a str> {
-        let rest = path.strip_prefix(self.front)?;
-        match self.action {
+        let rest = path.strip_prefix(self.prefix)?;
+        match self.suffix {
             None => rest.is_empty().then_some(rest),
             Some("") => Some(rest),
             Some(_) if verbatim => None,
@@ -100,58 +107,66 @@ impl<H> Pattern<H> {
 
     /// Selects the route for the method, and decodes the `captured` part of the path.
     fn resolve(&self, method: &str, captured: &str, verbatim: bool) -> Result<Found<H>, Problem> {
-        let action = self.action.and_then(|action| action.strip_prefix('/'));
+        let action = self.suffix.and_then(|suffix| suffix.strip_prefix('/'));
         let route = choose_by_method(&self.routes, method).map_err(|allowed| match action {
             Some(action) => action_not_allowed(action, &allowed),
             None => Problem::method_not_allowed(&allowed),
         });
-        let subject = match self.front {
-            _ if self.action.is_none() => Ok(Subject::Nothing),
+
+        // The prefix of the path says what kind of thing the captured part names.
+        let subject = match self.prefix {
+            _ if self.suffix.is_none() => Ok(Subject::Nothing),
             FILES if action.is_none() && !verbatim => {
                 decode_plain_name(captured).map(Subject::File)
             }
             LOCKS => decode_lock_name(captured).map(Subject::File),
             UPLOAD => decode_upload(captured).map(Subject::Upload),
-            front if names_credential(front) => decode(captured).map(Subject::AccessKey),
+            prefix if names_credential(prefix) => decode(captured).map(Subject::AccessKey),
             _ => decode_name(captured).map(Subject::File),
         };
+
         match (route, subject) {
             (Err(_), Err(bad_name)) if self.reports_name_first(captured) => Err(bad_name),
             (route, subject) => Ok((route?, subject?)),
         }
     }
 
-    /// Whether a request with both a wrong method and a bad name is refused for its name. The
-    /// answer differs between paths, because each keeps the status code with which it was released.
+    /// Returns whether a request with both a wrong method and a bad name is refused for its name,
+    /// rather than for its method. The paths differ in this only for compatibility: each keeps the
+    /// status code that it had in earlier releases.
     fn reports_name_first(&self, captured: &str) -> bool {
-        match self.front {
+        match self.prefix {
+            // `decode_name` accepts a bad name only if its sole fault is a trailing `/`.
             FILES => decode_name(captured).is_ok(),
-            front => front != LOCKS && !names_credential(front),
+            prefix => prefix != LOCKS && !names_credential(prefix),
         }
     }
 }
 
 impl Subject {
-    /// Returns the file of a route whose path has one.
+    /// Returns the name of the file or lock in the path. Panics if the route's path has no such
+    /// name.
     pub fn file(&self) -> &FileName {
         let Self::File(name) = self else { unreachable!("invariant: the path names a file") };
         name
     }
 
-    /// Returns the upload of a route whose path has one.
+    /// Returns the multipart upload in the path. Panics if the route's path names no upload.
     pub fn upload(&self) -> &Multipart {
         let Self::Upload(upload) = self else { unreachable!("invariant: the path has an upload") };
         upload
     }
 
-    /// Returns the access key or the token of a route whose path has one.
+    /// Returns the access key's ID or the token's name in the path. Panics if the route's path has
+    /// neither.
     pub fn key_id(&self) -> &str {
         let Self::AccessKey(id) = self else { unreachable!("invariant: the path names a key") };
         id
     }
 }
 
-/// Returns the problem for a path that ends in an action which takes other methods.
+/// Returns the problem for a path that ends in an action, when the request's method is not among
+/// the `methods` of that action.
 fn action_not_allowed(action: &str, methods: &str) -> Problem {
     let detail = format!(
         "`/{action}` at the end of a path is an action that accepts only {methods}; if it is part \
@@ -169,8 +184,9 @@ fn decode(encoded: &str) -> Result<String, Problem> {
     percent_decode(encoded).map_err(|detail| Problem::new(Code::BadName, detail))
 }
 
-/// Decodes a file name that must not end in `/`. Such a name is far more often the result of an
-/// unset shell variable than an intended folder marker.
+/// Decodes a file name that must not end in `/`. A name with a trailing `/` is a *folder marker*,
+/// as S3 clients create to represent a folder. But far more often it is the result of an unset
+/// shell variable, as in `logs/$NAME`.
 fn decode_plain_name(encoded: &str) -> Result<FileName, Problem> {
     let name = decode_name(encoded)?;
     let detail = "the name ends in `/`: to address a folder marker, add `?verbatim=true`";
@@ -189,7 +205,8 @@ fn decode_upload(encoded: &str) -> Result<Multipart, Problem> {
     Ok(Multipart::new(decode_name(name)?.as_str(), id))
 }
 
-/// Decodes the name of a lock, which may neither have the extended length nor end in `/`.
+/// Decodes the name of a lock. The rules are stricter than for files, whose names may be longer and
+/// may end in `/` for the sake of S3.
 fn decode_lock_name(encoded: &str) -> Result<FileName, Problem> {
     FileName::new(decode_name(encoded)?.as_str()).map_err(bad_name)
 }
@@ -206,6 +223,7 @@ pub fn checked_name(text: &str) -> Result<FileName, Problem> {
     })
 }
 
+/// Returns whether `path` belongs to the routes for access keys or for tokens.
 fn names_credential(path: &str) -> bool {
     path.starts_with(KEYS) || path.starts_with(TOKENS)
 }

@@ -33,18 +33,24 @@ struct BackupParameters {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct RestoreParameters {
+    /// Whether the backup may overwrite an existing state.
     replace: bool,
 }
 
 /// Streams a backup to a client. After an error, the connection is closed before the body is
 /// complete.
 struct BackupBody {
+    /// The first piece, which the handler has already received. `None` once it has been sent.
     first: Option<Bytes>,
     rest: mpsc::Receiver<Result<Bytes, String>>,
+    /// Keeps the request in flight after its handler has returned, so that the connection does not
+    /// time out as idle while the backup is streamed.
     _in_flight: Option<InFlight>,
 }
 
 impl Worker {
+    /// Returns the admin interface of the custom state machine, with the server handle that its
+    /// methods take. Fails if this server runs the file store.
     fn node(&self) -> Result<(&dyn MachineAdmin, &ReplicaHandle), Problem> {
         self.shared.admin.node().ok_or_else(|| {
             let detail = "this cluster is a file store: it has no custom state machine to \
@@ -75,9 +81,13 @@ impl Worker {
     ) -> Result<HttpResponse, Problem> {
         let BackupParameters { consistency } = query::from_request(request)?;
         let (node, server) = self.node()?;
+
+        // Wait for the first piece before responding, so that a backup that cannot start gets an
+        // error status instead of a truncated body.
         let mut rest = node.export(server, consistency);
         let first = rest.recv().await.ok_or_else(unanswered)?;
         let first = Some(first.map_err(|why| Problem::new(Code::Unavailable, why))?);
+
         let tracker = request.conn_data::<Rc<RequestTracker>>().cloned();
         Ok(HttpResponse::Ok()
             .insert_header((CONTENT_TYPE, "application/octet-stream"))
@@ -93,12 +103,16 @@ impl Worker {
         let RestoreParameters { replace } = query::from_request(request)?;
         let (node, server) = self.node()?;
         let mut body = Body::new(request, payload, &self.shared.config.limits, u64::MAX)?;
+
+        // Pass the body to the node piece by piece, while the node imports it.
         let (pieces, backup) = mpsc::channel(2);
         let receive = async move {
-            // Sending fails once the node has refused the backup and dropped the receiver.
-            while let Some(piece) = body.next_part().await?
-                && pieces.send(piece).await.is_ok()
-            {}
+            while let Some(piece) = body.next_part().await? {
+                // Sending fails once the node has refused the backup and dropped the receiver.
+                if pieces.send(piece).await.is_err() {
+                    break;
+                }
+            }
             Ok::<_, Problem>(())
         };
         match tokio::join!(receive, outcome(node.import(server, backup, replace))) {
@@ -113,8 +127,8 @@ impl Worker {
 
 /// Waits for the result of a change to the state machine, and turns a failure into a problem.
 async fn outcome<T>(change: oneshot::Receiver<Result<T, Missed>>) -> Result<T, Problem> {
-    let ended = |_| Err(Missed::Unfinished("the node is shutting down".to_owned()));
-    change.await.unwrap_or_else(ended).map_err(|missed| match missed {
+    let on_closed_channel = |_| Err(Missed::Unfinished("the node is shutting down".to_owned()));
+    change.await.unwrap_or_else(on_closed_channel).map_err(|missed| match missed {
         Missed::Refused(why) => Problem::new(Code::Refused, why),
         Missed::Unfinished(why) => {
             Problem::new(Code::OutcomeUnknown, format!("{why}; it is safe to repeat the request"))

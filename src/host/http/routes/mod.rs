@@ -20,7 +20,7 @@ use parameters::{ANY, CONSISTENCY, QUESTION, REDIRECT, REPLACE_STATE};
 
 type Handler = for<'a> fn(&'a Worker, Call<'a>) -> Reply<'a>;
 
-/// Errors of operations that the leader alone can carry out.
+/// The error codes of any route whose operation only the leader can carry out.
 pub const LEADING: &[Code] =
     &[Code::Unavailable, Code::NotLeader, Code::NoLeader, Code::Refused, Code::OutcomeUnknown];
 
@@ -310,9 +310,10 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
 /// Finds the route of a request in [`CLUSTER_ROUTES`].
 ///
 /// # Errors
-/// If no route has this path, or none of those that have it takes this method.
+/// If no route has this path, or the path does not accept this method.
 pub fn find_cluster_route(method: &str, path: &str) -> Result<&'static Route<Handler>, Problem> {
-    let routes: Vec<_> = CLUSTER_ROUTES.iter().filter(|it| it.operation.path == path).collect();
+    let routes: Vec<_> =
+        CLUSTER_ROUTES.iter().filter(|route| route.operation.path == path).collect();
     if routes.is_empty() {
         let detail = "there is nothing at this path; /openapi.json lists the paths";
         return Err(Problem::new(Code::NoSuchRoute, detail));

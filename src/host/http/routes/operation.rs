@@ -1,5 +1,6 @@
-//! Defines a row of the route table. The router, the checks that precede a handler, the metrics and
-//! the OpenAPI document all take what they know about a route from its row.
+//! Defines a row of the route table: a `Route` consists of a description, its `Operation`, and a
+//! handler. That description is the single source for the router, the checks that precede the
+//! handler, the metrics and the OpenAPI document.
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
@@ -22,24 +23,25 @@ pub struct Route<H> {
 
 /// The description of a route.
 pub struct Operation {
-    /// Its name in the metrics and in the OpenAPI document.
+    /// The route's name in the metrics and in the OpenAPI document.
     pub name: &'static str,
-    /// Its method. A route for `GET` answers `HEAD`, too.
+    /// The HTTP method. A route for `GET` answers `HEAD`, too.
     pub method: &'static str,
-    /// Its path, with placeholders in braces.
+    /// The path, with placeholders in braces.
     pub path: &'static str,
-    /// The role that a token needs for it; `None` if anyone may use it.
+    /// The role that a token needs, or `None` if anyone may use the route.
     pub role: Option<Role>,
-    /// Whether a token with a scope may use it. The handler must then reach the store only through
-    /// clients that have the token's scope.
+    /// Whether the route accepts a token with a scope, which is a token that is limited to files
+    /// with certain name prefixes. The handler must then reach the store only through clients that
+    /// have the token's scope.
     pub allows_scope: bool,
-    /// Whether it is exempt from the limits on requests, so that it works under overload.
+    /// Whether the route is exempt from the limits on requests, so that it works under overload.
     pub is_monitoring: bool,
-    /// The host names under which it is served.
+    /// The host names under which the route is served.
     pub hosts: Hosts,
-    /// What it does, in one line.
+    /// What the route does, in one line.
     pub summary: &'static str,
-    /// Its parameters. A request with any other in its query is refused.
+    /// The route's parameters. A request with any other query parameter is refused.
     pub parameters: &'static [Parameter],
     /// The type of the request's body, if it takes one.
     pub body: Option<Media>,
@@ -47,15 +49,16 @@ pub struct Operation {
     pub is_body_optional: bool,
     /// The status, description and body of each successful response.
     pub answers: &'static [(&'static str, &'static str, Option<Media>)],
-    /// Its errors, besides those that follow from its role, parameters and body.
+    /// The error codes that the OpenAPI document lists for the route, in addition to the codes that
+    /// follow from its role, parameters and body.
     pub codes: &'static [Code],
 }
 
 /// The host names under which a route is served.
 ///
-/// Monitoring systems use unpredictable names, so their routes accept any. That is safe against DNS
-/// rebinding: a malicious page learns nothing from a health probe, and has no token for the
-/// metrics.
+/// Most routes check the `Host` header, to prevent DNS rebinding. But monitoring systems address a
+/// server by unpredictable names, so their routes accept any name. That is safe: a malicious page
+/// learns nothing from a health probe, and has no token for the metrics.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Hosts {
     /// Only the names of the server.
@@ -77,7 +80,7 @@ pub enum Media {
     Metrics,
     /// Changes, as server-sent events.
     Events,
-    /// This schema, in JSON.
+    /// JSON, with the name of its schema in the OpenAPI document.
     Json(&'static str),
     /// An OpenAPI document.
     OpenApi,
@@ -122,7 +125,7 @@ impl Operation {
         codes: &[],
     };
 
-    /// Whether the route lists this parameter.
+    /// Returns whether the route lists this parameter.
     pub fn takes(&self, parameter: &Parameter) -> bool {
         self.parameters.iter().any(|own| own.name == parameter.name)
     }
@@ -136,14 +139,19 @@ impl Operation {
             return Ok(());
         }
         check_encoding(query)?;
-        let known = || self.parameters.iter().filter(|it| it.location == Location::Query);
+
+        let query_parameters =
+            || self.parameters.iter().filter(|parameter| parameter.location == Location::Query);
         for part in query.split('&').filter(|part| !part.is_empty()) {
             let name = part.split_once('=').map_or(part, |(name, _)| name);
             let name = percent_decode(name).unwrap_or_default();
-            if known().any(|it| it.matches(&name)) {
+            if query_parameters().any(|parameter| parameter.matches(&name)) {
                 continue;
             }
-            let names: Vec<_> = known().filter(|it| it.is_listed).map(|it| it.name).collect();
+
+            // The parameter is unknown. Suggest the documented parameters.
+            let documented = query_parameters().filter(|parameter| parameter.is_listed);
+            let names: Vec<_> = documented.map(|parameter| parameter.name).collect();
             let expected = match names[..] {
                 [] => "there are no fields".to_owned(),
                 [only] => format!("expected `{only}`"),
@@ -156,7 +164,7 @@ impl Operation {
     }
 }
 
-/// Chooses among the routes of one path.
+/// Returns the route for `method`, among the `routes` of one path.
 ///
 /// # Errors
 /// If no route has this method, returns the supported methods as a value for the `Allow` header.

@@ -16,8 +16,9 @@ pub(crate) fn home() -> HttpResponse {
         .body(include_str!("home.html"))
 }
 
-/// How much of the OpenAPI document actix-web gets, and copies, at a time. This bounds the memory
-/// for a client without a token that requests the document and never reads it.
+/// The size of the pieces in which the OpenAPI document is handed to actix-web, which copies each
+/// piece. Anyone can request the document without a token, and then never read it. Small pieces
+/// limit the memory that such a client ties up.
 const PIECE_BYTES: usize = 16 * 1024;
 
 pub(super) fn openapi() -> HttpResponse {

@@ -1,20 +1,20 @@
-//! Describes the parameters that a row of the route table can list. Those of the cluster's routes
-//! are defined here, and the file server defines more.
+//! Describes the parameters that a row of the route table can list. The parameters of the cluster's
+//! routes are defined here, and the file server defines more.
 
 /// A value that a request carries in its path, its query or a header.
 #[derive(Clone, Copy)]
 pub struct Parameter {
-    /// The part of the request that has it.
+    /// The part of the request that carries the parameter.
     pub location: Location,
-    /// Its name. A `*` at the end stands for any text.
+    /// The parameter's name. A `*` at the end is a wildcard, which matches any text.
     pub name: &'static str,
-    /// What the OpenAPI document says about it.
+    /// The description for the OpenAPI document.
     pub description: &'static str,
-    /// The values that it can have.
+    /// The values that the parameter can have.
     pub kind: Kind,
-    /// Whether the handler refuses a request without it.
+    /// Whether the handler refuses a request without this parameter.
     pub is_required: bool,
-    /// Whether the OpenAPI document lists it.
+    /// Whether the OpenAPI document lists this parameter.
     pub is_listed: bool,
 }
 
@@ -38,7 +38,7 @@ pub enum Kind {
     Short(usize),
     /// A whole number that is not negative.
     Number,
-    /// A number from 1 to this.
+    /// A number from 1 to this maximum.
     Count(usize),
     /// `true` or `false`.
     Flag,
@@ -87,6 +87,7 @@ impl Parameter {
     }
 }
 
+/// A wildcard: a route that lists it accepts any query.
 pub(super) const ANY: Parameter = in_query("*", "The query is ignored.", Kind::Text).unlisted();
 
 pub(crate) const QUESTION: Parameter =
@@ -114,14 +115,15 @@ pub const CONSISTENCY: Parameter = in_query(
     Kind::OneOf(&["linearizable", "lease", "stale"]),
 );
 
-/// A route that lists this header evaluates conditional requests in its handler.
+/// The header `If-Match`. If a route lists it, the route's handler evaluates the conditional
+/// headers. For any other route, the worker evaluates them before it calls the handler.
 pub const IF_MATCH: Parameter = in_header(
     "If-Match",
     "Proceed only if the file has one of these versions (ETags), or exists at all (`*`).",
     Kind::Text,
 );
 
-/// A route that does not list this header refuses it.
+/// The header `If-Lock`. A request that has it is refused unless its route lists it.
 pub const IF_LOCK: Parameter = in_header(
     "If-Lock",
     "The fencing token of a lock. The request succeeds only while that lock is held. A change to \

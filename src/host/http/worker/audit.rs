@@ -1,5 +1,6 @@
 //! Records each administrative request that this server handles in the audit log, including refused
-//! requests.
+//! requests. A request is administrative if its route needs the role `admin` or `chaos`, and its
+//! method is not `GET`. While such a request is handled, the worker holds an `Act` for it.
 
 use actix_web::{HttpMessage, HttpRequest};
 use bytes::Bytes;
@@ -28,16 +29,21 @@ pub(crate) struct ReadBody(pub(crate) Bytes);
 /// cannot avoid the audit log by disconnecting.
 pub(super) struct Act<'a> {
     log: &'a AuditLog,
+    /// Limits how many refused requests are logged.
     refusals: &'a RateLimiter,
     request: &'a HttpRequest,
+    /// The name of the route.
     operation: &'static str,
+    /// The name of the sender's token, or empty on a server without tokens.
     token: String,
+    /// The status of the response. It stays `None` if the client disconnects before the response.
     pub(super) status: Option<u16>,
 }
 
 impl Worker {
     /// Begins to audit a request. Returns `None` if there is no audit log, if the request is not
-    /// administrative, or if it lacks a valid token, because anybody could send such requests.
+    /// administrative, or if it lacks a valid token. Requests without a valid token are not logged
+    /// because anybody could send them.
     pub(super) fn begin_act<'a>(
         &'a self,
         request: &'a HttpRequest,
@@ -64,12 +70,15 @@ impl Worker {
 impl Drop for Act<'_> {
     fn drop(&mut self) {
         let Self { log, refusals, request, operation, token, status } = self;
-        let address = request.peer_addr().map(|it| it.ip().to_canonical());
-        if matches!(status, Some(403 | 429))
-            && !refusals.try_acquire(REFUSALS_PER_SECOND, Instant::now())
-        {
-            return log.drop_request();
+
+        // Refused requests beyond the rate limit are only counted, and get no line of their own.
+        let is_refused = matches!(status, Some(403 | 429));
+        if is_refused && !refusals.try_acquire(REFUSALS_PER_SECOND, Instant::now()) {
+            log.drop_request();
+            return;
         }
+
+        let address = request.peer_addr().map(|peer| peer.ip().to_canonical());
         let target: String = request.uri().to_string().chars().take(MAX_TARGET).collect();
         let mut line = json!({
             "kind": "request", "operation": operation, "target": target, "status": status,
@@ -81,8 +90,11 @@ impl Drop for Act<'_> {
         if !has_token_hash && let Some(ReadBody(body)) = request.extensions().get::<ReadBody>() {
             line["body"] = String::from_utf8_lossy(body).into();
         }
-        if let Some(server) =
-            request.headers().get(FORWARDED_BY).and_then(|it| it.to_str().ok()?.parse::<u64>().ok())
+
+        // If a follower has forwarded the request, record that follower's ID.
+        if let Some(header) = request.headers().get(FORWARDED_BY)
+            && let Ok(text) = header.to_str()
+            && let Ok(server) = text.parse::<u64>()
         {
             line["forwarded_by"] = server.into();
         }

@@ -1,5 +1,6 @@
 //! Every request, to the API or to the S3 port, counts as in flight while it is handled.
-//! Afterwards, this module decides whether its connection can carry another one.
+//! An `Exchange` is the guard that counts it. Once there is a response, `close_if_needed` decides
+//! whether the connection can carry another request.
 
 use std::rc::Rc;
 
@@ -11,14 +12,14 @@ use super::shared::Shared;
 use crate::http::connection::{InFlight, RequestTracker};
 use crate::http::message::body;
 
-/// Counts a request as in flight, at the server and on its connection, until it is dropped.
+/// A guard that counts a request as in flight, both in the server's metrics and on its connection.
 pub struct Exchange<'a> {
     shared: &'a Shared,
     _connection: Option<InFlight>,
 }
 
 impl Shared {
-    /// Counts a request as in flight until the result is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub fn begin(&self, request: &HttpRequest) -> Exchange<'_> {
         self.metrics.in_flight.inc();
         let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
@@ -28,8 +29,9 @@ impl Shared {
     /// Marks the response as the last one of its connection, if the connection should not be
     /// reused.
     pub fn close_if_needed(&self, request: &HttpRequest, response: &mut HttpResponse) {
-        // After the response to an `Upgrade` request, actix-web closes the connection. Without this
-        // header, the client would try to use it again.
+        // Send `Connection: close` in two cases. After the response to an `Upgrade` request,
+        // actix-web closes the connection anyway, and the client must know not to reuse it. And
+        // when the server is running out of connections, it keeps none alive.
         if request.head().upgrade() || self.is_crowded() {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }

@@ -1,12 +1,13 @@
 //! Counts the memory that the bodies of requests and responses hold, and shares it between clients.
 //!
-//! **Shares.** An [`Owner`], which is a token or an access key, may hold three quarters of what the
-//! other owners leave. So one owner alone gets most of the memory, and the next one still finds some.
+//! **Shares.** An [`Owner`], which is a token or an access key, may hold three quarters of the
+//! memory that the other owners are not holding. For example, of 64 MiB that are available, the
+//! first owner can take 48 MiB, and a second owner can then still take 12 MiB.
 //!
 //! **No deadlock.** A request waits for memory only before its body is read, while it holds none.
-//! What it then gets is enough to finish. An upload takes further memory, to be faster, only if
-//! that is [available](Purpose::Spare) without waiting. So a half-received body never waits for
-//! another one.
+//! The memory that it then gets is enough to finish. An upload may take [spare](Purpose::Spare)
+//! memory to be faster, but only if that is available without waiting. So a half-received body
+//! never waits for memory that another body holds.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -24,7 +25,8 @@ pub enum Owner {
     AccessKey(u64),
     /// All uploads without a token, together.
     WithoutToken,
-    /// Downloads without a token. They have no share, and may use all memory for responses.
+    /// Downloads without a token. They are not limited to a share, and may use all memory for
+    /// responses.
     Nobody,
 }
 
@@ -40,7 +42,8 @@ impl Owner {
     }
 }
 
-/// Shortens a name, so that a request need not allocate a copy of it.
+/// Hashes the name of an owner. `Owner` holds the hash, so that a request need not allocate a copy
+/// of the name.
 fn hash_of(name: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     name.hash(&mut hasher);
@@ -50,9 +53,11 @@ fn hash_of(name: &str) -> u64 {
 /// What memory is used for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
-    /// The least that a request needs to read its body.
+    /// The minimum memory that a request needs to read its body.
     Request,
-    /// Like `Request`, but for a small request, which uses a reserve outside the limit.
+    /// Like `Request`, but for a small request, which need not wait when the normal memory is
+    /// exhausted. It uses a separate reserve, a sixteenth of the limit in size, that does not count
+    /// towards the limit.
     SmallRequest,
     /// Additional chunks that make an upload faster. The upload can finish without them.
     Spare,
@@ -71,7 +76,7 @@ pub(crate) struct BodyMemory {
 #[derive(Default)]
 struct Ledger {
     total: Usage,
-    /// Has only the owners that hold memory.
+    /// The usage of each owner. An owner that holds no memory has no entry.
     by_owner: BTreeMap<Owner, Usage>,
     /// The queue of each owner that has waiting requests. The keys are ticket numbers, which
     /// increase in the order of arrival.
@@ -88,12 +93,14 @@ struct Usage {
     responses: usize,
 }
 
+/// A request that is waiting for memory.
 struct Waiter {
     bytes: usize,
+    /// Hands the memory to the request when its turn has come.
     admit: oneshot::Sender<Reservation>,
 }
 
-/// Memory for a body, which is free again when this is dropped.
+/// Memory that is reserved for a body. Dropping the reservation frees the memory.
 pub struct Reservation {
     memory: Arc<BodyMemory>,
     owner: Owner,
@@ -101,7 +108,8 @@ pub struct Reservation {
     bytes: usize,
 }
 
-/// The place of a request in the queue of its owner, which it leaves when this is dropped.
+/// The place of a request in the queue of its owner. Dropping the ticket removes the request from
+/// the queue.
 struct Ticket<'a> {
     memory: &'a Arc<BodyMemory>,
     owner: Owner,
@@ -130,7 +138,7 @@ impl BodyMemory {
         Reservation { memory: Arc::clone(self), owner, purpose, bytes: 0 }
     }
 
-    /// Reserves memory if the owner can have it now.
+    /// Reserves memory without waiting. Returns `None` if the owner cannot have it now.
     pub(crate) fn try_reserve(
         self: &Arc<Self>,
         owner: Owner,
@@ -154,7 +162,7 @@ impl BodyMemory {
         let number = ledger.last_ticket;
         ledger.waiting.entry(owner).or_default().insert(number, waiter);
 
-        // Memory may have been freed since the request was refused.
+        // Memory may have been freed since the caller's `try_reserve` failed, so check at once.
         self.admit_waiters(ledger);
         Ticket { memory: self, owner, number }
     }
@@ -171,7 +179,8 @@ impl BodyMemory {
             admitted.push((waiter.admit, reservation));
         }
 
-        // If a request has just given up, its reservation is dropped here, which takes the lock.
+        // Release the lock before sending. If a request has just stopped waiting, `send` fails and
+        // its reservation is dropped here, which takes the same lock.
         drop(ledger);
         for (admit, reservation) in admitted {
             drop(admit.send(reservation));
@@ -179,6 +188,9 @@ impl BodyMemory {
     }
 
     /// Returns the owner and the ticket of the waiting request that gets memory next, if any fits.
+    ///
+    /// Only the first request in each owner's queue is a candidate. The owner that holds the least
+    /// memory for requests wins, and the earlier request breaks a tie.
     fn next_to_admit(&self, ledger: &Ledger) -> Option<(Owner, u64)> {
         let candidates = ledger.waiting.iter().filter_map(|(&owner, queue)| {
             let (&ticket, first) = queue.first_key_value()?;
@@ -190,14 +202,20 @@ impl BodyMemory {
     /// Returns whether an owner may reserve `bytes` more for this purpose.
     fn fits(&self, ledger: &Ledger, owner: Owner, purpose: Purpose, bytes: usize) -> bool {
         let own = ledger.usage_of(owner);
-        // Checks one limit, where `held` selects the bytes that count towards it.
+
+        // Checks one limit, and the owner's share of it. `held` selects the bytes that count
+        // towards the limit.
         let fits_into = |limit: usize, held: fn(&Usage) -> usize| {
-            let Some(left) = limit.checked_sub(held(&ledger.total) + bytes) else { return false };
+            let Some(free_after) = limit.checked_sub(held(&ledger.total) + bytes) else {
+                return false;
+            };
             // The first body of an owner may exceed its share, or a large one might never fit.
-            let has_no_share = owner == Owner::Nobody || held(&own) == 0;
-            // Three times what stays free is three quarters of what the other owners leave.
-            has_no_share || held(&own) + bytes <= left.saturating_mul(3)
+            let is_exempt_from_share = owner == Owner::Nobody || held(&own) == 0;
+            // The memory that the other owners are not holding is this owner's memory plus
+            // `free_after`. The owner may hold 3/4 of that sum, which means up to 3 * `free_after`.
+            is_exempt_from_share || held(&own) + bytes <= free_after.saturating_mul(3)
         };
+        // Checks the limit of one direction (requests or responses), and the overall limit.
         let fits_into_direction = |held| {
             fits_into(self.direction_limit(), held)
                 && fits_into(self.limit, Usage::in_both_directions)
@@ -207,8 +225,9 @@ impl BodyMemory {
             Purpose::SmallRequest => fits_into(self.limit / 16, |usage| usage.small_requests),
             Purpose::Response => fits_into_direction(|usage| usage.responses),
             Purpose::Request => fits_into_direction(Usage::in_requests),
-            // As much must stay free as this owner holds in spare memory, so that new uploads need
-            // not wait.
+            // So that new uploads need not wait, at least as much memory must stay free as this
+            // owner will hold in spare memory, which is `own.spare + bytes`. So `bytes` counts
+            // twice: once as reserved, and once as memory that must stay free.
             Purpose::Spare => {
                 let needed = ledger.total.in_requests() + own.spare + 2 * bytes;
                 needed <= self.direction_limit() && fits_into_direction(Usage::in_requests)
@@ -222,7 +241,7 @@ impl Ledger {
         self.by_owner.get(&owner).copied().unwrap_or_default()
     }
 
-    /// Records that a reservation has changed its size.
+    /// Records that a reservation has changed its size from `before` to `after` bytes.
     fn record(&mut self, owner: Owner, purpose: Purpose, before: usize, after: usize) {
         let own = self.by_owner.entry(owner).or_default();
         for usage in [&mut self.total, &mut *own] {
@@ -254,6 +273,8 @@ impl Usage {
         }
     }
 
+    /// Returns the bytes that count towards the limit for request bodies. Small requests are left
+    /// out, because they have their own reserve.
     fn in_requests(&self) -> usize {
         self.requests + self.spare
     }
@@ -264,8 +285,8 @@ impl Usage {
 }
 
 impl Reservation {
-    /// Changes the size of the reservation without waiting. Returns `false`, and changes nothing, if
-    /// it cannot grow now.
+    /// Changes the size of the reservation without waiting. Returns `false`, and changes nothing,
+    /// if it cannot grow now.
     pub fn try_resize(&mut self, bytes: usize) -> bool {
         if bytes == self.bytes {
             return true;
@@ -274,6 +295,7 @@ impl Reservation {
 
         let grows = bytes > self.bytes;
         if grows {
+            // Do not take memory ahead of the same owner's waiting requests.
             let would_overtake = matches!(self.purpose, Purpose::Request | Purpose::Spare)
                 && ledger.waiting.contains_key(&self.owner);
             let growth = bytes - self.bytes;
@@ -300,7 +322,8 @@ impl Drop for Reservation {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let mut ledger = lock(&self.memory.ledger);
-        // The request behind one that gives up may be smaller, and fit.
+        // If the request is still queued, it has stopped waiting without getting memory. The next
+        // request in the queue may be smaller, and so may fit now.
         if ledger.dequeue(self.owner, self.number).is_some() {
             self.memory.admit_waiters(ledger);
         }

@@ -35,12 +35,14 @@ use super::server::{LocalFuture, Responder};
 
 /// Handles the requests of one thread of the HTTP server.
 pub struct Worker {
-    /// The limits and the state that it shares with the other workers.
+    /// The limits and the state that all workers share.
     pub shared: Arc<Shared>,
-    /// The bootstrap ID, once the server knows it. It never changes.
+    /// Caches the bootstrap ID as a header value, once the server knows it. The ID never changes.
     founding: OnceCell<HeaderValue>,
 }
 
+/// A client sends this header to ask for the HTTP addresses of all members, and the response lists
+/// them in the same header.
 const SERVERS: HeaderName = HeaderName::from_static(api::SERVERS);
 const BOOTSTRAP_ID: HeaderName = HeaderName::from_static("x-jangada-founding");
 
@@ -65,6 +67,7 @@ impl Worker {
         {
             let operation = found.as_ref().ok().map(|(route, _)| &route.operation);
             let refuse = async |auth: &AuthContext| {
+                // A wrong method or a malformed name gets the same error as at a file server.
                 found?;
                 auth.check_rate(&self.shared)?;
                 Err(Problem::other_machine(machine.as_str()))
@@ -91,14 +94,15 @@ impl Worker {
         handle: impl AsyncFnOnce(&AuthContext) -> Result<HttpResponse, Problem>,
     ) -> HttpResponse {
         let began = Instant::now();
-        // This is a guard because the future is dropped if the client disconnects.
+        // Count the request as in flight. The guard also ends the count if the client disconnects,
+        // which drops this future.
         let _in_flight = self.shared.begin(request);
         let label = operation.map_or("none", |operation| operation.name);
 
         // Identify the sender, and begin the audit record of an administrative request.
         let auth = AuthContext::from_request(request, operation, &self.shared);
         let origin = auth.as_ref().ok().and_then(|auth| auth.origin.clone());
-        let mut act = match (&auth, operation) {
+        let mut audit_record = match (&auth, operation) {
             (Ok(auth), Some(operation)) => self.begin_act(request, operation, auth),
             _ => None,
         };
@@ -118,14 +122,16 @@ impl Worker {
             Ok(response) => response,
             Err(problem) => self.with_known_leader(problem).response(),
         };
-        if let Some(act) = &mut act {
-            act.status = Some(response.status().as_u16());
+        if let Some(audit_record) = &mut audit_record {
+            audit_record.status = Some(response.status().as_u16());
         }
 
-        // Only an authorized request to a route with a role may learn the members' addresses.
+        // Add the members' addresses if the client has asked for them. They are not public, so the
+        // request must have been authorized for a route that needs a role.
+        let needs_role = operation.is_some_and(|operation| operation.role.is_some());
         if request.headers().contains_key(SERVERS)
             && is_authorized
-            && operation.is_some_and(|it| it.role.is_some())
+            && needs_role
             && let Ok(members) = self.shared.admin.http_addresses().join(",").try_into()
         {
             response.headers_mut().insert(SERVERS, members);
@@ -151,6 +157,7 @@ impl Worker {
         auth: &AuthContext,
         handle: impl AsyncFnOnce(&AuthContext) -> Result<HttpResponse, Problem>,
     ) -> Result<HttpResponse, Problem> {
+        // If routing has failed, there is nothing to check, and `handle` returns the routing error.
         let Some(operation) = operation else { return handle(auth).await };
         auth.authorize(operation, &self.shared)
             .inspect_err(|_| auth.log_refusal(request, &self.shared))?;
@@ -199,18 +206,21 @@ impl Responder for Worker {
     }
 }
 
-/// Adds the headers that every response has, and those for a page of another `origin`.
+/// Adds the headers that every response has. For a cross-origin request, `origin` is its allowed
+/// origin, and the CORS headers are added too.
 fn insert_common_headers(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     if !headers.contains_key(CACHE_CONTROL) {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     }
     if let Some(origin) = origin {
-        // Lets cross-origin pages read these headers, and caches keep responses apart by origin.
+        // The response headers that a cross-origin page may read.
         const EXPOSED: &str = "accept-ranges, content-range, etag, location, retry-after, \
                                x-jangada-revision, x-jangada-index, x-jangada-hash, \
                                x-jangada-body-hash, x-jangada-modified, x-jangada-mode, \
                                x-jangada-parts, x-jangada-founding";
+
+        // `Vary` keeps a cache from serving this response to another origin.
         headers.append(VARY, HeaderValue::from_static("origin"));
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));

@@ -13,11 +13,13 @@ impl Worker {
     /// the page's origin, so the leader would refuse the request.
     ///
     /// # Errors
-    /// The redirection, or a problem that says that the leader or its address is unknown.
+    /// If this server must not handle the request. The problem is either the redirection itself, or
+    /// says that the leader or its address is unknown.
     pub fn check_redirect(&self, request: &HttpRequest, redirect: bool) -> Result<(), Problem> {
         if !redirect || request.headers().contains_key(ORIGIN) {
             return Ok(());
         }
+
         let leader = self.shared.admin.leader();
         let location = match &leader {
             Some(Leader { id, .. }) if *id == self.shared.config.server.0 => return Ok(()),
@@ -31,7 +33,7 @@ impl Worker {
         })
     }
 
-    /// The URL of the same request at another server.
+    /// Returns the URL of the same request at the server with this HTTP `address`.
     pub fn location(&self, request: &HttpRequest, address: &str) -> String {
         let scheme = if self.shared.config.tls.is_some() { "https" } else { "http" };
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
@@ -40,11 +42,11 @@ impl Worker {
 
     /// Adds the known leader to a problem, where that helps the client.
     pub(crate) fn with_known_leader(&self, problem: Problem) -> Problem {
-        let helps = matches!(
+        let leader_is_relevant = matches!(
             problem.code,
             Code::NotLeader | Code::NoLeader | Code::NoQuorum | Code::Unavailable
         );
-        if helps && problem.leader.is_none() {
+        if leader_is_relevant && problem.leader.is_none() {
             problem.with_leader(self.shared.admin.leader())
         } else {
             problem

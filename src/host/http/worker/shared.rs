@@ -1,6 +1,9 @@
 //! The limits of the HTTP server apply to all workers together. [`Shared`] hands out permits for
 //! requests, watches and the memory of bodies, and refuses with `overloaded` when there are none
 //! left.
+//!
+//! The memory for bodies is divided between *owners*, which are tokens and S3 access keys. Each
+//! owner may hold only a *share* of it, so that one client cannot starve the others.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -29,6 +32,7 @@ pub struct Shared {
     pub admin: Arc<dyn Admin>,
     /// The metrics of the HTTP server.
     pub metrics: HttpMetrics,
+    /// The number of open connections from each client host.
     pub(crate) connections_by_host: Mutex<BTreeMap<IpAddr, usize>>,
     /// Limits the rate of all requests without a token together.
     pub(crate) anonymous_limiter: RateLimiter,
@@ -36,31 +40,35 @@ pub struct Shared {
     pub(crate) audited_refusals: RateLimiter,
     /// Limits the log lines about refused tokens.
     pub(crate) logged_refusals: Mutex<LogLimiter>,
+    /// Limits the requests in progress.
     requests: Arc<Semaphore>,
+    /// Limits the open watches of all clients together.
     watches: Arc<Semaphore>,
     /// Limits the requests that wait, with one semaphore for each kind of [`Wait`].
     waits: [Arc<Semaphore>; 2],
     memory: Arc<BodyMemory>,
 }
 
-/// Counts a watch towards the total, and towards those of its token.
+/// The permits of one watch: the first for the server's limit, and the second for the limit of the
+/// watch's token, if it has a token.
 pub type WatchPermits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// What a request waits for.
 #[derive(Clone, Copy)]
 pub enum Wait {
-    /// It waits to take a lock.
+    /// The request waits to take a lock.
     Lock,
-    /// It waits for the holder of a lock to change.
+    /// The request waits for the holder of a lock to change.
     Change,
 }
 
 /// Responses up to this size do not count towards the memory limit, because actix-web has a buffer
 /// of this size for each connection anyway.
-const UNCOUNTED: usize = 32 * 1024;
+const MAX_UNCOUNTED_BYTES: usize = 32 * 1024;
 /// The largest request body that may use the reserve for small requests.
 const MAX_SMALL_BYTES: usize = 256 << 10;
-/// With more requests in flight than this, each fetches only [`UNCOUNTED`] bytes at first.
+/// With more requests in flight than this, a download fetches only [`MAX_UNCOUNTED_BYTES`] before
+/// it reserves memory.
 const MANY_REQUESTS: u64 = 512;
 
 impl Shared {
@@ -97,7 +105,7 @@ impl Shared {
 
     /// Reserves memory for the body of a request. If none is free, waits in a queue for up to the
     /// request timeout, because a client that is refused and retries later would be overtaken by
-    /// others. A small request uses the reserve instead of waiting.
+    /// others. A small request first tries a separate reserve, so that it usually need not wait.
     ///
     /// # Errors
     /// If the total limit, or this owner's share, stays exhausted until the timeout.
@@ -173,12 +181,15 @@ impl Shared {
         self.memory.held_bytes() as u64
     }
 
-    /// The most bytes of a file that a download may fetch before it reserves memory. It can reserve
-    /// only after this first fetch, which reveals the file's size.
+    /// Returns how many bytes of a file a download may fetch before it reserves memory.
+    ///
+    /// A download learns the file's size only from its first fetch, so it cannot reserve memory for
+    /// that fetch. With many requests in flight, this uncounted memory would add up, so the first
+    /// fetch is then smaller.
     pub fn first_page_bytes(&self) -> u64 {
         match self.metrics.in_flight.get() {
             0..=MANY_REQUESTS => PAGE_BYTES,
-            _ => UNCOUNTED as u64,
+            _ => MAX_UNCOUNTED_BYTES as u64,
         }
     }
 
@@ -192,7 +203,7 @@ impl Shared {
         mut response: HttpResponseBuilder,
         bytes: Bytes,
     ) -> Result<HttpResponse, Problem> {
-        if bytes.len() <= UNCOUNTED {
+        if bytes.len() <= MAX_UNCOUNTED_BYTES {
             return Ok(response.body(bytes));
         }
         let memory = self.reserve_for_response(token, bytes.len())?;
@@ -202,7 +213,7 @@ impl Shared {
     /// Counts a new watch until the permits are dropped.
     ///
     /// # Errors
-    /// If the limit for all watches, or for those of this token, is reached.
+    /// If the limit for all watches, or the limit for this token's watches, is reached.
     pub fn acquire_watch(&self, token: Option<&Token>) -> Result<WatchPermits, Problem> {
         let acquire = |permits: &Arc<Semaphore>, limit: usize, whose: &str| {
             Arc::clone(permits).try_acquire_owned().map_err(|_| {
@@ -213,15 +224,19 @@ impl Shared {
                 Problem::new(Code::Overloaded, detail)
             })
         };
-        let own = token.map(|token| acquire(&token.watches, MAX_WATCHES, " of this token"));
-        let own = own.transpose()?;
-        Ok((acquire(&self.watches, self.config.limits.watches, "")?, own))
+
+        let token_permit = match token {
+            Some(token) => Some(acquire(&token.watches, MAX_WATCHES, " of this token")?),
+            None => None,
+        };
+        let server_permit = acquire(&self.watches, self.config.limits.watches, "")?;
+        Ok((server_permit, token_permit))
     }
 
     /// Counts a waiting request until the permit is dropped.
     ///
     /// # Errors
-    /// If too many wait for the same kind of thing.
+    /// If too many requests with the same kind of `Wait` are waiting already.
     pub fn acquire_wait(&self, wait: Wait) -> Result<OwnedSemaphorePermit, Problem> {
         Arc::clone(&self.waits[wait as usize]).try_acquire_owned().map_err(|_| {
             let limit = max_waits(&self.config.limits);
@@ -236,11 +251,12 @@ impl Shared {
         })
     }
 
-    /// Whether so many connections are open that keep-alive is off. Otherwise idle connections,
-    /// which need no token, could lock everybody out.
+    /// Returns whether more than three quarters of the allowed connections are open. The server
+    /// then closes each connection after its response. Otherwise idle keep-alive connections, which
+    /// need no token, could lock everybody out.
     pub(crate) fn is_crowded(&self) -> bool {
-        let most = self.config.limits.connections as u64;
-        self.metrics.connections.get() > most * 3 / 4
+        let max_connections = self.config.limits.connections as u64;
+        self.metrics.connections.get() > max_connections * 3 / 4
     }
 
     /// Counts a request until the permit is dropped, or refuses it if there are too many.
@@ -254,8 +270,8 @@ impl Shared {
     }
 }
 
-/// The most waiting requests of one kind of [`Wait`]. They must leave capacity for the requests
-/// that renew and release locks.
+/// Returns how many requests may wait at once, for each kind of [`Wait`]. Waiting requests must
+/// leave capacity for the requests that renew and release locks.
 fn max_waits(limits: &Limits) -> usize {
     limits.requests.min(limits.connections) / 4
 }
@@ -281,7 +297,7 @@ mod tests {
         let first = answer(150 << 10).unwrap();
         let refused = answer(100 << 10).err().map(|problem| problem.code);
         assert_eq!(refused, Some(Code::Overloaded));
-        assert!(answer(UNCOUNTED).is_ok());
+        assert!(answer(MAX_UNCOUNTED_BYTES).is_ok());
         let sent = to_bytes(first.into_body()).await.unwrap();
         assert_eq!(sent.len(), 150 << 10);
         assert!(answer(100 << 10).is_ok());
