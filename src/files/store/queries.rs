@@ -1,5 +1,13 @@
 //! Answers queries from this server's copy of the store. Whether that copy is recent enough for the
 //! consistency that a client wants is decided by the caller.
+//!
+//! A client downloads a large file with a sequence of queries, each of which returns one *page* of
+//! its content. Between two pages, the table `active_reads` remembers the offset at which the
+//! reader will continue, so that the file stays readable even if it is deleted or replaced
+//! meanwhile.
+//!
+//! A *scope* restricts a client to the names that have certain prefixes. `scope/mod.rs` refuses
+//! queries about other names, and the listings here leave those names out.
 
 use std::ops::{Bound, Range};
 use std::rc::Rc;
@@ -26,33 +34,47 @@ use crate::tables::session::Session;
 use crate::tables::versions::{Version, Versions};
 
 impl FileStore {
-    /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes no replicated state. The store
-    /// only records locally [which files are being read](Self::chunks_in_use).
+    /// Answers an encoded [`Query`]. Decode the response with [`Answer::decode`].
+    ///
+    /// A query changes no replicated state. The store only records locally
+    /// [which files are being read](Self::chunks_in_use).
     pub fn query(&self, query: &Bytes) -> Bytes {
         let (scope, query) = Scope::of_query(query);
-        // A `PageQuery` is not a `Query`. Only downloads within this process send one, and the
-        // response is the raw bytes, or empty on failure.
-        match PageQuery::decode(query) {
-            Some(page) if scope.is_some_and(|it| !self.is_or_was_in(it, page.uuid)) => Bytes::new(),
-            Some(page) => self.bare_page(&page).unwrap_or_default(),
-            None => encode(&Query::decode(query).and_then(|query| self.answer(scope, query))),
+
+        // A download within this process sends a `PageQuery` instead of a `Query`. The response to
+        // a `PageQuery` is the raw content, or empty on failure.
+        if let Some(page) = PageQuery::decode(query) {
+            let is_allowed = scope.is_none_or(|scope| self.is_or_was_in(scope, page.uuid));
+            if !is_allowed {
+                return Bytes::new();
+            }
+            return self.read_raw_page(&page).unwrap_or_default();
         }
+
+        let reply = Query::decode(query).and_then(|query| self.answer(scope, query));
+        encode(&reply)
     }
 
-    /// Reads one page of a download, as raw bytes without an `Answer` around them.
-    fn bare_page(
-        &self,
-        &PageQuery { uuid, offset, end, limit, is_first }: &PageQuery,
-    ) -> Option<Bytes> {
+    /// Reads one page of a download, as raw bytes without an `Answer` around them. Returns `None`
+    /// if the page cannot be read, or if the query only cancels the download.
+    fn read_raw_page(&self, page: &PageQuery) -> Option<Bytes> {
+        let &PageQuery { uuid, offset, end, limit, is_first } = page;
+
         // A limit of 0 says that the reader has given up the download.
         if limit == 0 {
             self.active_reads.borrow_mut().arrive(uuid, offset);
             return None;
         }
+
+        // End the page where a large piece ends, so that two pieces need not be copied into one
+        // buffer.
         let best_length = self.readable(uuid, offset, 1)?.content().page_length(offset);
         let limit = limit.min(best_length).min(end.checked_sub(offset)?);
         let file = self.readable(uuid, offset, limit)?;
         let bytes = self.read(&file.name, file.content(), offset, limit).ok()?;
+
+        // Move the reader's record in `active_reads` from this page to the next page. Before its
+        // first page, a reader has no record.
         if !is_first {
             self.active_reads.borrow_mut().arrive(uuid, offset);
         }
@@ -71,6 +93,7 @@ impl FileStore {
         }
     }
 
+    /// Answers a decoded query. `scope` is `None` for a client that may use the whole store.
     fn answer(&self, scope: Option<Scope<'_>>, mut query: Query) -> Reply {
         if let Some(scope) = scope {
             self.confine(scope, &mut query)?;
@@ -115,11 +138,11 @@ impl FileStore {
             }
             Query::ReadAt { file, index, offset, limit } => {
                 let (uuid, version) = self.versions().at(&file, index, self.applied)?;
-                self.page(uuid, &version, offset, limit)
+                self.read_version(uuid, &version, offset, limit)
             }
             Query::ReadRevision { uuid, revision, offset, limit } => {
                 let version = self.versions().at_revision(uuid, revision)?;
-                self.page(uuid, &version, offset, limit)
+                self.read_version(uuid, &version, offset, limit)
             }
             Query::Fetch { file, offset, limit } => {
                 let (uuid, file) = catalogue.resolve(&file)?;
@@ -131,6 +154,8 @@ impl FileStore {
             Query::Level => Ok(Answer::Level(self.level)),
             Query::WithLocks { query } => Ok(self.with_locks(self.answer(scope, *query)?)),
             Query::Turn { name, place, .. } => {
+                // The client waits in a queue to acquire the lock `name`. A client without a place
+                // in that queue gets the last applied log index as its place.
                 let free = self.is_free(file_name(&name)?.as_str());
                 Ok(Answer::Turn { free, place: place.unwrap_or(self.applied) })
             }
@@ -160,6 +185,8 @@ impl FileStore {
                 Ok(Answer::Layout(version.attributes.layout()))
             }
             Query::Granted { key, bucket, access, query } => {
+                // Answer the nested query only if the S3 access key `key` grants the access. A read
+                // without a key needs public access instead.
                 match (key.as_str(), access) {
                     (AccessKey::ANONYMOUS, Access::Read) => {
                         self.files.check_public(&bucket, &query)?;
@@ -169,6 +196,7 @@ impl FileStore {
                 self.answer(scope, *query)
             }
             Query::Usage if scope.is_some() => {
+                // Count only the files in the client's scope.
                 let size = self.files.folder_size(visible, "", None);
                 Ok(Answer::Usage(Usage { files: size.files, bytes: size.bytes, ..self.usage() }))
             }
@@ -214,19 +242,24 @@ impl FileStore {
             Query::VerifyParts { upload, numbers, now, from } => {
                 self.verify_parts(&upload, &numbers, now, from)
             }
-            Query::RecallKey(key) => {
-                self.keys.lookup(key).map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it))
-            }
+            // The two `Recall` queries return the stored response to an earlier command.
+            Query::RecallKey(key) => match self.keys.lookup(key) {
+                Some(reply) => Answer::decode(&reply),
+                None => Ok(Answer::Unanswered),
+            },
             Query::RecallSerial { session, serial } => {
-                let mut kept = self.sessions.get(session).into_iter().flat_map(Session::replies);
-                let kept = kept.find(|it| it.serial == serial);
-                kept.map_or(Ok(Answer::Unanswered), |it| Answer::decode(&it.reply))
+                let mut replies = self.sessions.get(session).into_iter().flat_map(Session::replies);
+                match replies.find(|stored| stored.serial == serial) {
+                    Some(stored) => Answer::decode(&stored.reply),
+                    None => Ok(Answer::Unanswered),
+                }
             }
         }
     }
 
-    fn get(&self, file: &str, span: Span, limit: u64) -> Reply {
-        let (uuid, file) = self.files.catalogue.resolve(file)?;
+    /// Returns the details of a file, and the first bytes of `span`, at most `limit` of them.
+    fn get(&self, reference: &str, span: Span, limit: u64) -> Reply {
+        let (uuid, file) = self.files.catalogue.resolve(reference)?;
         let span = span.of(file)?;
         let length = span.end - span.start;
         let bytes = self.read(&file.name, file.content(), span.start, limit.min(length))?;
@@ -236,16 +269,20 @@ impl FileStore {
 
     /// Returns a page of the held locks that were acquired after the log index `after`.
     fn held_locks(&self, scope: Scope<'_>, after: u64) -> Reply {
+        /// The maximum number of locks in one response.
         const PAGE: usize = 100;
+        /// How many bytes of each lock's value, which is the content of its file, are returned.
         const VALUE_BYTES: u64 = 4096;
+
         let visible =
-            self.files.locks.after(after).filter(|it| self.files.is_in(scope, it.info.uuid));
+            self.files.locks.after(after).filter(|lock| self.files.is_in(scope, lock.info.uuid));
         let tokens = visible.map(|lock| lock.info.token);
         let mut held = tokens.filter_map(|token| self.files.held_lock(token, token.cluster()).ok());
+
         let mut locks = Vec::new();
         for uuid in held.by_ref().take(PAGE).map(|lock| lock.uuid) {
             let file = self.files.catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
-            // A corrupted value must not hide the other locks.
+            // Return a corrupted value as empty. Failing the query would hide the other locks too.
             let bytes = self.read(&file.name, file.content(), 0, VALUE_BYTES).unwrap_or_default();
             locks.push(Excerpt {
                 file: self.files.details(uuid, file),
@@ -260,6 +297,7 @@ impl FileStore {
     fn pending_uploads(&self) -> Vec<PendingUploads> {
         let mut all: Vec<PendingUploads> = Vec::new();
         for (session, bytes) in self.files.uploads.owners() {
+            // The uploads of one session are consecutive.
             if let Some(last) = all.last_mut().filter(|last| last.session == session) {
                 last.uploads += 1;
                 last.bytes += bytes;
@@ -287,6 +325,8 @@ impl FileStore {
         self.active_reads.borrow().get(uuid).or_else(|| self.history.last_removed(uuid)).cloned()
     }
 
+    /// Reads at most `limit` bytes of `content`, and never more than `MAX_READ`. `name` is only
+    /// used in the refusal, if the content is corrupted.
     fn read(
         &self,
         name: &FileName,
@@ -299,20 +339,24 @@ impl FileStore {
     }
 
     /// Reads part of a version. If its file was removed, the content may no longer be stored.
-    fn page(&self, uuid: Uuid, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
+    fn read_version(&self, uuid: Uuid, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
         let Version { name, content, size, .. } = *version;
         let start = offset.min(size);
         let limit = limit.min(size.saturating_sub(offset));
-        let is_current = self.files.catalogue.get(uuid).is_some();
-        if !is_current && !content.is_available(start, bounded(limit, MAX_READ), &self.files.cache)
-        {
+
+        let file_exists = self.files.catalogue.get(uuid).is_some();
+        let is_stored =
+            file_exists || content.is_available(start, bounded(limit, MAX_READ), &self.files.cache);
+        if !is_stored {
             return Err(Refusal::HistoryGone { first: self.applied });
         }
+
         let bytes = self.read(name, content, start, limit)?;
         self.expect_reader(uuid, start..size, &bytes);
         Ok(Answer::Content { offset, size, bytes })
     }
 
+    /// Returns a view that looks up earlier versions of files.
     pub(super) fn versions(&self) -> Versions<'_> {
         Versions { catalogue: &self.files.catalogue, history: &self.history }
     }

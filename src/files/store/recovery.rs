@@ -1,5 +1,9 @@
 //! Executes the commands that change access keys, and those that maintain the records for disaster
-//! recovery: unfinished procedures and revocations. `protocol/recovery.rs` explains both.
+//! recovery. There are two kinds of such records:
+//!
+//! - A *procedure* marks an operator's multi-step command, such as a restore, as unfinished.
+//! - A *revocation* marks access that an administrator has removed, so that a restore does not
+//!   grant that access again.
 
 use super::execute::{Entry, Files};
 use crate::protocol::access_keys::AccessKey;
@@ -9,9 +13,12 @@ use crate::protocol::level::FeatureLevel;
 use crate::protocol::recovery::{Procedure, Revocation};
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
+use crate::tables::stamp::Stamp;
 use crate::tables::tokens::declined;
 
 impl Files {
+    /// Adds an access key or, with `replace`, changes an existing key. Forgets any earlier
+    /// revocation of the key's ID.
     pub(super) fn put_access_key(
         &mut self,
         entry: Entry<'_>,
@@ -30,7 +37,7 @@ impl Files {
         Ok(Answer::Done)
     }
 
-    /// Records a revocation, if the feature level has such records.
+    /// Records a revocation. Does nothing if the cluster's feature level is too low to store one.
     pub(super) fn remember(&mut self, entry: Entry<'_>, revocation: Revocation) {
         if entry.level >= FeatureLevel::RECOVERY {
             self.revocations.insert(revocation, entry.index);
@@ -69,10 +76,12 @@ impl Files {
         Ok(Answer::Done)
     }
 
-    /// Fails unless the entry has come through the HTTP API. The native port does not know the role
-    /// `admin`.
+    /// Fails unless the entry that is being applied was submitted through the HTTP API. Only that
+    /// API checks for the role `admin`; the native port has no such role. `subject` names, for the
+    /// refusal, what the command manages.
     pub(super) fn require_http(&self, subject: &str) -> Result<(), Refusal> {
-        match self.catalogue.stamp.as_ref().and_then(|stamp| Some(stamp.author()?.via)) {
+        let author = self.catalogue.stamp.as_ref().and_then(Stamp::author);
+        match author.map(|author| author.via) {
             Some(Via::Http) => Ok(()),
             _ => Err(declined("forbidden", format!("{subject} are managed through the HTTP API"))),
         }

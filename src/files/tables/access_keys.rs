@@ -16,7 +16,7 @@ use crate::protocol::timestamp::Timestamp;
 #[derive(Debug, Default)]
 pub(crate) struct AccessKeys {
     keys: BTreeMap<String, Rc<AccessKey>>,
-    /// The sum of their checksums.
+    /// The sum of the checksums of all keys.
     checksum: u64,
 }
 
@@ -48,6 +48,7 @@ impl AccessKeys {
     /// Checks that a key exists, and has at least this access to a bucket.
     pub(crate) fn check(&self, id: &str, bucket: &str, access: Access) -> Result<(), Refusal> {
         let key = self.keys.get(id).ok_or_else(|| no_such_key(id))?;
+        // A key without any access to the bucket has `None`, which is less than every `Some`.
         if key.access(bucket) < Some(access) {
             return Err(Refusal::NotGranted { bucket: truncated_name(bucket) });
         }
@@ -63,24 +64,29 @@ impl AccessKeys {
         now: Option<Timestamp>,
     ) -> Result<(), Refusal> {
         key.check_fields()?;
-        key.created = if replace {
-            self.revoke(&key.id)?.created
-        } else if self.keys.contains_key(&key.id) {
-            return Err(Refusal::AccessKeyExists { id: key.id });
+
+        if replace {
+            let old_key = self.revoke(&key.id)?;
+            key.created = old_key.created;
         } else {
+            if self.keys.contains_key(&key.id) {
+                return Err(Refusal::AccessKeyExists { id: key.id });
+            }
             check_count("access keys", self.len() + 1, MAX_ACCESS_KEYS)?;
-            now
-        };
+            key.created = now;
+        }
+
         self.insert(key);
         Ok(())
     }
 
-    /// Adds a key. Returns whether its ID is new.
+    /// Adds a key without validating it or checking the limit. Returns whether its ID is new.
     pub(crate) fn insert(&mut self, key: AccessKey) -> bool {
         self.checksum = self.checksum.wrapping_add(checksum::of(&encode(&key)));
         self.keys.insert(key.id.clone(), Rc::new(key)).is_none()
     }
 
+    /// Removes a key from the table, and returns it.
     pub(crate) fn revoke(&mut self, id: &str) -> Result<Rc<AccessKey>, Refusal> {
         let key = self.keys.remove(id).ok_or_else(|| no_such_key(id))?;
         self.checksum = self.checksum.wrapping_sub(checksum::of(&encode(&*key)));

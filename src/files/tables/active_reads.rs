@@ -5,8 +5,8 @@
 //! continue. A file is kept until all its readers have finished, or none has come back for a while.
 //! This table is local to each server, and applying entries does not depend on it.
 //!
-//! The storage keeps the chunks of such a file, although no snapshot refers to them. When the disk
-//! is full it does not, because deletions must then free space.
+//! The storage keeps the chunks of a removed file that is being read, although no snapshot refers
+//! to them. The exception is a full disk, where deleting a file must free its space.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -17,25 +17,28 @@ use uuid::Uuid;
 use super::file::File;
 use crate::protocol::metadata::ContentHash;
 
-/// How long a reader may be idle. The slowest client that the HTTP server waits for takes 40 s for
-/// a page.
+/// How long a file stays in the table after its last read. This exceeds the 40 s that the HTTP
+/// server allows its slowest clients for one page.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of files; the least recently read are dropped first.
 const MAX_FILES: usize = 1024;
 /// The maximum number of readers that are tracked per file. Once a file has that many, only the
 /// timeout drops it.
 const MAX_READERS: usize = 256;
-/// The maximum total size of the removed files that are kept: on the disk, and in memory. Content
-/// is in memory if no snapshot has ever contained it.
+/// The maximum disk space that the removed files in this table may take.
 const MAX_BYTES: u64 = 4 << 30;
+/// The maximum memory that the removed files in this table may take. Content is in memory if no
+/// snapshot has ever contained it.
 const MAX_MEMORY: u64 = 256 << 20;
 
+/// The files that are being read through this server.
 #[derive(Debug, Default)]
 pub(crate) struct ActiveReads {
     /// The most recently read file comes first.
     files: VecDeque<ActiveRead>,
 }
 
+/// One file that is being read, and its readers.
 #[derive(Debug, Default)]
 struct ActiveRead {
     uuid: Uuid,
@@ -44,7 +47,8 @@ struct ActiveRead {
     /// The last state of the file, once it is removed. Until then only the catalogue holds the
     /// file, because a second reference would make each write copy it.
     removed: Option<Rc<File>>,
-    /// The time of the first `removed_chunks` call after the last read. Reads do not know the time.
+    /// The time of the first `removed_chunks` call after the last read. It stands in for the time
+    /// of that read, because queries have no clock.
     idle_since: Option<Duration>,
 }
 
@@ -52,8 +56,10 @@ impl ActiveReads {
     /// Records that a reader of this file will continue at the offset `next`. `removed` is the
     /// file, if it has been removed already.
     pub(crate) fn expect(&mut self, uuid: Uuid, next: u64, removed: Option<Rc<File>>) {
-        let known = self.files.iter().position(|it| it.uuid == uuid);
-        let mut file = known.and_then(|known| self.files.remove(known)).unwrap_or_default();
+        // Move the file to the front of the queue, or add it there.
+        let position = self.files.iter().position(|file| file.uuid == uuid);
+        let mut file =
+            position.and_then(|position| self.files.remove(position)).unwrap_or_default();
         if file.readers.len() < MAX_READERS {
             file.readers.push(next);
         }
@@ -63,11 +69,16 @@ impl ActiveReads {
 
     /// Records that the reader that was [expected](Self::expect) at this offset has come back.
     pub(crate) fn arrive(&mut self, uuid: Uuid, offset: u64) {
-        if let Some(ActiveRead { readers, .. }) = self.files.iter_mut().find(|it| it.uuid == uuid)
-            && readers.len() < MAX_READERS
-            && let Some(reader) = readers.iter().position(|next| *next == offset)
-        {
-            readers.swap_remove(reader);
+        let Some(file) = self.files.iter_mut().find(|file| file.uuid == uuid) else { return };
+
+        // A full list may have left readers out. It must never become empty, or the file would be
+        // dropped while those readers still need it.
+        if file.readers.len() >= MAX_READERS {
+            return;
+        }
+
+        if let Some(position) = file.readers.iter().position(|next| *next == offset) {
+            file.readers.swap_remove(position);
         }
     }
 
@@ -90,8 +101,9 @@ impl ActiveReads {
         let mut disk_budget = MAX_BYTES;
         let mut memory_budget = MAX_MEMORY;
         self.files.retain_mut(|ActiveRead { readers, removed, idle_since, .. }| {
-            let idle = now.saturating_sub(*idle_since.get_or_insert(now));
-            if readers.is_empty() || idle >= IDLE_TIMEOUT {
+            let idle_start = *idle_since.get_or_insert(now);
+            let idle_time = now.saturating_sub(idle_start);
+            if readers.is_empty() || idle_time >= IDLE_TIMEOUT {
                 return false;
             }
 
@@ -102,6 +114,9 @@ impl ActiveReads {
             if content.size() > disk_budget + memory_budget {
                 return false;
             }
+
+            // Work out how much of the content is in memory, and how much is only on the disk. The
+            // content consists of pieces, followed by a short tail.
             let pieces = content.pieces_from(0);
             let on_disk: Vec<_> = pieces.filter(|piece| piece.bytes().is_none()).collect();
             let evicted_bytes: u64 = on_disk.iter().map(|piece| piece.len() as u64).sum();
@@ -115,7 +130,10 @@ impl ActiveReads {
             disk_budget -= disk_bytes;
             memory_budget -= memory_bytes;
             chunks.extend(on_disk.iter().map(|piece| piece.hash()));
-            chunks.extend(content.block().map(|block| block.id));
+            // A tail that is not in memory is stored in a block, which must be kept too.
+            if let Some(block) = content.block() {
+                chunks.insert(block.id);
+            }
             true
         });
         chunks

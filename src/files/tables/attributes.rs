@@ -1,5 +1,9 @@
 //! The compact form in which a file keeps its attributes in memory. A store may have millions of
-//! files, so all attributes but the time stay encoded, and are shared between copies and versions.
+//! files, so all attributes but the modification time stay encoded, and are shared between copies
+//! and versions.
+//!
+//! A file that was assembled by a multipart upload also has a *layout*, which is the list of its
+//! parts. The layout is kept together with the attributes.
 
 use std::rc::Rc;
 
@@ -13,24 +17,27 @@ use crate::protocol::attributes::Attributes;
 use crate::protocol::multipart::JoinedPart;
 use crate::protocol::timestamp::Timestamp;
 
-/// The attributes as a file keeps them: in 16 bytes if it has only a time.
+/// The attributes of one file. They take 16 bytes if the file has only a modification time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PackedAttributes {
     pub(crate) modified: Option<Timestamp>,
+    /// All other attributes and the layout, or `None` if the file has neither.
     others: Option<Rc<Encoded>>,
 }
 
+/// The part of a file's attributes that stays encoded.
 #[derive(Debug, PartialEq, Eq)]
 struct Encoded {
-    /// [`Attributes`] without a time.
+    /// The encoded [`Attributes`], without the modification time.
     attributes: Box<[u8]>,
-    /// The file's *layout*: the encoded list of each [`JoinedPart`] that a multipart upload
-    /// assembled it from. The list may be long, and is shared by all versions and copies.
+    /// The encoded list with one [`JoinedPart`] for each part of the file. The list may be long,
+    /// and is shared by all versions and copies.
     layout: Option<Rc<[u8]>>,
     checksum: u64,
 }
 
-/// The attributes that a restore has built so far. Later files with equal attributes share them.
+/// The attributes and layouts that were read so far while a snapshot is being restored. A later
+/// file with equal attributes shares their allocation.
 #[derive(Debug, Default)]
 pub(crate) struct SharedAttributes {
     attributes: Originals<Encoded>,
@@ -38,7 +45,7 @@ pub(crate) struct SharedAttributes {
 }
 
 impl PackedAttributes {
-    /// Packs attributes, with the time `now` unless they have one.
+    /// Packs attributes. If they have no modification time, `now` becomes that time.
     pub(crate) fn new(attributes: Attributes, now: Option<Timestamp>) -> Self {
         Self::with_layout(attributes, now, None)
     }
@@ -71,7 +78,7 @@ impl PackedAttributes {
         Self::new(Attributes { modified: None, etag: None, checksum: None, ..old }, now)
     }
 
-    /// Returns the same attributes with another time.
+    /// Returns the same attributes with another modification time.
     pub(crate) fn at(&self, modified: Option<Timestamp>) -> Self {
         Self { modified, others: self.others.clone() }
     }
@@ -97,21 +104,29 @@ impl PackedAttributes {
         Self { modified, others }
     }
 
-    /// Shares restored attributes with an earlier file that has equal ones. Short attributes are
-    /// not shared, because tracking them would cost more memory than it saves.
+    /// Makes these restored attributes share their memory with equal attributes of a file that was
+    /// restored earlier. Short attributes are not shared, because tracking them would cost more
+    /// memory than it saves.
     pub(crate) fn share(&mut self, shared: &mut SharedAttributes) {
         const MIN_SHARED_BYTES: usize = 128;
-        let is_long = self.bytes() >= MIN_SHARED_BYTES;
-        let Some(others) = self.others.as_mut().filter(|_| is_long) else { return };
+        if self.bytes() < MIN_SHARED_BYTES {
+            return;
+        }
+        let Some(others) = &mut self.others else { return };
+
+        // Share the layout separately, because files with different attributes can have the same
+        // layout.
         if let Some(layout) = Rc::get_mut(others).and_then(|others| others.layout.as_mut()) {
             let checksum = checksum::of(layout);
             shared.layouts.share(layout, checksum, PartialEq::eq);
         }
+
         let checksum = others.checksum;
         shared.attributes.share(others, checksum, PartialEq::eq);
     }
 
-    /// Returns the attributes other than the time, and the layout; both may be empty.
+    /// Returns two encodings: the attributes other than the modification time, and the layout. Both
+    /// may be empty.
     pub(crate) fn encoded(&self) -> (&[u8], &[u8]) {
         let Some(others) = &self.others else { return (&[], &[]) };
         (&others.attributes, others.layout.as_deref().unwrap_or_default())
@@ -132,31 +147,40 @@ impl PackedAttributes {
         Attributes { modified: self.modified, ..others.unwrap_or_default() }
     }
 
+    /// Decodes the layout. It is empty unless the file was assembled from parts.
     pub(crate) fn layout(&self) -> Vec<JoinedPart> {
-        postcard::from_bytes(self.encoded().1).unwrap_or_default()
+        let (_, layout) = self.encoded();
+        postcard::from_bytes(layout).unwrap_or_default()
     }
 
     /// Returns the number of parts in the layout, by decoding only the length prefix of the list.
     pub(crate) fn parts(&self) -> u32 {
-        postcard::from_bytes(self.encoded().1).unwrap_or_default()
+        let (_, layout) = self.encoded();
+        postcard::from_bytes(layout).unwrap_or_default()
     }
 
     /// Mixes the attributes into a checksum. Empty attributes leave it unchanged, so that a file
     /// without any has the same checksum as in the releases before attributes.
-    pub(crate) fn add_to(&self, sum: u64) -> u64 {
-        let sum = self.modified.map_or(sum, |it| checksum::mix(sum, it.nanos().cast_unsigned()));
-        self.others.as_ref().map_or(sum, |others| checksum::mix(sum, others.checksum))
+    pub(crate) fn add_to(&self, mut sum: u64) -> u64 {
+        if let Some(modified) = self.modified {
+            sum = checksum::mix(sum, modified.nanos().cast_unsigned());
+        }
+        if let Some(others) = &self.others {
+            sum = checksum::mix(sum, others.checksum);
+        }
+        sum
     }
 }
 
 impl Encoded {
     fn new(attributes: Box<[u8]>, layout: Option<Rc<[u8]>>) -> Rc<Self> {
-        let of_layout = layout.as_deref().map_or(0, checksum::of);
-        let checksum = checksum::mix(checksum::of(&attributes), of_layout);
+        let layout_checksum = layout.as_deref().map_or(0, checksum::of);
+        let checksum = checksum::mix(checksum::of(&attributes), layout_checksum);
         Rc::new(Self { attributes, layout, checksum })
     }
 }
 
+/// Serializes a value with postcard.
 pub(crate) fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
     postcard::to_extend(value, Vec::with_capacity(128))
         .expect("invariant: a vector grows, and the store's values serialize")

@@ -12,9 +12,9 @@ use crate::protocol::bucket::BucketSettings;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Buckets {
     settings: BTreeMap<String, Rc<BucketSettings>>,
-    /// The sum of their checksums.
+    /// The sum of the checksums of all entries in `settings`.
     checksum: u64,
-    /// The number of their expiry rules.
+    /// The total number of expiry rules in all buckets.
     expiry_rules: usize,
 }
 
@@ -35,7 +35,7 @@ impl Buckets {
         self.settings.get(name).map(|settings| &**settings)
     }
 
-    /// Returns the buckets from `start` on, by name.
+    /// Returns the name and the settings of each bucket, sorted by name and beginning at `start`.
     pub(crate) fn from<'a>(
         &'a self,
         start: Bound<&str>,

@@ -1,5 +1,9 @@
 //! The catalogue is the table of all files, indexed by uuid and by name. It also resolves the
 //! references by which clients name a file: a name, a uuid, or the first digits of a uuid.
+//!
+//! Every change to a file goes through this module, which also updates everything that is derived
+//! from the files: the total size, the checksum, the sizes of buckets and folders, and the index of
+//! contents.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -26,7 +30,7 @@ use crate::protocol::scope::Scope;
 const MIN_PREFIX: usize = 4;
 const UUID_DIGITS: usize = 32;
 
-/// How many files one call of `dismantle` frees.
+/// How many small files one call of `dismantle` frees. A file with many pieces counts as several.
 const DISMANTLED_FILES: usize = 8192;
 /// The maximum number of files for which `pack` rebuilds the map of names.
 const PACKED_FILES: usize = 1 << 18;
@@ -39,13 +43,18 @@ pub(crate) const MAX_CANDIDATES: usize = 5;
 pub(crate) struct Catalogue {
     files: Shards,
     names: BTreeMap<FileName, Uuid>,
+    /// Finds large files by the hash of their content.
     contents: ContentIndex,
+    /// The total size of all files.
     bytes: u64,
     /// The sum of the checksums of all files.
     checksum: u64,
+    /// The earlier state of each file that the current batch of commands has changed.
     pub(crate) undo_log: UndoLog<Uuid, Rc<File>>,
+    /// Where each file is in the latest snapshot, and which files have changed since.
     pub(crate) layout: Layout,
     pub(crate) bucket_sizes: BucketSizes,
+    /// The totals of ranges of names, from which the size of any folder is computed.
     sums: NameSums,
     /// The author and the time of the entry that is being applied. Each file that the entry changes
     /// gets this stamp.
@@ -82,23 +91,24 @@ impl Catalogue {
         self.files.range(Uuid::nil(), Uuid::max()).map(|(uuid, file)| (uuid, &**file))
     }
 
-    /// Returns the files whose names follow `after`, by name.
+    /// Returns the files sorted by name, beginning after the name `after`, or at the first file.
     pub(crate) fn after(&self, after: Option<&str>) -> impl Iterator<Item = (Uuid, &File)> {
         self.from(after.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
-    /// Returns an existing file with the same bytes as this one. Only large files are indexed.
+    /// Returns an existing file with the same content as `file`. Only files that are larger than
+    /// one chunk can be found.
     pub(crate) fn equal_to(&mut self, file: &File) -> Option<&File> {
         self.contents.find(file, &self.files)
     }
 
-    /// Returns whether any name begins with this.
+    /// Returns whether the name of any file begins with `prefix`.
     pub(crate) fn has_prefix(&self, prefix: &str) -> bool {
         let mut names = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         names.next().is_some_and(|(name, _)| name.as_str().starts_with(prefix))
     }
 
-    /// Returns the files from `start` on, by name.
+    /// Returns the files sorted by name, beginning at `start`.
     pub(crate) fn from<'a>(
         &'a self,
         start: Bound<&str>,
@@ -107,23 +117,28 @@ impl Catalogue {
         names.filter_map(|(_, &uuid)| Some((uuid, self.get(uuid)?)))
     }
 
-    /// Returns the files of a scope from `start` on, by name.
+    /// Returns the files whose names have one of the prefixes of `scope`, sorted by name and
+    /// beginning at `start`.
     pub(crate) fn within<'a>(
         &'a self,
         scope: Scope<'a>,
         start: Bound<&str>,
     ) -> impl Iterator<Item = (Uuid, &'a File)> + use<'a> {
-        let below = |prefix: &'a str| {
+        let files_with_prefix = |prefix: &'a str| {
+            // Begin at `start` or at the prefix, whichever comes later.
             let start = match start {
                 Bound::Included(name) | Bound::Excluded(name) if name >= prefix => start,
                 _ => Bound::Included(prefix),
             };
             self.from(start).take_while(move |(_, file)| file.name.as_str().starts_with(prefix))
         };
-        SmallVec::<[_; 1]>::from_iter(scope.prefixes().map(below)).into_iter().flatten()
+
+        // Create all the iterators here, so that the result does not borrow `start`.
+        let ranges = SmallVec::<[_; 1]>::from_iter(scope.prefixes().map(files_with_prefix));
+        ranges.into_iter().flatten()
     }
 
-    /// Returns the number of files with a prefix, and their bytes.
+    /// Returns the number of files whose names begin with `prefix`, and their total size in bytes.
     pub(crate) fn size_below(&self, prefix: &str) -> (u64, u64) {
         let sum = self.sums.below(prefix, |start| by_name(&self.names, &self.files, start));
         (sum.files, sum.bytes)
@@ -141,8 +156,8 @@ impl Catalogue {
     pub(crate) fn resolve(&self, reference: &str) -> Result<(Uuid, &File), Refusal> {
         let range =
             |lowest, highest| self.files.range(lowest, highest).map(|(uuid, file)| (uuid, &**file));
-        let listed = |(uuid, file): (Uuid, &File)| Some((uuid, file.name.clone()));
-        resolve(reference, |name| self.named(name), range, listed)
+        let describe = |(uuid, file): (Uuid, &File)| Some((uuid, file.name.clone()));
+        resolve(reference, |name| self.named(name), range, describe)
     }
 
     /// Adds a file whose uuid is not in use. If another file has its name, removes and returns that
@@ -159,9 +174,13 @@ impl Catalogue {
         mut file: File,
     ) -> Option<(Uuid, Rc<File>)> {
         file.update_identity(uuid);
-        let replaced = self.names.insert(file.name.clone(), uuid);
+        let replaced_uuid = self.names.insert(file.name.clone(), uuid);
         self.put(uuid, Rc::new(file));
-        let replaced = replaced.and_then(|old| Some((old, self.take(old)?)));
+        let replaced = match replaced_uuid {
+            Some(old_uuid) => self.take(old_uuid).map(|old_file| (old_uuid, old_file)),
+            None => None,
+        };
+
         self.sums.balance(|start| by_name(&self.names, &self.files, start));
         replaced
     }
@@ -172,7 +191,7 @@ impl Catalogue {
         Some(file)
     }
 
-    /// Changes a file, but not its name.
+    /// Applies `change` to a file, and returns the changed file. `change` must not alter the name.
     pub(crate) fn change(
         &mut self,
         uuid: Uuid,
@@ -180,20 +199,22 @@ impl Catalogue {
     ) -> Result<&File, Refusal> {
         self.record(uuid);
         let file = self.files.get_mut(uuid).ok_or(Refusal::Gone { uuid })?;
-        let bytes = file.size();
-        let checksum = file.checksum();
+        let old_size = file.size();
+        let old_checksum = file.checksum();
         self.contents.remove(uuid, file);
+
         change(file);
         file.stamp.clone_from(&self.stamp);
-        self.sums.resize(file, bytes);
+
+        self.sums.resize(file, old_size);
         self.contents.add_changed(uuid, file);
-        self.bytes = self.bytes - bytes + file.size();
-        self.bucket_sizes.update(&file.name, Some(bytes), Some(file.size()));
-        self.checksum = self.checksum.wrapping_sub(checksum).wrapping_add(file.checksum());
+        self.bytes = self.bytes - old_size + file.size();
+        self.bucket_sizes.update(&file.name, Some(old_size), Some(file.size()));
+        self.checksum = self.checksum.wrapping_sub(old_checksum).wrapping_add(file.checksum());
         Ok(file)
     }
 
-    /// Renames a file. The name must not be in use.
+    /// Renames a file, as a change at the log index `index`. The new name must not be in use.
     pub(crate) fn rename(
         &mut self,
         uuid: Uuid,
@@ -215,33 +236,37 @@ impl Catalogue {
         block: &Rc<DurableBlock>,
         start: usize,
     ) {
-        if let Some(file) = self.files.get_mut(uuid).filter(|it| it.content().ends_with(tail)) {
+        if let Some(file) = self.files.get_mut(uuid)
+            && file.content().ends_with(tail)
+        {
             file.content_mut().evict_tail(block, start);
         }
     }
 
-    /// Replaces the evicted tail of a file with the same bytes in memory. Returns whether it did.
+    /// Puts the evicted tail of a file back into memory, if `tail` has the same bytes. Returns
+    /// whether the tail was put back.
     pub(crate) fn repair_tail(&mut self, uuid: Uuid, tail: &[u8]) -> bool {
         self.files.get_mut(uuid).is_some_and(|file| file.content_mut().repair_tail(tail))
     }
 
     /// Rebuilds the map of names to save memory, because inserting in order leaves its B-tree nodes
-    /// half empty. Does nothing if that would take long.
+    /// half empty. Does nothing if there are so many files that rebuilding would take long.
     pub(crate) fn pack(&mut self) {
         if self.len() <= PACKED_FILES {
             self.names = mem::take(&mut self.names).into_iter().collect();
         }
     }
 
-    /// Frees some of the files, after which the catalogue is unusable. Returns whether files
-    /// remain.
+    /// Frees some of the files, so that a large catalogue can be dropped in short steps. Returns
+    /// whether files remain. The catalogue is unusable after the first call.
     pub(crate) fn dismantle(&mut self) -> bool {
         let mut work = 0;
         while work < DISMANTLED_FILES
             && let Some((_, uuid)) = self.names.pop_first()
         {
-            let pieces = self.files.remove(uuid).map_or(0, |file| file.content().frozen().0);
-            work += 1 + pieces as usize / 16;
+            let piece_count = self.files.remove(uuid).map_or(0, |file| file.content().frozen().0);
+            // Count the freeing of 16 pieces as the same work as the freeing of one file.
+            work += 1 + piece_count as usize / 16;
         }
         !self.names.is_empty()
     }
@@ -260,13 +285,14 @@ impl Catalogue {
         }
     }
 
-    /// Records the state of a file that is about to change.
+    /// Records the state of a file that is about to change, for the next snapshot and for a
+    /// rollback.
     fn record(&mut self, uuid: Uuid) {
         self.layout.record(uuid, || self.get(uuid).map(File::index));
         self.undo_log.record(uuid, || self.files.get(uuid).cloned());
     }
 
-    /// Adds a file to everything except the map of names.
+    /// Adds a file to the map by uuid, the totals and the indexes. The caller updates `names`.
     fn put(&mut self, uuid: Uuid, file: Rc<File>) {
         self.record(uuid);
         self.bytes += file.size();
@@ -277,7 +303,7 @@ impl Catalogue {
         self.files.insert(uuid, file);
     }
 
-    /// Removes a file from everything except the map of names.
+    /// Removes a file from the map by uuid, the totals and the indexes. The caller updates `names`.
     fn take(&mut self, uuid: Uuid) -> Option<Rc<File>> {
         self.record(uuid);
         let file = self.files.remove(uuid)?;
@@ -294,8 +320,8 @@ impl Catalogue {
 /// one uuid (at least 4 hexadecimal digits, dashes optional). A reference that begins with `/`,
 /// which no name does, is only tried as the exact name after the `/`.
 ///
-/// `named` looks up a name, and `range` returns the files in an inclusive range of uuids. `listed`
-/// returns the uuid and the name of a candidate, for the refusal of an ambiguous prefix.
+/// `named` looks up a name, and `range` returns the files in an inclusive range of uuids.
+/// `describe` returns the uuid and the name of a candidate, for the refusal of an ambiguous prefix.
 ///
 /// # Errors
 /// If there is no such file, or several.
@@ -303,7 +329,7 @@ pub(crate) fn resolve<T, Files: Iterator<Item = T>>(
     reference: &str,
     named: impl FnOnce(&str) -> Option<T>,
     range: impl FnOnce(Uuid, Uuid) -> Files,
-    listed: impl Fn(T) -> Option<(Uuid, FileName)>,
+    describe: impl Fn(T) -> Option<(Uuid, FileName)>,
 ) -> Result<T, Refusal> {
     let exact = reference.strip_prefix('/');
     let name = exact.unwrap_or(reference);
@@ -314,6 +340,8 @@ pub(crate) fn resolve<T, Files: Iterator<Item = T>>(
     if exact.is_some() {
         return Err(not_found());
     }
+
+    // No file has that name, so try the reference as the beginning of a uuid.
     let (lowest, highest) = uuids_beginning_with(reference).ok_or_else(not_found)?;
     let mut matching = range(lowest, highest);
     let first = matching.next().ok_or_else(not_found)?;
@@ -321,13 +349,14 @@ pub(crate) fn resolve<T, Files: Iterator<Item = T>>(
     if others.is_empty() {
         return Ok(first);
     }
-    let candidates = [first].into_iter().chain(others).filter_map(listed).collect();
+
+    let candidates = [first].into_iter().chain(others).filter_map(describe).collect();
     let more = matching.next().is_some();
     Err(Refusal::Ambiguous { prefix: truncated_name(reference), candidates, more })
 }
 
-/// Returns the first and the last uuid that begin with these digits; `None` if the text is not a
-/// prefix.
+/// Returns the lowest and the highest uuid that begin with `text`. Returns `None` unless `text`
+/// consists of 4 to 32 hexadecimal digits, and any number of dashes.
 fn uuids_beginning_with(text: &str) -> Option<(Uuid, Uuid)> {
     let mut value = 0_u128;
     let mut digits = 0;
@@ -338,9 +367,12 @@ fn uuids_beginning_with(text: &str) -> Option<(Uuid, Uuid)> {
     if !(MIN_PREFIX..=UUID_DIGITS).contains(&digits) {
         return None;
     }
-    let open_bits = 4 * (UUID_DIGITS - digits);
-    let lowest = value << open_bits;
-    Some((Uuid::from_u128(lowest), Uuid::from_u128(lowest | ((1 << open_bits) - 1))))
+
+    // The missing digits are all `0` in the lowest uuid, and all `f` in the highest.
+    let missing_bits = 4 * (UUID_DIGITS - digits);
+    let lowest = value << missing_bits;
+    let highest = lowest | ((1_u128 << missing_bits) - 1);
+    Some((Uuid::from_u128(lowest), Uuid::from_u128(highest)))
 }
 
 /// Returns the files by name, from `start` on. It takes the two maps instead of the catalogue, so

@@ -17,8 +17,10 @@ use crate::protocol::metadata::ContentHash;
 /// An index of the files that are larger than one chunk.
 #[derive(Debug, Default)]
 pub(crate) struct ContentIndex {
+    /// The content hash and the uuid of each indexed file that is not in `changed`.
     by_hash: BTreeSet<(ContentHash, Uuid)>,
-    /// Files that have changed since the last search. Hashing them at once would slow down appends.
+    /// The files that have changed since the last search. The next search hashes them, because
+    /// hashing a file after every change would slow down appends.
     changed: BTreeSet<Uuid>,
 }
 
@@ -29,7 +31,8 @@ impl ContentIndex {
         }
     }
 
-    /// Adds a file that may soon change again.
+    /// Adds a file that has just changed. It may soon change again, so its hashing is deferred if
+    /// possible.
     pub(crate) fn add_changed(&mut self, uuid: Uuid, file: &File) {
         /// The maximum number of files whose hashing is deferred to the next search.
         const MAX_CHANGED: usize = 256;
@@ -41,7 +44,11 @@ impl ContentIndex {
     }
 
     pub(crate) fn remove(&mut self, uuid: Uuid, file: &File) {
-        if is_large(file) && !self.changed.remove(&uuid) {
+        if !is_large(file) {
+            return;
+        }
+        let was_deferred = self.changed.remove(&uuid);
+        if !was_deferred {
             self.by_hash.remove(&(file.content().hash(), uuid));
         }
     }
@@ -49,9 +56,12 @@ impl ContentIndex {
     /// Returns the first of the indexed `files` that has the same bytes as `file`.
     pub(crate) fn find<'a>(&mut self, file: &File, files: &'a Shards) -> Option<&'a File> {
         let hash = key(file)?;
+
+        // Index the files whose hashing was deferred.
         for uuid in mem::take(&mut self.changed) {
             self.add(uuid, files.get(uuid).expect("invariant: a removed file leaves the index"));
         }
+
         let (_, uuid) = self.by_hash.range((hash, Uuid::nil())..=(hash, Uuid::max())).next()?;
         files.get(*uuid).map(|equal| &**equal)
     }
@@ -61,8 +71,14 @@ fn is_large(file: &File) -> bool {
     file.size() > CHUNK_BYTES as u64
 }
 
+/// Returns the hash under which a file is indexed. Returns `None` if the file is small, or if its
+/// hash is unknown, as it is when the hash depends on corrupted bytes.
 fn key(file: &File) -> Option<ContentHash> {
-    is_large(file).then(|| file.content().hash()).filter(ContentHash::is_known)
+    if !is_large(file) {
+        return None;
+    }
+    let hash = file.content().hash();
+    hash.is_known().then_some(hash)
 }
 
 #[cfg(test)]

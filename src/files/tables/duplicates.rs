@@ -24,23 +24,26 @@ const MAX_APPLIED_BYTES: u64 = 256 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Duplicates {
     waiting: BTreeMap<ContentHash, Duplicate>,
-    /// The size of the entries that were applied since `waiting` was last empty.
+    /// The total size of the log entries that were applied since `waiting` was last empty.
     applied_bytes: u64,
 }
 
+/// An upload whose content turned out to equal that of an existing file.
 #[derive(Debug)]
 struct Duplicate {
-    /// The content that the file has.
+    /// The content of the new file, which shares its pieces with the existing file.
     shared: Content,
     /// The same bytes, as they were uploaded.
     uploaded: Content,
-    /// How many of the shared pieces were read.
+    /// How many of the shared pieces, counted from the first, have been read for verification.
     verified: usize,
 }
 
 impl Duplicates {
+    /// Queues the pieces of `shared` for verification. `uploaded` has the same bytes.
     pub(crate) fn add(&mut self, shared: Content, uploaded: Content, cache: &ChunkCache) {
-        // The next read of a lost piece starts a repair, which now has a source.
+        // Some of the pieces may be marked as lost, which means corrupted beyond repair. The upload
+        // has their bytes, so remove the mark. The next read of such a piece then starts a repair.
         if let Some(lost) = cache.lost().filter(|lost| !lost.is_empty()) {
             for piece in shared.pieces_from(0).filter(|piece| piece.bytes().is_none()) {
                 lost.remove(&piece.hash());
@@ -53,6 +56,7 @@ impl Duplicates {
         self.waiting.insert(shared.hash(), Duplicate { shared, uploaded, verified: 0 });
     }
 
+    /// Records that a log entry of this size is being applied.
     pub(crate) fn count_entry(&mut self, bytes: usize) {
         self.applied_bytes += bytes as u64;
     }
@@ -62,13 +66,17 @@ impl Duplicates {
         self.applied_bytes > MAX_APPLIED_BYTES && !self.waiting.is_empty()
     }
 
-    /// Reads some shared pieces, and returns whether there was any work. It stops after a piece
-    /// that cannot be read, so that [`find_chunk`](Self::find_chunk) can supply that piece until
-    /// the next call.
+    /// Verifies the next few shared pieces by reading them. Returns `false` if no upload was
+    /// waiting.
+    ///
+    /// The call stops after a piece that cannot be read. The upload stays in the table at least
+    /// until the next call, so that [`find_chunk`](Self::find_chunk) can supply that piece's bytes
+    /// for a repair.
     pub(crate) fn verify_some(&mut self, cache: &ChunkCache) -> bool {
         let Some(mut first) = self.waiting.first_entry() else { return false };
         let duplicate = first.get_mut();
-        if duplicate.shared.piece(duplicate.verified).is_none() {
+        let is_finished = duplicate.shared.piece(duplicate.verified).is_none();
+        if is_finished {
             first.remove();
             return true;
         }
@@ -77,14 +85,15 @@ impl Duplicates {
         for piece in duplicate.shared.pieces_from(duplicate.verified) {
             duplicate.verified += 1;
             bytes += piece.len();
-            if cache.verify_stored(&piece).is_err() || bytes >= HASH_STEP_BYTES {
+            let is_unreadable = cache.verify_stored(&piece).is_err();
+            if is_unreadable || bytes >= HASH_STEP_BYTES {
                 break;
             }
         }
         true
     }
 
-    /// Whether this chunk is a shared piece that is still to be verified.
+    /// Returns whether this chunk is a shared piece that is still to be verified.
     pub(crate) fn shares(&self, id: &ContentHash) -> bool {
         let has_piece = |duplicate: &Duplicate| {
             duplicate.shared.pieces_from(duplicate.verified).any(|piece| piece.hash() == *id)
@@ -92,13 +101,15 @@ impl Duplicates {
         self.waiting.values().any(has_piece)
     }
 
-    /// Returns the bytes of a shared piece from an upload, if one has them intact.
+    /// Returns the bytes of the shared piece with the hash `id`, if a waiting upload has an intact
+    /// copy of them.
     pub(crate) fn find_chunk(&self, id: &ContentHash, cache: &ChunkCache) -> Option<Bytes> {
         self.waiting.values().find_map(|duplicate| {
             let mut pieces = duplicate.shared.pieces_at(0);
-            let placed = pieces.find(|it| it.piece.hash() == *id)?;
+            let placed = pieces.find(|placed| placed.piece.hash() == *id)?;
             let bytes = duplicate.uploaded.read(placed.start, placed.piece.len(), cache).ok()?;
-            (*id == blake3::hash(&bytes).into()).then_some(bytes)
+            let is_intact = *id == blake3::hash(&bytes).into();
+            is_intact.then_some(bytes)
         })
     }
 }

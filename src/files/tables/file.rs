@@ -16,27 +16,37 @@ use crate::protocol::timestamp::Timestamp;
 #[derive(Clone, Debug)]
 pub(crate) struct File {
     pub(crate) name: FileName,
-    /// The checksum of its uuid and its name.
+    /// The checksum of the file's uuid and name. It is 0 until `update_identity` is called.
     identity_checksum: u64,
     content: Content,
     pub(crate) attributes: PackedAttributes,
-    /// Who has made its last change, if the entry said so.
+    /// The author and the time of the file's last change, if the log entry recorded them.
     pub(crate) stamp: Option<Stamp>,
     revision: u64,
-    /// The log index of its last change.
+    /// The log index of the file's last change.
     index: u64,
 }
 
 impl File {
+    /// Creates revision 1 of a file, as a change at the log index `index`.
     pub(crate) fn new(name: FileName, content: Content, index: u64) -> Self {
         Self::restored(name, content, 1, index)
     }
 
+    /// Creates a file with a given revision, without attributes or a stamp.
     pub(crate) fn restored(name: FileName, content: Content, revision: u64, index: u64) -> Self {
-        let attributes = PackedAttributes::default();
-        Self { name, identity_checksum: 0, content, attributes, stamp: None, revision, index }
+        Self {
+            name,
+            identity_checksum: 0,
+            content,
+            attributes: PackedAttributes::default(),
+            stamp: None,
+            revision,
+            index,
+        }
     }
 
+    /// Returns the file with these attributes. Unlike `set_attributes`, this is not a new revision.
     pub(crate) fn with(self, attributes: PackedAttributes) -> Self {
         Self { attributes, ..self }
     }
@@ -49,7 +59,8 @@ impl File {
         &self.content
     }
 
-    /// Returns the content, to restore or to evict it. To change it, use [`grow`](Self::grow).
+    /// Returns the content for changes that are not a new revision, such as restoring it or
+    /// evicting it from memory. To append to the file, use [`grow`](Self::grow).
     pub(crate) fn content_mut(&mut self) -> &mut Content {
         &mut self.content
     }
@@ -62,7 +73,7 @@ impl File {
         self.revision
     }
 
-    /// Returns the log index of its last change.
+    /// Returns the log index of the file's last change.
     pub(crate) fn index(&self) -> u64 {
         self.index
     }
@@ -92,16 +103,17 @@ impl File {
         }
     }
 
-    /// Lets `grow` append to the content, as one change at log index `index`.
+    /// Calls `append` to extend the content, and records the result as one new revision at the log
+    /// index `index`. `time` becomes the modification time.
     pub(crate) fn grow(
         &mut self,
         index: u64,
         time: Option<Timestamp>,
         cache: &ChunkCache,
-        grow: impl FnOnce(&mut Content),
+        append: impl FnOnce(&mut Content),
     ) {
         self.content.prepare_to_append(cache);
-        grow(&mut self.content);
+        append(&mut self.content);
         self.set_attributes(self.attributes.appended(time), index);
     }
 

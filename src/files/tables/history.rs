@@ -1,5 +1,13 @@
 //! The history is a bounded queue of the latest changes to files. Clients that watch the store read
 //! it, and `versions.rs` rebuilds earlier versions of files from it.
+//!
+//! A *removal* is a change whose record keeps data that the store no longer has: a deleted or
+//! replaced file, or replaced attributes. The history is bounded in two ways:
+//!
+//! - If there are too many changes, all changes of the oldest log entry are forgotten.
+//! - If the removals keep too much data, the oldest removal drops its data, but its change stays.
+//!
+//! A second queue has the *stamp* of each log entry, which is the entry's author and time.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -45,24 +53,24 @@ pub(crate) enum Before {
 pub(crate) struct StampedEntry {
     pub(crate) index: u64,
     pub(crate) stamp: Stamp,
-    /// The description of its command, if that is administrative.
+    /// A description of the entry's command, if it is an administrative command.
     pub(crate) act: Option<Box<str>>,
 }
 
-/// The changes since an index, bounded by [`HistoryLimits`]. Older ones are forgotten; applying
-/// entries does not depend on them.
+/// The changes since a log index, bounded by [`HistoryLimits`]. Older changes can be forgotten,
+/// because applying entries does not depend on the history.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     limits: HistoryLimits,
-    /// All changes after this index are here.
+    /// `records` has every change after this log index.
     since: u64,
     records: VecDeque<ChangeRecord>,
     stamps: VecDeque<StampedEntry>,
     /// How many records were forgotten. Records are numbered from 0, so this is also the number of
     /// the first one in `records`.
     forgotten: u64,
-    /// The numbers of the records that contain a removed file or replaced attributes, so that a
-    /// search for one skips all others.
+    /// The numbers of the records that contain a removed file or replaced attributes, oldest first.
+    /// A search for a removed file visits only these records.
     removals: VecDeque<u64>,
     /// The size of the removed files and replaced attributes that the records still hold.
     removed: RetainedBytes,
@@ -70,11 +78,13 @@ pub(crate) struct History {
     freed: u64,
 }
 
-/// The size of what records keep alive. `bytes` counts file content. `tails` counts what takes
-/// memory: attributes, and the last bytes of files that were not evicted.
+/// The size of the data that is only kept because records refer to it.
 #[derive(Clone, Copy, Debug, Default)]
 struct RetainedBytes {
+    /// The total size of the removed files, whether they are in memory or on the disk.
     bytes: u64,
+    /// The memory taken by attributes, and by the tails of removed files. A tail is the bytes after
+    /// a file's last piece, and counts only if it was not evicted from memory.
     tails: u64,
 }
 
@@ -86,8 +96,8 @@ impl Before {
 }
 
 impl ChangeRecord {
-    /// Records a change of this file, which is in its new state or, if it was deleted, in its last
-    /// one.
+    /// Creates the record of a change. `file` is the file after the change or, for a deletion, just
+    /// before it.
     pub(crate) fn new(
         index: u64,
         uuid: Uuid,
@@ -101,7 +111,8 @@ impl ChangeRecord {
         Self { change, size: file.size(), before, ended_lock: None }
     }
 
-    /// Returns the file that was deleted or replaced, if it is still stored, and its uuid.
+    /// Returns the uuid and the last state of the file that this change deleted or replaced, if the
+    /// record still has that file.
     pub(crate) fn removed(&self) -> Option<(Uuid, &Rc<File>)> {
         let Before::Removed(file) = &self.before else { return None };
         let uuid = match self.change.kind {
@@ -111,6 +122,7 @@ impl ChangeRecord {
         Some((uuid, file))
     }
 
+    /// Returns the size of the data that is only kept because of this record.
     fn retained(&self) -> RetainedBytes {
         match &self.before {
             Before::Removed(file) => {
@@ -144,6 +156,7 @@ impl RetainedBytes {
 }
 
 impl History {
+    /// Creates an empty history that begins after the log index `index`.
     pub(crate) fn since(index: u64, limits: HistoryLimits) -> Self {
         Self { limits, since: index, ..Self::default() }
     }
@@ -157,6 +170,7 @@ impl History {
         self.since
     }
 
+    /// Returns the total snapshot size of all files that were ever removed, modulo 2^64.
     pub(crate) fn freed(&self) -> u64 {
         self.freed
     }
@@ -172,7 +186,8 @@ impl History {
         let records =
             removals.filter_map(|number| self.records.get((number - self.forgotten) as usize));
         let mut removed = records.filter_map(ChangeRecord::removed);
-        removed.find_map(|(removed, file)| (removed == uuid).then_some(file))
+        let (_, file) = removed.find(|(removed_uuid, _)| *removed_uuid == uuid)?;
+        Some(file)
     }
 
     /// Returns the lock that ended when this file was removed, if the file was a lock.
@@ -181,13 +196,14 @@ impl History {
         locks.find(|lock| lock.uuid == uuid).copied()
     }
 
-    /// Returns the entries after an index that have authors.
+    /// Returns the stamps of the log entries after `index`, oldest first.
     pub(crate) fn stamps_after(&self, index: u64) -> impl Iterator<Item = &StampedEntry> {
         self.stamps.range(self.stamps.partition_point(|entry| entry.index <= index)..)
     }
 
-    /// Records the author of an entry. The limit on changes also applies to stamps. Forgetting the
-    /// oldest stamp forgets its changes too, so that no change loses its author.
+    /// Records the author of a log entry. The history keeps at most `limits.changes` stamps. When
+    /// it forgets the oldest stamp, it also forgets the changes up to that stamp's entry, so that
+    /// no remaining change lacks its author.
     pub(crate) fn add_stamp(&mut self, entry: StampedEntry) {
         if self.stamps.len() >= self.limits.changes
             && let Some(oldest) = self.stamps.pop_front()
@@ -204,10 +220,13 @@ impl History {
     pub(crate) fn extend(&mut self, records: impl Iterator<Item = ChangeRecord>) {
         for record in records {
             // Make room before the push, because a full queue would double its allocation.
-            let oldest = self.records.front().map(|oldest| oldest.change.index);
-            if self.records.len() >= self.limits.changes && oldest < Some(record.change.index) {
+            // Never forget the entry that is being added here, or only a part of it would remain.
+            let is_full = self.records.len() >= self.limits.changes;
+            let oldest_index = self.records.front().map(|oldest| oldest.change.index);
+            if is_full && oldest_index < Some(record.change.index) {
                 self.forget_entry();
             }
+
             if record.is_removal() {
                 self.removals.push_back(self.forgotten + self.records.len() as u64);
                 self.removed.add(record.retained());
@@ -216,6 +235,7 @@ impl History {
             }
             self.records.push_back(record);
         }
+
         while self.records.len() > self.limits.changes {
             self.forget_entry();
         }
@@ -235,9 +255,11 @@ impl History {
         }
     }
 
-    /// Returns changes after `after` as `scope` sees them, and the index after which to continue.
-    /// Stops at `limit` changes, including hidden ones, but never splits those of an entry.
-    /// `applied` is the last index that was applied.
+    /// Returns the changes after the log index `after` that a client with `scope` may see, and the
+    /// `after` for that client's next call. `applied` is the last log index that was applied.
+    ///
+    /// Stops after `limit` changes, counting those outside the scope too. It goes beyond the limit
+    /// only to finish a log entry, so that the changes of one entry are never split.
     pub(crate) fn changes(
         &self,
         scope: Scope<'_>,
@@ -259,7 +281,9 @@ impl History {
                 return Ok((changes, next));
             }
             next = change.index;
-            changes.extend(scope.view(change, *size));
+            if let Some(visible_change) = scope.view(change, *size) {
+                changes.push(visible_change);
+            }
         }
         Ok((changes, next.max(applied)))
     }

@@ -2,9 +2,12 @@
 //! client has no session, and may retry at another server; by its key, it still gets the first
 //! response, and the command is executed only once.
 //!
-//! There are two *kinds* of clients: ordinary ones, and one-shot clients, whose IDs start at
-//! `IdempotencyKey::ONE_SHOT`. The limits apply to each kind separately, so that one kind cannot
-//! evict the other.
+//! A key consists of the client's ID, the *serial number* that the client gave the request, and a
+//! *fingerprint*, which is a hash of the request.
+//!
+//! There are two *kinds* of clients: ordinary clients, and one-shot clients, which make a single
+//! request and whose IDs start at `IdempotencyKey::ONE_SHOT`. The limits apply to each kind
+//! separately, so that one kind cannot evict the other.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -32,6 +35,7 @@ pub(crate) struct KeyedClient {
     pub(crate) replies: SmallVec<[KeyedReply; 1]>,
 }
 
+/// The stored answer to one request, with the serial number and the fingerprint of that request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct KeyedReply {
     pub(crate) serial: u64,
@@ -57,8 +61,10 @@ impl KeyedClient {
         checksum::of_words(&[client, self.last_used, self.first])
     }
 
+    /// Returns the position in `replies` of the answer to the request `serial`. If there is no such
+    /// answer, the `Err` has the position at which it would be inserted.
     fn place_of(&self, serial: u64) -> Result<usize, usize> {
-        self.replies.binary_search_by_key(&serial, |kept| kept.serial)
+        self.replies.binary_search_by_key(&serial, |stored| stored.serial)
     }
 }
 
@@ -80,19 +86,21 @@ impl IdempotencyKeys {
     /// another request. Returns `None` if the request should be executed.
     pub(crate) fn lookup(&self, key: IdempotencyKey) -> Option<EncodedReply> {
         let IdempotencyKey { client, serial, fingerprint } = key;
-        let known = self.clients.get(&client)?;
+        let state = self.clients.get(&client)?;
         let refuse = |refusal| Some(encode_inline(&Err(refusal)));
-        if serial < known.first {
-            return refuse(Refusal::KeyForgotten { serial, first: known.first });
+        if serial < state.first {
+            return refuse(Refusal::KeyForgotten { serial, first: state.first });
         }
-        let kept = &known.replies[known.place_of(serial).ok()?];
-        if kept.fingerprint != fingerprint {
+
+        let position = state.place_of(serial).ok()?;
+        let stored = &state.replies[position];
+        if stored.fingerprint != fingerprint {
             return refuse(Refusal::KeyReused { serial });
         }
         if is_on(Bug::AppliesRetries) {
             return None;
         }
-        Some(kept.reply.clone())
+        Some(stored.reply.clone())
     }
 
     /// Marks the client as used at `index`, and [looks up](Self::lookup) its request. If there is
@@ -106,110 +114,126 @@ impl IdempotencyKeys {
         limits: &Limits,
     ) -> Option<EncodedReply> {
         let IdempotencyKey { client, serial, .. } = key;
-        let first = serial.saturating_sub(KEY_WINDOW - 1);
-        self.change(client, |known| {
-            known.last_used = index;
-            known.first = known.first.max(first);
+
+        // Keep only the answers to the client's `KEY_WINDOW` highest serial numbers.
+        let window_start = serial.saturating_sub(KEY_WINDOW - 1);
+        self.change(client, |state| {
+            state.last_used = index;
+            state.first = state.first.max(window_start);
         });
         self.drop_old_replies(client);
         self.evict_oldest(client, limits);
         self.lookup(key)
     }
 
+    /// Stores the answer to the request with this key.
     pub(crate) fn record(&mut self, key: IdempotencyKey, reply: EncodedReply) {
         let IdempotencyKey { client, serial, fingerprint } = key;
-        let kept = KeyedReply { serial, fingerprint, reply };
-        self.checksum = self.checksum.wrapping_add(kept.checksum(client));
-        self.bytes[kind(client)] += memory_cost(&kept.reply);
-        let known = Rc::make_mut(self.clients.entry(client).or_default());
-        match known.place_of(serial) {
-            Ok(place) => {
-                let before = mem::replace(&mut known.replies[place], kept);
-                self.subtract(client, &before);
+        let stored = KeyedReply { serial, fingerprint, reply };
+        self.checksum = self.checksum.wrapping_add(stored.checksum(client));
+        self.bytes[kind(client)] += memory_cost(&stored.reply);
+
+        let state = Rc::make_mut(self.clients.entry(client).or_default());
+        match state.place_of(serial) {
+            Ok(position) => {
+                let replaced = mem::replace(&mut state.replies[position], stored);
+                self.subtract(client, &replaced);
             }
-            Err(place) => known.replies.insert(place, kept),
+            Err(position) => state.replies.insert(position, stored),
         }
     }
 
     /// Adds a client from a snapshot, without its answers.
     pub(crate) fn restore(&mut self, client: u64, last_used: u64, first: u64) {
-        self.change(client, |known| {
-            known.last_used = last_used;
-            known.first = first;
+        self.change(client, |state| {
+            state.last_used = last_used;
+            state.first = first;
         });
     }
 
+    /// Returns the lowest client ID, and that client.
     pub(crate) fn first(&self) -> Option<(u64, &KeyedClient)> {
-        self.clients.first_key_value().map(|(&client, known)| (client, &**known))
+        self.clients.first_key_value().map(|(&client, state)| (client, &**state))
     }
 
+    /// Removes the client with the lowest ID, without updating the checksum or `bytes`. A snapshot
+    /// calls this on its own clone of the table, after it has written that client.
     pub(crate) fn pop_first(&mut self) {
-        if let Some((client, known)) = self.clients.pop_first() {
-            self.by_use[kind(client)].remove(&known.last_used);
+        if let Some((client, state)) = self.clients.pop_first() {
+            self.by_use[kind(client)].remove(&state.last_used);
         }
     }
 
     /// Changes a client, creating it if needed, and keeps `by_use` and the checksum up to date.
     fn change(&mut self, client: u64, change: impl FnOnce(&mut KeyedClient)) {
-        let known = self.clients.entry(client).or_insert_with(|| {
-            let known = KeyedClient::default();
-            self.checksum = self.checksum.wrapping_add(known.checksum(client));
-            Rc::new(known)
+        let state = self.clients.entry(client).or_insert_with(|| {
+            let new_state = KeyedClient::default();
+            self.checksum = self.checksum.wrapping_add(new_state.checksum(client));
+            Rc::new(new_state)
         });
-        let known = Rc::make_mut(known);
-        self.checksum = self.checksum.wrapping_sub(known.checksum(client));
+        let state = Rc::make_mut(state);
+
+        self.checksum = self.checksum.wrapping_sub(state.checksum(client));
         let by_use = &mut self.by_use[kind(client)];
-        by_use.remove(&known.last_used);
-        change(known);
-        by_use.insert(known.last_used, client);
-        self.checksum = self.checksum.wrapping_add(known.checksum(client));
+        by_use.remove(&state.last_used);
+
+        change(state);
+
+        by_use.insert(state.last_used, client);
+        self.checksum = self.checksum.wrapping_add(state.checksum(client));
     }
 
+    /// Drops the client's answers whose serial numbers are below its `first`.
     fn drop_old_replies(&mut self, client: u64) {
-        let Some(known) = self.clients.get_mut(&client) else { return };
-        let known = Rc::make_mut(known);
-        let (Ok(old) | Err(old)) = known.place_of(known.first);
-        let forgotten: SmallVec<[KeyedReply; 1]> = known.replies.drain(..old).collect();
+        let Some(state) = self.clients.get_mut(&client) else { return };
+        let state = Rc::make_mut(state);
+        let (Ok(old_count) | Err(old_count)) = state.place_of(state.first);
+        let forgotten: SmallVec<[KeyedReply; 1]> = state.replies.drain(..old_count).collect();
+
         // Release spare capacity, because thousands of clients may each have had a burst of
         // requests.
-        if known.replies.capacity() > 4 * (known.replies.len() + 1) {
-            known.replies.shrink_to_fit();
+        if state.replies.capacity() > 4 * (state.replies.len() + 1) {
+            state.replies.shrink_to_fit();
         }
-        for kept in &forgotten {
-            self.subtract(client, kept);
+
+        for stored in &forgotten {
+            self.subtract(client, stored);
         }
     }
 
     /// Drops the least recently used clients of the same kind while there are too many, or their
     /// answers take too much space. Never drops `client` itself, which may be retrying a request.
     fn evict_oldest(&mut self, client: u64, limits: &Limits) {
-        let place = kind(client);
-        while (self.by_use[place].len() > limits.keyed_clients
-            || self.bytes[place] > limits.keyed_bytes)
-            && let Some((_, &oldest)) = self.by_use[place].first_key_value()
-            && oldest != client
+        let kind = kind(client);
+        while self.by_use[kind].len() > limits.keyed_clients
+            || self.bytes[kind] > limits.keyed_bytes
         {
+            let Some((_, &oldest)) = self.by_use[kind].first_key_value() else { break };
+            if oldest == client {
+                break;
+            }
             self.remove(oldest);
         }
     }
 
     fn remove(&mut self, client: u64) {
-        let Some(known) = self.clients.remove(&client) else { return };
-        self.by_use[kind(client)].remove(&known.last_used);
-        self.checksum = self.checksum.wrapping_sub(known.checksum(client));
-        for kept in &known.replies {
-            self.subtract(client, kept);
+        let Some(state) = self.clients.remove(&client) else { return };
+        self.by_use[kind(client)].remove(&state.last_used);
+        self.checksum = self.checksum.wrapping_sub(state.checksum(client));
+        for stored in &state.replies {
+            self.subtract(client, stored);
         }
     }
 
-    /// Subtracts an answer that is no longer stored.
-    fn subtract(&mut self, client: u64, kept: &KeyedReply) {
-        self.checksum = self.checksum.wrapping_sub(kept.checksum(client));
-        self.bytes[kind(client)] -= memory_cost(&kept.reply);
+    /// Subtracts an answer that is no longer stored from the checksum and from `bytes`.
+    fn subtract(&mut self, client: u64, dropped: &KeyedReply) {
+        self.checksum = self.checksum.wrapping_sub(dropped.checksum(client));
+        self.bytes[kind(client)] -= memory_cost(&dropped.reply);
     }
 }
 
-/// Returns the position of a client's kind in `by_use` and `bytes`.
+/// Returns the index into `by_use` and `bytes` for this client ID: 0 for an ordinary client, and 1
+/// for a one-shot client.
 fn kind(client: u64) -> usize {
     usize::from(client >= IdempotencyKey::ONE_SHOT)
 }

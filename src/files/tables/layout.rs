@@ -1,10 +1,14 @@
 //! Remembers where each file is in the latest durable snapshot, and which files have changed since.
 //! This makes the cost of a snapshot depend on the changes rather than on the size of the store.
 //!
-//! The blocks of files form *groups* of some hundred files. The next snapshot names each group in
-//! which nothing has changed by one ID, and does not look at its files.
+//! A snapshot stores the records of its files in blocks, and consecutive blocks form a *group* of a
+//! few hundred files. A list chunk refers to all chunks of a group, so the ID of that list stands
+//! for the whole group. Such a reference to a sequence of chunks is called a *subtree* (see
+//! `snapshot/tree.rs`). If no file of a group has changed, the next snapshot reuses the group's
+//! subtree, and does not look at its files.
 //!
-//! A *subtree* is such a sequence of chunks that one ID names (see `snapshot/tree.rs`).
+//! The catalogue calls `Layout::record` before every change. The code that writes a snapshot calls
+//! `Layout::begin` first, and `Layout::set` once the snapshot is durable.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -20,7 +24,8 @@ use crate::content::subtree::Subtree;
 /// snapshot, the next snapshot looks at all files.
 const MAX_CHANGES: usize = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 
-/// About the size of the records of a file, without its name, content and attributes.
+/// The approximate size of a file's records in a snapshot, without its name, content and
+/// attributes.
 pub(crate) const FILE_BYTES: usize = 48;
 
 /// The size of what a snapshot records about one piece: its length and its checksum.
@@ -29,7 +34,8 @@ pub(crate) const PIECE_SUMMARY_BYTES: usize = 4 + 8;
 /// The sort key of a file in a snapshot: the log index of its last change, and its uuid.
 pub(crate) type Key = (u64, Uuid);
 
-/// The ID of an upload, and the number of a part, or 0 for the upload itself.
+/// The sort key of a record about a multipart upload: the upload's ID, and the number of a part.
+/// The record of the upload itself has the number 0.
 pub(crate) type PartKey = (Uuid, u32);
 
 /// The reusable blocks of multipart uploads in a snapshot, by the key of their first record. A
@@ -39,7 +45,8 @@ pub(crate) type PartBlocks = BTreeMap<PartKey, Rc<PartBlock>>;
 /// A snapshot's block of multipart uploads and parts, with the pieces that follow it.
 #[derive(Debug)]
 pub(crate) struct PartBlock {
-    /// The uploads and parts in the block. An item whose pointer is still the same is unchanged.
+    /// The uploads and parts in the block. They are copied on write, so an item is unchanged if the
+    /// store still has the same allocation.
     pub(crate) items: Vec<Weak<dyn Any>>,
     pub(crate) subtree: Subtree,
 }
@@ -50,21 +57,24 @@ pub(crate) struct Group {
     pub(crate) files: Box<[Uuid]>,
     /// The key of the last file.
     pub(crate) last: Key,
-    /// `None` if the group cannot be reused, because it ended only for lack of further files.
+    /// The reference by which the next snapshot can reuse the group. It is `None` if the group
+    /// ended only because the snapshot had no more files. Such a group cannot be reused, because
+    /// new files may extend it.
     pub(crate) subtree: Option<Subtree>,
 }
 
-/// What a snapshot consists of.
+/// The parts of a snapshot that the next snapshot may reuse.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
-    /// The version of its format.
+    /// The version of the snapshot's format.
     pub(crate) version: u32,
     pub(crate) groups: Vec<Rc<Group>>,
     pub(crate) parts: PartBlocks,
 }
 
 /// The contents of the latest durable snapshot, and the changes since. Clones share this state.
-/// Nothing is recorded before the first snapshot with lists.
+/// The state is `None`, and no change is recorded, until the first snapshot with list chunks
+/// begins.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout(Rc<RefCell<Option<Recorded>>>);
 
@@ -72,10 +82,10 @@ pub(crate) struct Layout(Rc<RefCell<Option<Recorded>>>);
 struct Recorded {
     /// The latest durable snapshot. It is `None` if there is none, or if `changes` is incomplete.
     contents: Option<Contents>,
-    /// For each change, the key that the file had before. The index is [`u64::MAX`] if the file did
-    /// not exist.
+    /// For each change, the sort key that the file had before the change. The log index in that key
+    /// is [`u64::MAX`] if the file did not exist.
     changes: Vec<Key>,
-    /// How many changes came before these.
+    /// How many changes were recorded before the first element of `changes`, and have been dropped.
     earlier: u64,
 }
 
@@ -89,36 +99,43 @@ impl Layout {
     pub(crate) fn record(&self, uuid: Uuid, index: impl FnOnce() -> Option<u64>) {
         let Some(recorded) = &mut *self.0.borrow_mut() else { return };
         if recorded.changes.len() == MAX_CHANGES {
+            // Forget the changes, and with them the snapshot, which cannot be reused without them.
             *recorded =
                 Recorded { earlier: recorded.earlier + MAX_CHANGES as u64, ..Recorded::default() };
         }
         recorded.changes.push((index().unwrap_or(u64::MAX), uuid));
     }
 
-    /// Begins a snapshot in this version of the format. Returns the total number of changes so far.
-    /// If the previous snapshot can be reused, also returns its contents and the changes since.
+    /// Begins a snapshot in this version of the format, and returns two values:
+    ///
+    /// - The total number of changes so far, which the caller later passes to `set`.
+    /// - If the previous snapshot can be reused, its contents, and the old sort key of each file
+    ///   that has changed since.
     pub(crate) fn begin(&self, version: u32) -> (u64, Option<(Contents, Vec<Key>)>) {
         let mut recorded = self.0.borrow_mut();
         let Recorded { contents, changes, earlier } = recorded.get_or_insert_default();
-        let contents = contents.clone().filter(|contents| contents.version == version);
-        (*earlier + changes.len() as u64, contents.map(|contents| (contents, changes.clone())))
+        let change_count = *earlier + changes.len() as u64;
+        let reusable = contents.clone().filter(|contents| contents.version == version);
+        (change_count, reusable.map(|contents| (contents, changes.clone())))
     }
 
-    /// Sets the contents of a durable snapshot, which [began](Self::begin) after this many changes.
-    pub(crate) fn set(&self, contents: Contents, changes: u64) {
-        if let Some(recorded) = &mut *self.0.borrow_mut()
-            && let Some(included) = changes.checked_sub(recorded.earlier)
-        {
-            recorded.changes = recorded.changes.split_off(included as usize);
-            recorded.contents = Some(contents);
-            recorded.earlier = changes;
-        }
+    /// Records the contents of a snapshot that has become durable, and drops the changes that the
+    /// snapshot includes. `change_count` is the number that [`begin`](Self::begin) returned for it.
+    pub(crate) fn set(&self, contents: Contents, change_count: u64) {
+        let Some(recorded) = &mut *self.0.borrow_mut() else { return };
+
+        // The snapshot cannot be reused if changes that came after it have been dropped already.
+        let Some(included) = change_count.checked_sub(recorded.earlier) else { return };
+
+        recorded.changes = recorded.changes.split_off(included as usize);
+        recorded.contents = Some(contents);
+        recorded.earlier = change_count;
     }
 }
 
 /// Returns about how many bytes a file takes in a snapshot, if it shares none with another file.
 pub(crate) fn stored_bytes(file: &File) -> u64 {
-    let records = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes();
-    let (pieces, ..) = file.content().frozen();
-    file.size() + records as u64 + pieces * PIECE_SUMMARY_BYTES as u64
+    let record_bytes = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes();
+    let (piece_count, ..) = file.content().frozen();
+    file.size() + record_bytes as u64 + piece_count * PIECE_SUMMARY_BYTES as u64
 }

@@ -1,6 +1,9 @@
 //! The table of locks. A lock is a file with a TTL and a fencing token. The table is separate from
 //! the catalogue, so that a renewal neither copies a file nor changes a block of files in the next
 //! snapshot.
+//!
+//! A fencing token contains the log index of the entry that acquired the lock. That *token index*
+//! is the key of this table.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +17,8 @@ use crate::protocol::locks::LockInfo;
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Lock {
     pub(crate) info: LockInfo,
-    /// Whether its file was renamed. Another client may hold the old name by now, so the token is
-    /// no longer valid, and the file only waits to expire.
+    /// Whether the lock's file was renamed. Another client may hold the old name by now, so the
+    /// token is no longer valid, and the file only waits to expire.
     pub(crate) is_revoked: bool,
 }
 
@@ -28,10 +31,11 @@ pub(crate) struct Locks {
     /// The sum of the checksums of all locks.
     checksum: u64,
     /// The leader's last [report](crate::protocol::operation::report_ages) on the ages of the
-    /// locks, and its checksum.
+    /// locks, and the checksum of that report. The method `ages` describes the report.
     ages: (Vec<(u64, u64)>, u64),
     /// The token indexes of the locks that the current entry has changed, or was about to change.
     touched: Vec<u64>,
+    /// The earlier state of each lock that the current batch of commands has changed.
     pub(crate) undo_log: UndoLog<u64, Lock>,
 }
 
@@ -61,7 +65,8 @@ impl Locks {
     }
 
     pub(crate) fn checksum(&self) -> u64 {
-        self.checksum.wrapping_add(self.ages.1)
+        let (_, ages_checksum) = self.ages;
+        self.checksum.wrapping_add(ages_checksum)
     }
 
     /// Returns all locks, in the order in which they were acquired.
@@ -69,7 +74,7 @@ impl Locks {
         self.locks.values()
     }
 
-    /// Returns the locks whose tokens have a higher index than this.
+    /// Returns the locks that were acquired after the log index `index`, oldest first.
     pub(crate) fn after(&self, index: u64) -> impl Iterator<Item = &Lock> {
         self.locks.range(index.saturating_add(1)..).map(|(_, lock)| lock)
     }
@@ -83,20 +88,25 @@ impl Locks {
         self.get(*self.files.get(&uuid)?)
     }
 
+    /// Returns the last report with which a leader told its successors how much of the locks' TTLs
+    /// has elapsed. Each pair is a log index, and how many milliseconds before the report that
+    /// entry was applied.
     pub(crate) fn ages(&self) -> &[(u64, u64)] {
         &self.ages.0
     }
 
     pub(crate) fn set_ages(&mut self, ages: Vec<(u64, u64)>) {
-        let sum = ages.iter().fold(0, |sum, &(at, age)| checksum::with_words(sum, &[at, age]));
+        let sum =
+            ages.iter().fold(0, |sum, &(index, age)| checksum::with_words(sum, &[index, age]));
         self.ages = (ages, sum);
     }
 
+    /// Returns the token indexes of the locks that the current log entry may have changed.
     pub(crate) fn touched(&self) -> &[u64] {
         &self.touched
     }
 
-    /// Forgets which locks were touched, before the next entry.
+    /// Clears the list of changed locks. The store calls this before it applies each log entry.
     pub(crate) fn clear_touched(&mut self) {
         self.touched.clear();
     }
@@ -127,6 +137,7 @@ impl Locks {
         }
     }
 
+    /// Restores every lock in the undo log to its earlier state.
     pub(crate) fn rollback(&mut self) {
         let changed = self.undo_log.end();
         for &index in changed.keys() {
@@ -140,8 +151,9 @@ impl Locks {
         self.clear_touched();
     }
 
-    /// Subtracts the old lock at this index from the checksum, and records it in the undo log and
-    /// in `touched`.
+    /// Does the bookkeeping for a change of the lock with the token index `index`. Subtracts the
+    /// lock's earlier state, `before`, from the checksum, and saves that state in the undo log.
+    /// Adds the index to `touched`.
     fn record(&mut self, index: u64, before: Option<Lock>) {
         self.checksum = self.checksum.wrapping_sub(before.as_ref().map_or(0, Lock::checksum));
         self.undo_log.record(index, || before);

@@ -24,6 +24,7 @@ use crate::protocol::timestamp::Timestamp;
 /// The maximum number of uploads that one log entry expires.
 const MAX_EXPIRED: usize = 256;
 
+/// One uploaded part of a multipart upload.
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) info: PartInfo,
@@ -31,18 +32,22 @@ pub(crate) struct Part {
     pub(crate) content: Content,
 }
 
+/// A multipart upload that is neither completed nor aborted.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenMultipart {
     pub(crate) name: FileName,
     pub(crate) attributes: Rc<Attributes>,
     pub(crate) began: Option<Timestamp>,
-    /// When its last part arrived, or else when it began.
+    /// When the last part arrived, or else when the upload began. The upload expires
+    /// `MULTIPART_LIFETIME` after this time.
     pub(crate) touched: Option<Timestamp>,
     pub(crate) parts: BTreeMap<u32, Rc<Part>>,
-    /// Whether this server has restored it from a snapshot. That is not replicated.
+    /// Whether this server has restored the upload from a snapshot. This flag is not replicated.
     pub(crate) is_restored: bool,
+    /// The total size of the parts.
     bytes: u64,
-    /// The checksum of its name, attributes and start time, plus the checksums of its parts.
+    /// The checksum of the upload's name, attributes and start time, plus the checksums of its
+    /// parts.
     checksum: u64,
 }
 
@@ -50,8 +55,11 @@ pub(crate) struct OpenMultipart {
 #[derive(Debug, Default)]
 pub(crate) struct Multiparts {
     uploads: BTreeMap<Uuid, Rc<OpenMultipart>>,
+    /// The IDs of the uploads, by file name. Several uploads can have the same name.
     names: BTreeMap<FileName, BTreeSet<Uuid>>,
+    /// The number of parts in all uploads.
     parts: usize,
+    /// The total size of all parts.
     bytes: u64,
     pub(crate) bucket_sizes: BucketSizes,
     /// The size of all parts that were ever dropped or replaced.
@@ -62,22 +70,20 @@ pub(crate) struct Multiparts {
 impl Part {
     fn checksum(&self) -> u64 {
         let hash = self.content.hash_of_pieces();
-        let described = encode(&(&self.info, hash.offset(), hash.to_bytes()));
-        checksum::mix(checksum::of(&described), self.content.checksum())
+        let metadata = encode(&(&self.info, hash.offset(), hash.to_bytes()));
+        checksum::mix(checksum::of(&metadata), self.content.checksum())
     }
 }
 
 impl OpenMultipart {
     pub(crate) fn new(name: FileName, attributes: Attributes, began: Option<Timestamp>) -> Self {
         let checksum = checksum::of(&encode(&(&name, &attributes, began)));
-        let attributes = Rc::new(attributes);
-        let parts = BTreeMap::new();
         Self {
             name,
-            attributes,
+            attributes: Rc::new(attributes),
             began,
             touched: began,
-            parts,
+            parts: BTreeMap::new(),
             is_restored: false,
             bytes: 0,
             checksum,
@@ -88,7 +94,7 @@ impl OpenMultipart {
         self.bytes
     }
 
-    /// Adds a part, in place of the one with its number.
+    /// Adds a part. It replaces any earlier part with the same number.
     pub(crate) fn put(&mut self, part: Part) {
         self.bytes += part.info.size;
         self.checksum = self.checksum.wrapping_add(part.checksum());
@@ -131,6 +137,7 @@ impl Multiparts {
         self.bytes
     }
 
+    /// Returns the total size of all parts that were ever dropped or replaced, modulo 2^64.
     pub(crate) fn freed(&self) -> u64 {
         self.freed
     }
@@ -152,8 +159,9 @@ impl Multiparts {
         self.uploads.get(&id).map(|upload| &**upload)
     }
 
+    /// Returns the open upload that has both the ID and the file name in `upload`.
     pub(crate) fn get(&self, upload: &Multipart) -> Result<&OpenMultipart, Refusal> {
-        let found = self.uploads.get(&upload.id).filter(|it| it.name.as_str() == upload.name);
+        let found = self.uploads.get(&upload.id).filter(|open| open.name.as_str() == upload.name);
         Ok(found.ok_or(Refusal::NoSuchMultipart { id: upload.id })?)
     }
 
@@ -167,6 +175,7 @@ impl Multiparts {
         self.uploads.insert(id, Rc::new(upload));
     }
 
+    /// Takes an upload out of the table. Unlike `discard`, this does not count its parts as freed.
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Rc<OpenMultipart>> {
         let upload = self.uploads.remove(&id)?;
         self.parts -= upload.parts.len();
@@ -183,7 +192,9 @@ impl Multiparts {
 
     /// Drops an upload with its parts. Returns whether it existed.
     pub(crate) fn discard(&mut self, id: Uuid) -> bool {
-        self.remove(id).inspect(|upload| self.add_freed(upload.bytes)).is_some()
+        let Some(upload) = self.remove(id) else { return false };
+        self.add_freed(upload.bytes);
+        true
     }
 
     /// Changes an upload, if it exists.
@@ -214,10 +225,12 @@ impl Multiparts {
         let due: Vec<_> = due.map(|(id, upload)| (id, upload.touched)).collect();
         let mut expired = 0;
         for (id, touched) in due {
-            match touched {
-                Some(_) => expired += u64::from(self.discard(id)),
-                None => self.change(id, |upload| upload.touched = Some(now)),
+            if touched.is_none() {
+                self.change(id, |upload| upload.touched = Some(now));
+                continue;
             }
+            let was_discarded = self.discard(id);
+            expired += u64::from(was_discarded);
         }
         expired
     }
@@ -230,7 +243,10 @@ impl Multiparts {
         names.flat_map(|(name, ids)| ids.iter().map(|&id| (name.as_str(), id)))
     }
 
-    /// Returns one page of the open uploads, grouped into folders.
+    /// Returns one page of the open uploads in `scope`, grouped into folders.
+    ///
+    /// The page begins after the name `selection.after`. Several uploads can have that name, so it
+    /// also includes the uploads with that name whose IDs are higher than `after_id`.
     pub(crate) fn list(
         &self,
         scope: Scope<'_>,
@@ -240,22 +256,26 @@ impl Multiparts {
         let prefix = selection.prefix.as_str();
         let after = selection.after.as_deref();
         let limit = bounded(selection.limit, MAX_LISTING);
-        let mut bytes = 0;
+        let start = after.map_or(prefix, |after| after.max(prefix));
+        let mut page_bytes = 0;
         let mut listing = MultipartListing::default();
 
-        for (name, id) in self.below(prefix, after.map_or(prefix, |after| after.max(prefix))) {
-            // Skip what was listed already. Several uploads can have the same name, so a page may
-            // continue after an ID.
+        for (name, id) in self.below(prefix, start) {
+            // Skip the folders and uploads that this page or an earlier page has listed already.
             let folder = selection.folder_of(name);
             let is_new = match folder {
-                Some(_) => folder > after && folder != listing.folders.last().map(String::as_str),
-                None => Some(name) > after || after_id.is_some_and(|after| id > after),
+                Some(_) => {
+                    let last_folder = listing.folders.last().map(String::as_str);
+                    folder > after && folder != last_folder
+                }
+                None => Some(name) > after || after_id.is_some_and(|after_id| id > after_id),
             };
             if !is_new || !scope.covers(name) {
                 continue;
             }
 
-            if listing.uploads.len() + listing.folders.len() == limit || bytes >= PAGE_BYTES {
+            let item_count = listing.uploads.len() + listing.folders.len();
+            if item_count == limit || page_bytes >= PAGE_BYTES {
                 listing.more = limit > 0;
                 break;
             }
@@ -264,7 +284,7 @@ impl Multiparts {
                 Some(folder) => listing.folders.push(folder.to_owned()),
                 None => {
                     let info = self.uploads[&id].info(id);
-                    bytes += encode(&info).len();
+                    page_bytes += encode(&info).len();
                     listing.uploads.push(info);
                 }
             }
@@ -272,6 +292,7 @@ impl Multiparts {
         listing
     }
 
+    /// Returns one page of an upload's parts, beginning after the part number `after`.
     pub(crate) fn list_parts(
         &self,
         upload: &Multipart,

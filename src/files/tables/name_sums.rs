@@ -17,17 +17,20 @@ use super::file::File;
 /// A block with more names is split in halves.
 const MAX_NAMES: u64 = if cfg!(test) { 8 } else { 256 };
 
-/// The blocks, each under the string at which it begins. A block ends where the next one begins.
+/// The totals of all blocks of names.
 #[derive(Debug)]
 pub(super) struct NameSums {
+    /// The totals of each block, keyed by the string at which the block begins. A block ends where
+    /// the next block begins. The first block begins at the empty string, and is never removed.
     blocks: BTreeMap<SmolStr, Sum>,
-    /// A block that has grown too large.
+    /// The key of a block that has grown too large, and that `balance` must split.
     overfull: Option<SmolStr>,
 }
 
 /// The totals of a range of files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sum {
+    /// The number of names, including folder markers.
     names: u64,
     /// The number of slashes in all names, which shows whether any name is in a subfolder.
     slashes: u64,
@@ -47,12 +50,12 @@ impl Sum {
         }
     }
 
-    fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
+    fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
         Self {
-            names: with(self.names, other.names),
-            slashes: with(self.slashes, other.slashes),
-            files: with(self.files, other.files),
-            bytes: with(self.bytes, other.bytes),
+            names: operation(self.names, other.names),
+            slashes: operation(self.slashes, other.slashes),
+            files: operation(self.files, other.files),
+            bytes: operation(self.bytes, other.bytes),
         }
     }
 
@@ -67,7 +70,8 @@ impl Sum {
 
 impl Default for NameSums {
     fn default() -> Self {
-        Self { blocks: [Default::default()].into(), overfull: None }
+        let first_block = (SmolStr::default(), Sum::default());
+        Self { blocks: BTreeMap::from([first_block]), overfull: None }
     }
 }
 
@@ -97,6 +101,7 @@ impl NameSums {
         sum.bytes = sum.bytes - before + file.size();
     }
 
+    /// Returns the key and the totals of the block whose range contains the file's name.
     fn block_of(&mut self, file: &File) -> (&SmolStr, &mut Sum) {
         let mut before = self.blocks.range_mut::<str, _>((Unbounded, Included(file.name.as_str())));
         before.next_back().expect("invariant: the first block begins at the empty text")
@@ -111,13 +116,18 @@ impl NameSums {
             && let Some(sum) = self.blocks.get_mut(&start)
             && sum.names > MAX_NAMES
         {
+            // Add up the first `MAX_NAMES / 2` files. The second block begins at the next file.
             let mut files = files_from(&start);
             let front = total(files.by_ref().take(MAX_NAMES as usize / 2));
             let Some(middle) = files.next().map(|file| SmolStr::new(file.name.as_str())) else {
                 return;
             };
-            let back = std::mem::replace(sum, front).minus(front);
+
+            let back = sum.minus(front);
+            *sum = front;
             self.blocks.insert(middle.clone(), back);
+
+            // The second block may still be too large, so check it in the next iteration.
             self.overfull = Some(middle);
         }
     }
@@ -143,12 +153,13 @@ impl NameSums {
     ) -> Option<&'a str> {
         // Skip each whole block whose names have no more slashes than the prefix, because none of
         // them is in a subfolder.
-        let depth = slashes_in(prefix);
-        let sections = self
-            .sections(prefix, start)
-            .filter(|it| it.sum.is_none_or(|sum| sum.slashes > sum.names * depth));
-        let mut names =
-            sections.flat_map(|it| it.files(prefix, &files_from)).map(|file| file.name.as_str());
+        let prefix_slashes = slashes_in(prefix);
+        let has_subfolder = |sum: Sum| sum.slashes > sum.names * prefix_slashes;
+        let sections =
+            self.sections(prefix, start).filter(|section| section.sum.is_none_or(has_subfolder));
+
+        let files = sections.flat_map(|section| section.files(prefix, &files_from));
+        let mut names = files.map(|file| file.name.as_str());
         names.find_map(|name| {
             let slash = name[prefix.len()..].find('/')?;
             Some(&name[..=prefix.len() + slash])
@@ -163,14 +174,21 @@ impl NameSums {
         start: &'a str,
     ) -> impl Iterator<Item = Section<'a>> {
         let mut blocks = self.blocks.range::<str, _>((Excluded(start), Unbounded));
+
+        // Where the next section begins and, if a block begins there, the totals of that block.
         let mut next = Some((start, None));
         std::iter::from_fn(move || {
-            let (start, sum) = next?;
+            let (section_start, block_sum) = next?;
             next = blocks
                 .next()
-                .filter(|(start, _)| start.starts_with(prefix))
-                .map(|(start, sum)| (start.as_str(), Some(*sum)));
-            Some(Section { start, end: next.map(|(end, _)| end), sum: next.and(sum) })
+                .filter(|(block_start, _)| block_start.starts_with(prefix))
+                .map(|(block_start, sum)| (block_start.as_str(), Some(*sum)));
+
+            // If no later block begins within the prefix, this is the last section. Its block may
+            // also have names without the prefix, so the totals of the block do not apply.
+            let end = next.map(|(next_start, _)| next_start);
+            let sum = if end.is_some() { block_sum } else { None };
+            Some(Section { start: section_start, end, sum })
         })
     }
 }
@@ -179,12 +197,14 @@ impl NameSums {
 #[derive(Clone, Copy)]
 struct Section<'a> {
     start: &'a str,
+    /// The exclusive end of the range, or `None` for the last section.
     end: Option<&'a str>,
     /// The sum, if the section is a whole block.
     sum: Option<Sum>,
 }
 
 impl Section<'_> {
+    /// Returns the files in this section whose names begin with `prefix`.
     fn files<'a, I: Iterator<Item = &'a File>>(
         self,
         prefix: &str,

@@ -9,15 +9,15 @@ use crate::protocol::limits::check_count;
 use crate::protocol::recovery::Procedure;
 use crate::protocol::refusal::Refusal;
 
-/// The maximum number of records. Each of up to 1,000 tokens with a scope can have one record, so
-/// this limit leaves room for the other procedures.
+/// The maximum number of records. A cluster has at most 1,000 API tokens, and each token that is
+/// restricted to a scope can have one record. The rest of the limit is for all other procedures.
 const MAX_PROCEDURES: usize = 2000;
 
 /// The procedures, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Procedures {
     procedures: BTreeMap<String, Procedure>,
-    /// The sum of their checksums.
+    /// The sum of the checksums of all procedures.
     checksum: u64,
 }
 
@@ -30,7 +30,7 @@ impl Procedures {
         self.procedures.values()
     }
 
-    /// Adds a record, or replaces the one with its name.
+    /// Validates a procedure and adds it, replacing any procedure with the same name.
     pub(crate) fn record(&mut self, procedure: Procedure) -> Result<(), Refusal> {
         procedure.check_fields()?;
         if !self.procedures.contains_key(&procedure.name) {
@@ -40,6 +40,7 @@ impl Procedures {
         Ok(())
     }
 
+    /// Adds or replaces a procedure without validating it or checking the limit.
     pub(crate) fn insert(&mut self, procedure: Procedure) {
         self.remove(&procedure.name);
         self.checksum = self.checksum.wrapping_add(checksum::of(&encode(&procedure)));

@@ -15,7 +15,7 @@ const MAX_REVOCATIONS: usize = 1000;
 #[derive(Debug, Default)]
 pub(crate) struct Revocations {
     indexes: BTreeMap<Revocation, u64>,
-    /// The sum of their checksums.
+    /// The sum of the checksums of all revocations.
     checksum: u64,
 }
 

@@ -35,25 +35,25 @@ impl From<&Request> for RequestId {
 /// One client's session, with the answers that the client has not acknowledged.
 #[derive(Clone, Debug)]
 pub struct Session {
-    /// The log index of the last request that named it.
+    /// The log index of the last request in this session.
     pub last_used: u64,
     /// The client has received the answers to all requests below this serial number.
     pub acknowledged: u64,
     /// The answers to the unacknowledged requests, by serial number. This is a queue because most
     /// sessions have one answer at a time, and a queue reuses its small allocation.
     replies: VecDeque<StoredReply>,
-    /// The total of `replies`.
+    /// The combined checksum and memory cost of the answers in `replies`.
     kept: Total,
-    /// What the session adds to the total of the table.
+    /// What the session adds to the checksum and the memory cost of the whole table.
     total: Total,
 }
 
 /// The checksum and the memory cost of some answers or sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Total {
-    /// The sum of their checksums.
+    /// The sum of the checksums of the answers or sessions.
     checksum: u64,
-    /// The [memory cost](memory_cost) of their answers.
+    /// The total [memory cost](memory_cost) of the answers.
     bytes: u64,
 }
 
@@ -64,7 +64,7 @@ pub struct StoredReply {
     pub serial: u64,
     /// The encoded answer.
     pub reply: EncodedReply,
-    /// What it adds to the checksum of the session.
+    /// What this answer adds to the checksum of its session.
     checksum: u64,
 }
 
@@ -76,7 +76,7 @@ pub struct Sessions {
     total: Total,
 }
 
-/// The number of answers for which a session may keep memory that it does not need.
+/// A session's queue of answers is never shrunk if its capacity is at most this number.
 const SPARE_REPLIES: usize = 32;
 
 impl Total {
@@ -100,39 +100,48 @@ impl StoredReply {
 impl Session {
     /// Creates a session without stored answers.
     pub fn new(last_used: u64, acknowledged: u64) -> Self {
-        let kept = Total::default();
-        let total = Total::default();
-        Self { last_used, acknowledged, replies: VecDeque::new(), kept, total }
-    }
-
-    fn record(&mut self, serial: u64, reply: EncodedReply, checksum: u64) {
-        let checksum = checksum::mix(serial, checksum);
-        let kept = StoredReply { serial, reply, checksum };
-        self.kept.add(kept.total());
-        match self.place_of(serial) {
-            Ok(place) => {
-                let before = mem::replace(&mut self.replies[place], kept);
-                self.kept.subtract(before.total());
-            }
-            Err(last) if last == self.replies.len() => self.replies.push_back(kept),
-            Err(place) => self.replies.insert(place, kept),
+        Self {
+            last_used,
+            acknowledged,
+            replies: VecDeque::new(),
+            kept: Total::default(),
+            total: Total::default(),
         }
     }
 
-    fn place_of(&self, serial: u64) -> Result<usize, usize> {
-        self.replies.binary_search_by_key(&serial, |kept| kept.serial)
+    /// Stores the answer to the request `serial`, replacing any earlier answer to that request.
+    fn record(&mut self, serial: u64, reply: EncodedReply, reply_checksum: u64) {
+        let checksum = checksum::mix(serial, reply_checksum);
+        let stored = StoredReply { serial, reply, checksum };
+        self.kept.add(stored.total());
+
+        match self.position_of(serial) {
+            Ok(position) => {
+                let replaced = mem::replace(&mut self.replies[position], stored);
+                self.kept.subtract(replaced.total());
+            }
+            Err(position) if position == self.replies.len() => self.replies.push_back(stored),
+            Err(position) => self.replies.insert(position, stored),
+        }
     }
 
-    /// Returns the position of the answer to a request that was applied before.
-    fn known(&self, serial: u64) -> Option<usize> {
+    /// Returns the position in `replies` of the answer to the request `serial`. If there is no such
+    /// answer, the `Err` has the position at which it would be inserted.
+    fn position_of(&self, serial: u64) -> Result<usize, usize> {
+        self.replies.binary_search_by_key(&serial, |stored| stored.serial)
+    }
+
+    /// Returns the position in `replies` of the answer to a request that was applied before.
+    fn find_reply(&self, serial: u64) -> Option<usize> {
         if is_on(Bug::AppliesRetries) {
             return None;
         }
-        self.place_of(serial).ok()
+        self.position_of(serial).ok()
     }
 
-    /// Returns the position of the answer to a request that was applied before; `None` if it is
-    /// new. The answers that the request acknowledges may have been dropped already.
+    /// Returns the position in `replies` of the answer to a retried request, or `None` if the
+    /// request is new. This works both before and after the answers that the request acknowledges
+    /// are dropped.
     ///
     /// # Errors
     /// If the session is full, or the request itself was acknowledged.
@@ -142,12 +151,15 @@ impl Session {
         if serial < acknowledged {
             return Err(Refusal::AlreadyAcknowledged { serial, acknowledged });
         }
-        let known = self.known(serial);
-        let (Ok(dropped) | Err(dropped)) = self.place_of(acknowledged);
-        if known.is_none() && self.replies.len() - dropped >= limits.unacknowledged {
+
+        // A new request needs room for its answer. Acknowledged answers do not count.
+        let position = self.find_reply(serial);
+        let (Ok(acknowledged_count) | Err(acknowledged_count)) = self.position_of(acknowledged);
+        let is_full = self.replies.len() - acknowledged_count >= limits.unacknowledged;
+        if position.is_none() && is_full {
             return Err(Refusal::TooManyUnacknowledged { limit: limits.unacknowledged as u64 });
         }
-        Ok(known)
+        Ok(position)
     }
 
     /// Returns the stored answers, by serial number.
@@ -164,21 +176,23 @@ impl Session {
             self.kept.subtract(first.total());
             self.replies.pop_front();
         }
-        // Thousands of sessions may each have had a burst of requests. A queue that is still a
-        // quarter full is left alone, because it would soon grow again.
+
+        // Release spare capacity, because thousands of sessions may each have had a burst of
+        // requests. Do not shrink a queue that is still a quarter full: it would soon grow again.
         let needed = self.replies.len();
         if self.replies.capacity() > SPARE_REPLIES.max(4 * needed) {
             self.replies.shrink_to(2 * needed);
         }
     }
 
-    /// Recomputes the session's own total, and updates `total`, the total of the table, to match.
-    fn update_checksum(&mut self, id: u64, total: &mut Total) {
-        total.subtract(self.total);
+    /// Recomputes the checksum and the memory cost of this session, whose ID is `id`, and updates
+    /// `table_total` to match.
+    fn update_checksum(&mut self, id: u64, table_total: &mut Total) {
+        table_total.subtract(self.total);
         let checksum =
             checksum::of_words(&[id, self.last_used, self.acknowledged, self.kept.checksum]);
         self.total = Total { checksum, ..self.kept };
-        total.add(self.total);
+        table_total.add(self.total);
     }
 }
 
@@ -242,23 +256,25 @@ impl Sessions {
         self.open_as(index, index, limits)
     }
 
-    /// Does what [`open`](Self::open) does, but gives the session another ID.
+    /// Opens a session like [`open`](Self::open), but with the ID `id` instead of the log index.
     pub(crate) fn open_as(&mut self, id: u64, index: u64, limits: &Limits) -> Option<u64> {
         let mut expired = None;
         if self.sessions.len() >= limits.sessions {
             let oldest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
             expired = oldest.map(|(&id, _)| id);
         }
-        if let Some(id) = expired {
-            self.remove(id);
+        if let Some(expired_id) = expired {
+            self.remove(expired_id);
         }
         self.insert(id, Session::new(index, 0));
         expired
     }
 
-    /// While the stored answers of all sessions exceed their limit, expires the session with the
-    /// largest answers, but never the session `used`. Sessions with small answers are therefore
-    /// safe, whatever others do. Returns the sessions that expired.
+    /// Expires sessions until the stored answers of all sessions fit into `limits.answer_bytes`,
+    /// and returns the IDs of the expired sessions.
+    ///
+    /// The session whose answers take the most memory goes first, so a client with large answers
+    /// cannot cause sessions with small answers to expire. The session `used` never expires here.
     pub fn expire_largest(&mut self, used: u64, limits: &Limits) -> Vec<u64> {
         let mut expired = Vec::new();
         while self.total.bytes > limits.answer_bytes {
@@ -274,7 +290,7 @@ impl Sessions {
     /// Closes a session.
     ///
     /// # Errors
-    /// If there is none with this ID.
+    /// If no session has this ID.
     pub fn close(&mut self, session: u64) -> Result<(), Refusal> {
         match self.remove(session) {
             Some(_) => Ok(()),
@@ -285,7 +301,7 @@ impl Sessions {
     /// Returns whether the request was applied before, and would only be answered again.
     pub(crate) fn is_duplicate(&self, request: &Request) -> bool {
         let session = self.sessions.get(&request.session);
-        session.is_some_and(|session| session.known(request.serial).is_some())
+        session.is_some_and(|session| session.find_reply(request.serial).is_some())
     }
 
     /// Returns whether the request would be [admitted](Self::admit) as a new one.
@@ -313,10 +329,12 @@ impl Sessions {
         session.last_used = index;
         session.acknowledge(request.acknowledged);
         session.update_checksum(id, &mut self.total);
-        let known = session.look_up(request, limits)?;
-        Ok(known.map(|place| session.replies[place].reply.clone()))
+
+        let position = session.look_up(request, limits)?;
+        Ok(position.map(|position| session.replies[position].reply.clone()))
     }
 
+    /// Stores the answer to the request `serial` of the session `id`.
     pub(crate) fn record(&mut self, id: u64, serial: u64, reply: EncodedReply) {
         let checksum = checksum::of(&reply);
         self.record_with(id, serial, reply, checksum);

@@ -25,7 +25,9 @@ pub(crate) struct Shards {
 /// A node of the trie. Empty nodes are removed.
 #[derive(Clone, Debug)]
 enum Node {
+    /// A leaf, with its files sorted by uuid.
     Shard(Vec<Entry>),
+    /// An inner node, with one child for each value of the next hexadecimal digit.
     Branch([Option<Rc<Node>>; 16]),
 }
 
@@ -34,6 +36,7 @@ fn digit(uuid: Uuid, depth: u32) -> usize {
     (uuid.as_u128() << (4 * depth) >> (u128::BITS - 4)) as usize
 }
 
+/// Returns the position of `uuid` in a shard or, as `Err`, the position where it would be inserted.
 fn search(shard: &[Entry], uuid: Uuid) -> Result<usize, usize> {
     shard.binary_search_by_key(&uuid.as_u128(), |(uuid, _)| uuid.as_u128())
 }
@@ -48,7 +51,10 @@ impl Shards {
         let mut depth = 0;
         loop {
             match node {
-                Node::Shard(shard) => return Some(&shard[search(shard, uuid).ok()?].1),
+                Node::Shard(shard) => {
+                    let place = search(shard, uuid).ok()?;
+                    return Some(&shard[place].1);
+                }
                 Node::Branch(children) => node = children[digit(uuid, depth)].as_deref()?,
             }
             depth += 1;
@@ -76,17 +82,20 @@ impl Shards {
         lowest: Uuid,
         highest: Uuid,
     ) -> impl Iterator<Item = (Uuid, &Rc<File>)> {
-        let from = |uuid| self.root.as_ref()?.shard_from(uuid, 0);
-        let shards = successors(from(lowest), move |shard| {
+        // Visit one shard at a time. To find the next shard, search from the root for the uuid
+        // that follows the last uuid of the current shard.
+        let shard_from = |uuid| self.root.as_ref()?.shard_from(uuid, 0);
+        let shards = successors(shard_from(lowest), move |shard| {
             let (last, _) = shard.last()?;
-            from(Uuid::from_u128(last.as_u128().checked_add(1)?))
+            shard_from(Uuid::from_u128(last.as_u128().checked_add(1)?))
         });
         let files = shards.flatten().map(|(uuid, file)| (*uuid, file));
         files.take_while(move |(uuid, _)| *uuid <= highest)
     }
 
     pub(crate) fn insert(&mut self, uuid: Uuid, file: Rc<File>) {
-        self.len += usize::from(insert(&mut self.root, (uuid, file), 0));
+        let is_new = insert(&mut self.root, (uuid, file), 0);
+        self.len += usize::from(is_new);
     }
 
     pub(crate) fn remove(&mut self, uuid: Uuid) -> Option<Rc<File>> {
@@ -97,7 +106,8 @@ impl Shards {
 }
 
 impl Node {
-    /// Returns the first file from `uuid` on, and the rest of its shard.
+    /// Finds the first entry below this node whose uuid is at least `uuid`. Returns the slice from
+    /// that entry to the end of its shard.
     fn shard_from(&self, uuid: Uuid, depth: u32) -> Option<&[Entry]> {
         match self {
             Self::Shard(shard) => {
@@ -105,8 +115,10 @@ impl Node {
                 Some(&shard[place..]).filter(|rest| !rest.is_empty())
             }
             Self::Branch(children) => {
-                let (own, later) = children[digit(uuid, depth)..].split_first()?;
-                let found = own.as_ref().and_then(|child| child.shard_from(uuid, depth + 1));
+                // Search the child in which `uuid` belongs. If all of that child's uuids are lower,
+                // return the first shard of the next child that exists.
+                let (matching, later) = children[digit(uuid, depth)..].split_first()?;
+                let found = matching.as_ref().and_then(|child| child.shard_from(uuid, depth + 1));
                 found.or_else(|| later.iter().flatten().next()?.shard_from(Uuid::nil(), depth + 1))
             }
         }
@@ -129,11 +141,15 @@ fn insert(node: &mut Option<Rc<Node>>, entry: Entry, depth: u32) -> bool {
         }
         Err(place) => place,
     };
+
     if shard.len() == shard.capacity() {
-        // Doubling would leave a quarter of all this memory unused.
+        // Grow the shard by about an eighth. With the doubling that `Vec` does by itself, a quarter
+        // of the memory of all shards would be unused.
         shard.reserve_exact(4 + shard.len() / 8);
     }
     shard.insert(place, entry);
+
+    // Replace a shard that has grown too large with a branch.
     if shard.len() > SHARD_FILES {
         let mut children = [const { None }; 16];
         for entry in shard.drain(..) {
@@ -147,7 +163,11 @@ fn insert(node: &mut Option<Rc<Node>>, entry: Entry, depth: u32) -> bool {
 /// Removes a file below `node`, and then `node` itself if it has become empty.
 fn remove(node: &mut Option<Rc<Node>>, uuid: Uuid, depth: u32) -> Option<Rc<File>> {
     let (file, is_empty) = match Rc::make_mut(node.as_mut()?) {
-        Node::Shard(shard) => (shard.remove(search(shard, uuid).ok()?).1, shard.is_empty()),
+        Node::Shard(shard) => {
+            let place = search(shard, uuid).ok()?;
+            let (_, file) = shard.remove(place);
+            (file, shard.is_empty())
+        }
         Node::Branch(children) => {
             let file = remove(&mut children[digit(uuid, depth)], uuid, depth + 1)?;
             (file, children.iter().all(Option::is_none))

@@ -11,6 +11,7 @@ use crate::protocol::timestamp::Timestamp;
 /// The number of slots in the cache of authors.
 const SHARED_AUTHORS: u64 = 1024;
 
+/// The author and the time of a change.
 #[derive(Clone, Debug)]
 pub(crate) struct Stamp {
     pub(crate) time: Timestamp,
@@ -24,8 +25,8 @@ struct Encoded {
     checksum: u64,
 }
 
-/// A cache of recent authors, through which stamps share them. An author's slot is its checksum
-/// modulo `SHARED_AUTHORS`, and a collision replaces the older author.
+/// A cache of recent authors, so that stamps with the same author share one allocation. An author's
+/// slot is its checksum modulo `SHARED_AUTHORS`, and a collision replaces the older author.
 #[derive(Debug, Default)]
 pub(crate) struct Stamps(BTreeMap<u64, Rc<Encoded>>);
 
@@ -33,12 +34,12 @@ impl Stamps {
     /// Returns a stamp for an encoded author, reusing the cached author if it is equal.
     pub(crate) fn make(&mut self, author: &[u8], time: Timestamp) -> Stamp {
         let checksum = checksum::of(author);
-        let new = || Rc::new(Encoded { bytes: author.into(), checksum });
-        let known = self.0.entry(checksum % SHARED_AUTHORS).or_insert_with(new);
-        if *known.bytes != *author {
-            *known = new();
+        let allocate = || Rc::new(Encoded { bytes: author.into(), checksum });
+        let cached = self.0.entry(checksum % SHARED_AUTHORS).or_insert_with(allocate);
+        if *cached.bytes != *author {
+            *cached = allocate();
         }
-        Stamp { time, author: Rc::clone(known) }
+        Stamp { time, author: Rc::clone(cached) }
     }
 }
 

@@ -1,5 +1,8 @@
 //! The table of the HTTP API's tokens. A revoked token stays in it, so that neither a token file
 //! nor a restore brings it back.
+//!
+//! A *token file* is a local file of a server that lists further tokens. Those tokens are not
+//! replicated, and enter this table when they are revoked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +23,9 @@ const MAX_TOKENS: usize = 1000;
 #[derive(Debug, Default)]
 pub(crate) struct Tokens {
     tokens: BTreeMap<String, BearerToken>,
+    /// The IDs of the revoked tokens in `tokens`. A log entry identifies its author's token by ID.
     revoked: BTreeSet<TokenId>,
-    /// The sum of their checksums.
+    /// The sum of the checksums of all tokens.
     checksum: u64,
 }
 
@@ -38,7 +42,7 @@ impl Tokens {
         self.tokens.get(hash).is_some_and(|token| token.is_revoked)
     }
 
-    /// Fails if a change is made with a revoked token.
+    /// Fails if the author in `stamp`, who is making a change, has used a revoked token.
     pub(crate) fn check(&self, stamp: Option<&Stamp>) -> Result<(), Refusal> {
         if !self.revoked.is_empty()
             && let Some(token) = stamp.and_then(|stamp| stamp.author()?.token)
@@ -56,7 +60,7 @@ impl Tokens {
         now: Option<Timestamp>,
     ) -> Result<(), Refusal> {
         let name = printable(&token.name);
-        let valid = || self.iter().filter(|it| !it.is_revoked);
+        let valid_tokens = || self.iter().filter(|other| !other.is_revoked);
 
         match self.tokens.get(&token.hash) {
             Some(known) if known.is_revoked => {
@@ -71,39 +75,39 @@ impl Tokens {
                     format!("the token `{}` has this hash", printable(&known.name)),
                 ));
             }
-            None if valid().any(|other| other.name == token.name) => {
+            None if valid_tokens().any(|other| other.name == token.name) => {
                 return Err(declined(
                     "name_exists",
                     format!("there is a token named `{name}`: revoke it first"),
                 ));
             }
-            None => check_count("tokens", valid().count() + 1, MAX_TOKENS)?,
+            None => check_count("tokens", valid_tokens().count() + 1, MAX_TOKENS)?,
         }
 
         self.insert(BearerToken { created: now, is_revoked: false, ..token });
         Ok(())
     }
 
-    /// Revokes a token, unless it is the last administrator token. `in_files` has the hashes of the
-    /// administrator tokens from token files, which count too.
+    /// Revokes a token, which need not be in the table yet. Fails if no other administrator token
+    /// would remain, either in this table or in a token file. `in_files` has the hashes of the
+    /// administrator tokens in token files.
     pub(crate) fn revoke(
         &mut self,
         token: BearerToken,
         in_files: &[String],
         level: FeatureLevel,
     ) -> Result<(), Refusal> {
-        // An unknown token that has a creation time comes from a backup, in which it was revoked.
-        // Keeping the time allows `make_room_for_revocation` to forget the token later.
-        let created = token.created.filter(|_| level >= FeatureLevel::RECOVERY);
+        // If the token is not in the table but has a creation time, it comes from a backup, in
+        // which it was revoked. Keep that time, because `make_room_for_revocation` only ever
+        // forgets tokens that have a creation time.
+        let created = if level >= FeatureLevel::RECOVERY { token.created } else { None };
         let known = self.tokens.get(&token.hash).cloned();
         let token = known.unwrap_or(BearerToken { created, is_revoked: false, ..token });
         if token.is_revoked {
             return Ok(());
         }
-        let replicated = || self.iter().filter(|it| it.is_administrator()).map(|it| &it.hash);
-        if token.is_administrator()
-            && replicated().chain(in_files).all(|hash| *hash == token.hash || self.is_revoked(hash))
-        {
+
+        if token.is_administrator() && !self.has_other_administrator(&token.hash, in_files) {
             let name = printable(&token.name);
             return Err(declined(
                 "refused",
@@ -112,22 +116,39 @@ impl Tokens {
                 ),
             ));
         }
+
         self.make_room_for_revocation()?;
         self.insert(BearerToken { is_revoked: true, ..token });
         Ok(())
     }
 
-    /// Forgets the oldest revoked token if there are too many, but never one from a token file.
+    /// Returns whether a valid administrator token exists besides the token with this hash.
+    /// `in_files` has the hashes of the administrator tokens in token files.
+    fn has_other_administrator(&self, hash: &str, in_files: &[String]) -> bool {
+        let in_table =
+            self.iter().filter(|token| token.is_administrator()).map(|token| &token.hash);
+        in_table.chain(in_files).any(|other| other.as_str() != hash && !self.is_revoked(other))
+    }
+
+    /// Forgets the oldest revoked token if the number of revoked tokens is at its limit.
+    ///
+    /// A token from a token file, which has no creation time, is never forgotten, because the file
+    /// would make it valid again. Fails if all revoked tokens are of that kind.
     fn make_room_for_revocation(&mut self) -> Result<(), Refusal> {
         let revoked = || self.iter().filter(|it| it.is_revoked);
-        let Err(full) = check_count("revoked tokens", revoked().count() + 1, MAX_TOKENS) else {
+        let Err(table_full) = check_count("revoked tokens", revoked().count() + 1, MAX_TOKENS)
+        else {
             return Ok(());
         };
-        let oldest = revoked().filter(|it| it.created.is_some()).min_by_key(|it| it.created);
-        self.remove(&oldest.ok_or(full)?.hash.clone());
+
+        let forgettable = revoked().filter(|token| token.created.is_some());
+        let oldest = forgettable.min_by_key(|token| token.created).ok_or(table_full)?;
+        let hash = oldest.hash.clone();
+        self.remove(&hash);
         Ok(())
     }
 
+    /// Adds or replaces a token without any checks.
     pub(crate) fn insert(&mut self, token: BearerToken) {
         self.remove(&token.hash);
         self.checksum = self.checksum.wrapping_add(checksum::of(&encode(&token)));

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 /// The previous values of everything that has changed between `begin` and `end`.
 #[derive(Clone, Debug)]
 pub(crate) struct UndoLog<K, V> {
+    /// The previous value of each changed key, which is `None` if the key did not exist. The whole
+    /// map is `None` while no batch is running.
     touched: Option<BTreeMap<K, Option<V>>>,
 }
 
@@ -20,7 +22,9 @@ impl<K: Ord, V> UndoLog<K, V> {
         self.touched = Some(BTreeMap::new());
     }
 
-    /// Records that `key` is about to change; `before` is called only the first time.
+    /// Records that `key` is about to change. `before` returns the key's current value, and is
+    /// called only for the key's first change. Does nothing unless `begin` has started the
+    /// recording.
     pub(crate) fn record(&mut self, key: K, before: impl FnOnce() -> Option<V>) {
         if let Some(touched) = &mut self.touched {
             touched.entry(key).or_insert_with(before);

@@ -5,6 +5,9 @@
 //! up to the first missing byte, and chunks after that gap are *ahead*. The *base* of an upload is
 //! the content that it will be appended to. The upload's hash continues the hash of the base, so
 //! the upload must be hashed again if the base changes.
+//!
+//! Such hashing can take long. So before the store applies a command, it may try the command in a
+//! *dry run*, which is rolled back, to find the uploads that must be hashed first.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -30,26 +33,30 @@ pub(crate) struct Upload {
     /// The hash of the content that this upload's hash continues. It equals `base.hash`, unless the
     /// base has changed since the upload began.
     pub(crate) hashed_after: ContentHash,
-    /// The gapless beginning.
+    /// The data from offset 0 up to the first missing byte.
     pub(crate) content: Content,
-    /// Chunks after a gap, by offset. They do not overlap, and are never evicted, because they are
-    /// hashed soon, when the gap closes.
+    /// The chunks after the first gap, by offset. They do not overlap. They are never evicted from
+    /// memory, because they must be hashed as soon as the gap closes.
     pub(crate) ahead: BTreeMap<u64, Rc<Piece>>,
+    /// The total size of the chunks in `ahead`.
     ahead_bytes: u64,
+    /// The sum of the checksums of the chunks in `ahead`, each mixed with its offset.
     ahead_checksum: u64,
 }
 
 /// Identifies the content that an upload is to be appended to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
-    /// The base file. It is `None` for a new file, and the nil uuid for a multipart part, which is
-    /// hashed for an offset instead.
+    /// The file that the upload will be appended to, or `None` if the upload will become a new
+    /// file. A part of a multipart upload has the nil uuid here. Its hash does not continue a file,
+    /// but is computed for the offset that the part is expected to have in the completed file.
     pub(crate) file: Option<Uuid>,
-    /// The hash of its content when the upload began, which shows whether it has changed.
+    /// The hash of the base's content when the upload began. It shows whether the base has changed
+    /// since.
     pub(crate) hash: ContentHash,
 }
 
-/// The session that an upload belongs to, and its uuid.
+/// The ID of the session that an upload belongs to, and the uuid of the upload.
 pub(crate) type UploadKey = (u64, Uuid);
 
 /// All uploads of all sessions. An upload belongs to the session that staged it. Clones of the
@@ -57,26 +64,29 @@ pub(crate) type UploadKey = (u64, Uuid);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Uploads {
     uploads: BTreeMap<UploadKey, Rc<Upload>>,
+    /// The total size of all uploads.
     bytes: u64,
-    /// How many of these bytes are after gaps.
+    /// The total size of the chunks that wait after a gap. `bytes` includes them.
     ahead: u64,
     /// How many bytes were ever discarded.
     freed: u64,
     checksum: u64,
+    /// The earlier state of each upload that the current batch or dry run has changed.
     pub(crate) undo_log: UndoLog<UploadKey, Rc<Upload>>,
     /// Whether a dry run is in progress, whose changes will all be rolled back. A dry run does not
     /// hash staged uploads, so the hashes that depend on them are wrong.
     pub(crate) is_dry_run: bool,
     /// The first upload that the dry run consumed and that still needs hashing, with the content
-    /// that it was appended to. Its hash is either incomplete, or continues another base.
+    /// that it was appended to. An upload needs hashing if its hash is incomplete, or continues
+    /// other content.
     pub(crate) unhashed: Option<(UploadKey, Content)>,
 }
 
 impl Upload {
-    /// Creates an upload. `file` has the uuid of the base file, if any, and an empty content that
-    /// [continues](Content::based_on) that file.
-    fn new(file: Option<(Uuid, Content)>) -> Self {
-        let (file, content) = file.unzip();
+    /// Creates an upload. If the upload will be appended to a file, `base_file` has the uuid of
+    /// that file, and an empty content whose hash [continues](Content::based_on) the file's hash.
+    fn new(base_file: Option<(Uuid, Content)>) -> Self {
+        let (file, content) = base_file.unzip();
         let content = content.unwrap_or_default();
         // The content is still empty, so its hash is the hash of the base.
         let base = Base { file, hash: content.hash() };
@@ -116,9 +126,12 @@ impl Upload {
         ])
     }
 
-    /// Checks a chunk against those already staged. Returns `false` if the chunk is empty or a
-    /// repetition, and so need not be added.
-    fn admits(
+    /// Checks a chunk against the chunks that are staged already, and returns whether it must be
+    /// added. An empty or repeated chunk is accepted, but need not be added.
+    ///
+    /// # Errors
+    /// If the chunk overlaps other data, or too many chunks are waiting after a gap.
+    fn is_new_chunk(
         &self,
         upload: Uuid,
         offset: u64,
@@ -130,6 +143,9 @@ impl Upload {
         if end <= received || data.is_empty() {
             return Ok(false);
         }
+
+        // The chunks in `ahead` do not overlap each other, so it is enough to check the last one
+        // that begins before `end`.
         if let Some((&start, chunk)) = self.ahead.range(..end).next_back() {
             if start == offset && chunk.len() == data.len() {
                 return Ok(false);
@@ -138,6 +154,7 @@ impl Upload {
                 return Err(Refusal::Overlap { upload, offset });
             }
         }
+
         if offset < received {
             return Err(Refusal::Overlap { upload, offset });
         }
@@ -147,7 +164,8 @@ impl Upload {
         Ok(true)
     }
 
-    /// Adds a chunk. If it closes a gap, the chunks after that are not hashed yet.
+    /// Adds a chunk. If the chunk closes a gap, the waiting chunks that follow it move into
+    /// `content`, but are not hashed yet.
     fn insert(&mut self, offset: u64, data: &Bytes) {
         if data.is_empty() {
             // Snapshots have no empty chunks, so an empty chunk after a gap could not be restored.
@@ -215,12 +233,12 @@ impl Uploads {
         self.uploads.contains_key(&key)
     }
 
-    /// Returns the session and the size of every upload, by session.
+    /// Returns the session ID and the size of every upload, sorted by session ID.
     pub(crate) fn owners(&self) -> impl Iterator<Item = (u64, u64)> {
         self.uploads.iter().map(|((session, _), upload)| (*session, upload.size()))
     }
 
-    /// Returns the session and the gapless beginning of every upload.
+    /// Returns the session ID of every upload, and the upload's data up to its first gap.
     pub(crate) fn contents(&self) -> impl Iterator<Item = (u64, &Content)> {
         self.uploads.iter().map(|((session, _), upload)| (*session, &upload.content))
     }
@@ -235,9 +253,12 @@ impl Uploads {
         }
     }
 
-    /// Stages a chunk, and returns the number of bytes that the upload has before its first gap. A
-    /// chunk that is already staged changes nothing. For the first chunk, `base` is called to get
-    /// the argument of `Upload::new`. `free_bytes` is how many more bytes the store accepts.
+    /// Stages the chunk `data` at `offset`, and returns the number of bytes that the upload has
+    /// before its first gap. A chunk that is already staged changes nothing.
+    ///
+    /// `base` is called only if this chunk creates the upload. It returns the file that the upload
+    /// will be appended to, as `Upload::new` takes it. `free_bytes` is how many more bytes the
+    /// store accepts.
     pub(crate) fn stage(
         &mut self,
         key: UploadKey,
@@ -254,21 +275,23 @@ impl Uploads {
             return Err(Refusal::FileTooLarge { file, size, limit: limits.file_bytes });
         }
 
-        // A repeated chunk succeeds even if the store is full.
+        // Check for a repeated chunk first, so that it succeeds even if the store is full.
         let staged = self.uploads.get(&key);
         let received = staged.map_or(0, |staged| staged.content.size());
-        match staged {
-            Some(staged) if !staged.admits(upload, offset, data, limits)? => return Ok(received),
-            None if self.uploads.len() >= limits.uploads => {
-                return Err(Refusal::TooManyUploads { limit: limits.uploads as u64 });
-            }
-            _ => {}
+        if let Some(staged) = staged
+            && !staged.is_new_chunk(upload, offset, data, limits)?
+        {
+            return Ok(received);
+        }
+
+        if staged.is_none() && self.uploads.len() >= limits.uploads {
+            return Err(Refusal::TooManyUploads { limit: limits.uploads as u64 });
         }
         if bytes > free_bytes {
             return Err(Refusal::StoreFull { bytes, limit: limits.store_bytes });
         }
 
-        // Chunks behind a gap have their own limits, for the store and for each session.
+        // Chunks after a gap have their own limits: one for the store, and one for each session.
         if offset > received
             && (self.ahead + bytes > limits.ahead_bytes
                 || self.ahead_of(session) + bytes > limits.session_ahead_bytes)
@@ -284,7 +307,7 @@ impl Uploads {
         Ok(received)
     }
 
-    /// Returns how many bytes of a session are after gaps.
+    /// Returns the total size of a session's chunks that wait after a gap.
     fn ahead_of(&self, session: u64) -> u64 {
         self.uploads.range(keys_of(session)).map(|(_, upload)| upload.ahead_bytes).sum()
     }
@@ -293,8 +316,8 @@ impl Uploads {
     /// else, the upload has to be [hashed](Self::hash_some) again.
     pub(crate) fn rebase(&mut self, key: UploadKey, base: &Content, cache: &ChunkCache) {
         let hash = base.hash();
-        if let Some(staged) =
-            self.uploads.get_mut(&key).filter(|staged| staged.hashed_after != hash)
+        if let Some(staged) = self.uploads.get_mut(&key)
+            && staged.hashed_after != hash
         {
             let staged = Rc::make_mut(staged);
             staged.hashed_after = hash;
@@ -302,13 +325,17 @@ impl Uploads {
         }
     }
 
-    /// Hashes some of an upload, if not all of it is hashed. Returns whether there is more.
+    /// Does one step of the hashing that an upload still needs. Returns whether more steps remain.
     pub(crate) fn hash_some(&mut self, key: UploadKey, cache: &ChunkCache) -> bool {
-        let staged = self.uploads.get_mut(&key).map(Rc::make_mut);
-        staged.is_some_and(|staged| cache.insisting(|| staged.content.hash_some(cache)))
+        let Some(staged) = self.uploads.get_mut(&key).map(Rc::make_mut) else { return false };
+
+        // The hash becomes replicated state, so all servers must compute the same value.
+        // `insisting` makes the cache try to read even the chunks that this server has marked as
+        // lost.
+        cache.insisting(|| staged.content.hash_some(cache))
     }
 
-    /// Removes a complete upload of `size` bytes, which is to be appended to `base`.
+    /// Removes a complete upload of `size` bytes, and returns its content for appending to `base`.
     ///
     /// # Errors
     /// If the upload does not exist, has gaps or has another size. The upload is then kept.
@@ -328,12 +355,15 @@ impl Uploads {
         if received > size {
             return Err(Refusal::SizeMismatch { size, received });
         }
+
+        // Finish the hash. A dry run skips that work, and only records that it is needed.
         if !self.is_dry_run {
             self.rebase(key, base, cache);
             while self.hash_some(key, cache) {}
         } else if self.unhashed.is_none() && staged.is_unhashed(base) {
             self.unhashed = Some((key, base.clone()));
         }
+
         let staged = self.remove(key).ok_or(Refusal::NoSuchUpload { upload })?;
         Ok(Rc::unwrap_or_clone(staged).content)
     }
@@ -353,7 +383,7 @@ impl Uploads {
         }
     }
 
-    /// Undoes the changes that the undo log has, and ends the dry run if it was one.
+    /// Restores every upload in the undo log to its earlier state, and ends any dry run.
     pub(crate) fn rollback(&mut self) {
         self.is_dry_run = false;
         self.unhashed = None;

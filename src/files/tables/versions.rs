@@ -19,11 +19,13 @@ use crate::protocol::refusal::Refusal;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Version<'a> {
     pub(crate) name: &'a FileName,
-    /// The content of a uuid only grows, so later content begins with that of this version.
+    /// The latest content of the file. A file only ever grows, so the first `size` bytes are the
+    /// content of this version.
     pub(crate) content: &'a Content,
     pub(crate) attributes: &'a PackedAttributes,
     pub(crate) size: u64,
     revision: u64,
+    /// The log index of the change that created this version.
     index: u64,
 }
 
@@ -48,16 +50,13 @@ pub(crate) struct Versions<'a> {
 
 impl<'a> Version<'a> {
     fn of(file: &'a File) -> Self {
-        let size = file.size();
-        let revision = file.revision();
-        let index = file.index();
         Self {
             name: &file.name,
             content: file.content(),
             attributes: &file.attributes,
-            size,
-            revision,
-            index,
+            size: file.size(),
+            revision: file.revision(),
+            index: file.index(),
         }
     }
 
@@ -66,7 +65,8 @@ impl<'a> Version<'a> {
         VersionInfo { uuid, name: name.clone(), size, revision, index }
     }
 
-    /// Returns the previous revision, given its log index and its attributes.
+    /// Returns the previous revision, given its log index and its attributes. The caller corrects
+    /// the size after an append, and the name after a rename.
     fn before(self, index: u64, attributes: &'a PackedAttributes) -> Self {
         Self { revision: self.revision - 1, index, attributes, ..self }
     }
@@ -79,18 +79,24 @@ impl<'a> State<'a> {
 
     /// Returns the state of `uuid` before a change, given that `self` is its state after the
     /// change.
-    fn undo(self, uuid: Uuid, ChangeRecord { change, before, .. }: &'a ChangeRecord) -> Self {
+    fn undo(self, uuid: Uuid, record: &'a ChangeRecord) -> Self {
+        let ChangeRecord { change, before, .. } = record;
+
+        // The state before a change that removed data, if the history still has that data.
         let removed = || match before {
             Before::Removed(file) => Self::Known(Version::of(file)),
             _ => Self::Forgotten { deleted: change.index },
         };
         match (&change.kind, before, self) {
             (ChangeKind::Created { .. }, ..) if change.uuid == uuid => Self::Absent,
+            // The file was replaced by a new file with the same name, or deleted.
             (ChangeKind::Created { replaced, .. }, ..) if *replaced == Some(uuid) => removed(),
             (ChangeKind::Deleted { .. }, ..) if change.uuid == uuid => removed(),
+            // The attributes were replaced, and the history has dropped the old attributes.
             (ChangeKind::AttributesSet, Before::Nothing, Self::Known(_)) if change.uuid == uuid => {
                 removed()
             }
+            // The file was changed in place.
             (kind, Before::Changed(index, attributes), Self::Known(version))
                 if change.uuid == uuid =>
             {
@@ -103,13 +109,16 @@ impl<'a> State<'a> {
                     _ => version,
                 })
             }
+            // The change concerns another file, or the later state is unknown already.
             _ => self,
         }
     }
 }
 
 impl<'a> Versions<'a> {
-    /// Resolves `reference` as of the log index `index`, and returns that version of the file.
+    /// Resolves `reference` (a name, a uuid or a uuid prefix) as of the log index `index`, and
+    /// returns that version of the file. `applied` is the last log index that the store has
+    /// applied.
     ///
     /// # Errors
     /// If there is no such file, or several, or if the version has been forgotten.
@@ -134,7 +143,8 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// Returns the file at this revision. If the uuid has been used twice, returns the later match.
+    /// Returns the file `uuid` at this revision. If the uuid was reused after a deletion, and both
+    /// files had this revision, returns the later file.
     ///
     /// # Errors
     /// If the file was removed or has changed, and the history does not reach back that far.
@@ -150,6 +160,8 @@ impl<'a> Versions<'a> {
             let Some(record) = changes.next() else { break };
             state = state.undo(uuid, record);
         }
+
+        // The history does not have the revision. Report what has become of the file.
         let file = self.catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
         let name = file.name.to_string();
         let found = file.revision();
@@ -162,6 +174,7 @@ impl<'a> Versions<'a> {
         changes.take_while(move |record| record.change.index > index)
     }
 
+    /// Returns the state of `uuid` at the log index `index`, by undoing all later changes.
     fn state(self, uuid: Uuid, index: u64) -> State<'a> {
         let now = State::now(self.catalogue, uuid);
         self.since(index).fold(now, |state, record| state.undo(uuid, record))
@@ -170,8 +183,8 @@ impl<'a> Versions<'a> {
     /// Finds the file that `reference` meant at this index, by the rules of [`Catalogue::resolve`].
     fn resolve(self, reference: &str, index: u64) -> Result<Uuid, Refusal> {
         let range = |lowest, highest| self.uuids(lowest, highest, index);
-        let listed = |uuid| Some((uuid, self.name_at(uuid, index)?.clone()));
-        resolve(reference, |name| self.named(name, index), range, listed)
+        let describe = |uuid| Some((uuid, self.name_at(uuid, index)?.clone()));
+        resolve(reference, |name| self.named(name, index), range, describe)
     }
 
     /// Returns the name that the file with this uuid had at this index.
@@ -184,16 +197,18 @@ impl<'a> Versions<'a> {
 
     /// Returns the uuid of the file that had this name at this index.
     pub(crate) fn named(self, name: &str, index: u64) -> Option<Uuid> {
-        let now = self.catalogue.named(name).map(|(uuid, _)| uuid);
-        // Undo the changes, latest first, and track which file holds the name.
-        self.since(index).fold(now, |holder, ChangeRecord { change, .. }| {
+        let current_owner = self.catalogue.named(name).map(|(uuid, _)| uuid);
+
+        // Undo the changes, latest first. Each step returns the file that had the name before the
+        // change.
+        self.since(index).fold(current_owner, |owner, ChangeRecord { change, .. }| {
             let has_name = || change.name.as_str() == name;
             match &change.kind {
                 ChangeKind::Created { replaced, .. } if has_name() => *replaced,
                 ChangeKind::Deleted { .. } if has_name() => Some(change.uuid),
                 ChangeKind::Renamed { .. } if has_name() => None,
                 ChangeKind::Renamed { from } if from.as_str() == name => Some(change.uuid),
-                _ => holder,
+                _ => owner,
             }
         })
     }
@@ -207,7 +222,9 @@ impl<'a> Versions<'a> {
             match change.kind {
                 ChangeKind::Created { replaced, .. } => {
                     existed.insert(change.uuid, false);
-                    existed.extend(replaced.map(|uuid| (uuid, true)));
+                    if let Some(replaced) = replaced {
+                        existed.insert(replaced, true);
+                    }
                 }
                 ChangeKind::Deleted { .. } => {
                     existed.insert(change.uuid, true);
@@ -215,11 +232,13 @@ impl<'a> Versions<'a> {
                 _ => {}
             }
         }
+
+        // Combine the current files that existed all along with the files that were removed since.
         let live = self.catalogue.files().range(lowest, highest).map(|(uuid, _)| uuid);
         let unchanged: Vec<_> =
             live.filter(|uuid| !existed.contains_key(uuid)).take(MAX_CANDIDATES + 1).collect();
         let in_range = move |uuid: &Uuid| (lowest..=highest).contains(uuid);
-        let removed = existed.into_iter().filter(|&(_, there)| there).map(|(uuid, _)| uuid);
+        let removed = existed.into_iter().filter(|&(_, did_exist)| did_exist).map(|(uuid, _)| uuid);
         let mut all: Vec<_> = unchanged.into_iter().chain(removed.filter(in_range)).collect();
         all.sort_unstable();
         all.into_iter()

@@ -21,7 +21,9 @@ use super::{
 pub(super) struct Harness {
     pub(super) store: FileStore,
     pub(super) log: Vec<Bytes>,
+    /// The ID of the client's session.
     pub(super) session: u64,
+    /// The serial number of the client's last request.
     pub(super) serial: u64,
 }
 
@@ -75,11 +77,14 @@ impl Harness {
         Request { session, serial, acknowledged: serial, command }.encode(data)
     }
 
+    /// Applies a command as the client's next request. `data` is the content that the command
+    /// writes.
     pub(super) fn run(&mut self, command: Command, data: &[u8]) -> Reply {
         let payload = self.request(command, data);
         self.apply(payload)
     }
 
+    /// Creates a file whose uuid is `number`.
     pub(super) fn create(&mut self, number: u128, name: &str, data: &[u8]) -> Reply {
         self.run(create(number, name, data.len()), data)
     }
@@ -153,38 +158,41 @@ impl ChunkStore for MemoryChunkStore {
 
 impl MemoryChunkStore {
     /// Takes a snapshot of a store that uses this chunk store, and drops all other chunks. Returns
-    /// how many chunks came with their bytes.
+    /// how many chunks the snapshot supplied with their bytes, and not only by ID.
     pub(super) fn take_snapshot(&self, store: &mut FileStore) -> usize {
         let mut frozen = store.freeze();
-        let mut names = Vec::new();
-        let mut fresh = 0;
+        let mut ids = Vec::new();
+        let mut written = 0;
         while let Some((id, bytes)) = frozen.next_chunk() {
-            names.push(id);
-            fresh += usize::from(bytes.is_some());
+            ids.push(id);
             if let Some(bytes) = bytes {
+                written += 1;
                 self.chunks.borrow_mut().insert(id, bytes);
             }
         }
-        self.chunks.borrow_mut().retain(|id, _| names.contains(id));
-        assert!(names.iter().all(|id| self.has_chunk(id)));
-        *self.snapshot.borrow_mut() = names;
+
+        self.chunks.borrow_mut().retain(|id, _| ids.contains(id));
+        assert!(ids.iter().all(|id| self.has_chunk(id)));
+        *self.snapshot.borrow_mut() = ids;
+
         frozen.mark_durable();
         while store.evict_next_block() {}
-        fresh
+        written
     }
 
-    /// Restores the latest snapshot into a new store with the limits and chunk store of `by`.
-    pub(super) fn restored(&self, by: &FileStore, index: u64) -> FileStore {
-        self.try_restore(by, index).unwrap().0
+    /// Restores the latest snapshot, as of the log index `index`, into a new store with the limits
+    /// and the chunk store of `template`.
+    pub(super) fn restored(&self, template: &FileStore, index: u64) -> FileStore {
+        self.try_restore(template, index).unwrap().0
     }
 
-    /// Restores the latest snapshot. Also returns how many chunks were read for it.
+    /// Restores the latest snapshot like `restored`, and also returns how many chunks were read.
     pub(super) fn try_restore(
         &self,
-        by: &FileStore,
+        template: &FileStore,
         index: u64,
     ) -> Result<(FileStore, usize), RestoreError> {
-        let mut restore = by.restore();
+        let mut restore = template.restore();
         let mut read = 0;
         for id in &*self.snapshot.borrow() {
             if !restore.skip(*id)? {
@@ -202,7 +210,8 @@ pub(super) fn cases(cases: u32) -> Config {
     Config { cases, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() }
 }
 
-/// Returns one of the four names that random commands use. The numbers 0 to 3 are in two folders.
+/// Returns one of the four names that random commands use. The numbers 0 to 3 give `dir0/0`,
+/// `dir0/1`, `dir1/0` and `dir1/1`.
 pub(super) fn name(number: u8) -> String {
     format!("dir{}/{}", number / 2, number % 2)
 }
@@ -210,7 +219,7 @@ pub(super) fn name(number: u8) -> String {
 /// Generates commands with their data. They use only a few names and uuids, so that they collide.
 pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
     let name = || (0..4_u8).prop_map(name);
-    let number = || (1..6_u128).prop_map(|number| uuid(number << 100));
+    let some_uuid = || (1..6_u128).prop_map(|number| uuid(number << 100));
     let data = || {
         let length = prop_oneof![0..300_usize, 15_000..18_000_usize];
         (length, 0..250_usize).prop_map(|(length, seed)| pattern(length, seed))
@@ -218,29 +227,29 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
 
     // Plain commands.
     let leaf = prop_oneof![
-        3 => (number(), name(), data(), any::<bool>()).prop_map(|(uuid, name, data, replace)| {
+        3 => (some_uuid(), name(), data(), any::<bool>()).prop_map(|(uuid, name, data, replace)| {
             let size = data.len() as u64;
             (Command::Create { uuid, name, size, upload: None, replace }, data)
         }),
         4 => (name(), data()).prop_map(|(file, data)| (Command::Append { file }, data)),
         1 => name().prop_map(|file| (Command::Delete { file }, Vec::new())),
         1 => (name(), name()).prop_map(|(file, name)| (Command::Rename { file, name }, Vec::new())),
-        // Uploads are divided into slots (`place`) of 9,000 bytes. A chunk of two slots is large
-        // enough to be a piece.
-        6 => (number(), 0..4_u64, 1..3_usize, prop::option::of(number())).prop_map(
-            |(upload, place, places, onto)| {
-                let offset = place * 9000;
-                (Command::Stage { upload, offset, onto }, pattern(places * 9000, 5))
+        // Uploads are divided into slots of 9,000 bytes. A chunk of two slots is large enough to be
+        // a piece.
+        6 => (some_uuid(), 0..4_u64, 1..3_usize, prop::option::of(some_uuid())).prop_map(
+            |(upload, first_slot, slots, onto)| {
+                let offset = first_slot * 9000;
+                (Command::Stage { upload, offset, onto }, pattern(slots * 9000, 5))
             }
         ),
-        1 => number().prop_map(|upload| (Command::Discard { upload }, Vec::new())),
-        2 => (name(), number(), 1..4_u64).prop_map(|(file, upload, places)| {
-            (Command::AppendStaged { file, upload, size: places * 9000 }, Vec::new())
+        1 => some_uuid().prop_map(|upload| (Command::Discard { upload }, Vec::new())),
+        2 => (name(), some_uuid(), 1..4_u64).prop_map(|(file, upload, slots)| {
+            (Command::AppendStaged { file, upload, size: slots * 9000 }, Vec::new())
         }),
-        2 => (number(), name(), number(), 1..4_u64, any::<bool>()).prop_map(
-            |(uuid, name, upload, places, replace)| {
+        2 => (some_uuid(), name(), some_uuid(), 1..4_u64, any::<bool>()).prop_map(
+            |(uuid, name, upload, slots, replace)| {
                 let upload = Some(upload);
-                let size = places * 9000;
+                let size = slots * 9000;
                 (Command::Create { uuid, name, size, upload, replace }, Vec::new())
             }
         ),
@@ -248,17 +257,17 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
 
     // Some commands get a condition, and some are gathered in batches.
     let condition = prop::option::weighted(0.3, (name(), 0..4_u64));
-    let maybe = (leaf, condition).prop_map(|((command, data), condition)| match condition {
+    let single = (leaf, condition).prop_map(|((command, data), condition)| match condition {
         Some((file, revision)) => (command.if_revision(file, revision), data),
         None => (command, data),
     });
     prop_oneof![
-        10 => maybe.clone(),
+        10 => single.clone(),
         1 => (0..2_u8).prop_map(|from| {
             let [folder, name] = [from, 1 - from].map(|number| format!("dir{number}"));
             (Command::RenameFolder { folder, name }, Vec::new())
         }),
-        2 => prop::collection::vec(maybe, 0..5).prop_map(|commands| {
+        2 => prop::collection::vec(single, 0..5).prop_map(|commands| {
             let commands = commands.iter().filter(|(command, _)| !command.is_barred_from_batches());
             let commands = commands.map(|(command, data)| (command.clone(), &data[..]));
             let (command, data) = Command::batch(commands);
@@ -276,33 +285,47 @@ pub(super) fn uuid(number: u128) -> Uuid {
     Uuid::from_u128(number)
 }
 
+/// Returns a command that creates a file whose uuid is `number`.
 pub(super) fn create(number: u128, name: &str, size: usize) -> Command {
-    let uuid = uuid(number);
-    let name = name.to_owned();
-    let size = size as u64;
-    Command::Create { uuid, name, size, upload: None, replace: false }
+    Command::Create {
+        uuid: uuid(number),
+        name: name.to_owned(),
+        size: size as u64,
+        upload: None,
+        replace: false,
+    }
 }
 
 /// Returns a command that creates a file, and replaces any file with that name.
 pub(super) fn replace(number: u128, name: &str, size: usize) -> Command {
-    let uuid = uuid(number);
-    let name = name.to_owned();
-    let size = size as u64;
-    Command::Create { uuid, name, size, upload: None, replace: true }
+    Command::Create {
+        uuid: uuid(number),
+        name: name.to_owned(),
+        size: size as u64,
+        upload: None,
+        replace: true,
+    }
 }
 
 /// Returns a command that creates a file from a staged upload.
 pub(super) fn create_from(number: u128, name: &str, size: u64, upload: u128) -> Command {
-    let upload = Some(uuid(upload));
-    let name = name.to_owned();
-    Command::Create { uuid: uuid(number), name, size, upload, replace: false }
+    Command::Create {
+        uuid: uuid(number),
+        name: name.to_owned(),
+        size,
+        upload: Some(uuid(upload)),
+        replace: false,
+    }
 }
 
 /// Returns a command that acquires a lock with a TTL of ten seconds.
 pub(super) fn acquire(number: u128, name: &str) -> Command {
-    let name = name.to_owned();
-    let ttl = Duration::from_secs(10);
-    Command::Acquire { uuid: uuid(number), name, ttl, replace: false }
+    Command::Acquire {
+        uuid: uuid(number),
+        name: name.to_owned(),
+        ttl: Duration::from_secs(10),
+        replace: false,
+    }
 }
 
 pub(super) fn append(file: &str) -> Command {

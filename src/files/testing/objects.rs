@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Harness {
-    /// Runs a command that has no data, with `name` as its author.
+    /// Runs a command that has no data. Its author is `name`, who has connected through `via`.
     pub(crate) fn run_as(&mut self, via: crate::Via, name: &str, command: Command) -> Reply {
         let request = Author::new(via, name, Some([10, 0, 0, 9].into()))
             .with_token(crate::internal::TokenId::of(&format!("#{name}")))
@@ -39,7 +39,7 @@ impl Harness {
         self.apply(payload)
     }
 
-    /// Puts a file whose uuid is the index of its entry.
+    /// Writes a file with attributes. Its uuid is the log index of the entry that writes it.
     pub(crate) fn put(&mut self, name: &str, data: &[u8], attributes: Attributes) -> Reply {
         self.run_timed(put(self.log.len() as u128 + 1, name, data.len(), attributes), data)
     }
@@ -55,7 +55,7 @@ impl Harness {
         self.get(name, Span::From(0), 0).unwrap().file
     }
 
-    /// Begins an upload whose ID is the index of its entry.
+    /// Begins a multipart upload. Its ID is the log index of the entry that begins it.
     pub(crate) fn begin(&mut self, name: &str) -> Multipart {
         let upload = Multipart::new(name, uuid(self.log.len() as u128 + 1));
         let attributes = Box::new(typed("video/mp4"));
@@ -69,14 +69,19 @@ impl Harness {
     pub(crate) fn part(&mut self, upload: &Multipart, number: u32, at: u64, data: &[u8]) -> Reply {
         const CHUNK: usize = 20_000;
         let staged = (data.len() > CHUNK).then(|| uuid(self.log.len() as u128));
-        if let Some(upload) = staged {
+        if let Some(staged_upload) = staged {
             for (offset, chunk) in (0..).step_by(CHUNK).zip(data.chunks(CHUNK)) {
-                self.run_timed(Command::StagePart { upload, offset, at }, chunk)?;
+                self.run_timed(Command::StagePart { upload: staged_upload, offset, at }, chunk)?;
             }
         }
-        let upload = upload.clone();
-        let size = data.len() as u64;
-        let put = Command::PutPart { upload, label: label(number), at, size, staged };
+
+        let put = Command::PutPart {
+            upload: upload.clone(),
+            label: label(number),
+            at,
+            size: data.len() as u64,
+            staged,
+        };
         self.run_timed(put, if staged.is_some() { b"" } else { data })
     }
 
@@ -88,23 +93,32 @@ impl Harness {
     }
 }
 
+/// Returns a command that writes a file whose uuid is `number`, replacing any file with that name.
 pub(crate) fn put(number: u128, name: &str, size: usize, attributes: Attributes) -> Command {
-    let uuid = uuid(number);
-    let name = name.to_owned();
-    let size = size as u64;
-    Command::Put { uuid, name, size, upload: None, replace: true, attributes: Box::new(attributes) }
+    Command::Put {
+        uuid: uuid(number),
+        name: name.to_owned(),
+        size: size as u64,
+        upload: None,
+        replace: true,
+        attributes: Box::new(attributes),
+    }
 }
 
+/// Returns a command that copies `file` to `name`. The copy gets the uuid `number`.
 pub(crate) fn copy(
     file: &str,
     number: u128,
     name: &str,
     attributes: Option<Attributes>,
 ) -> Command {
-    let file = file.to_owned();
-    let name = name.to_owned();
-    let attributes = attributes.map(Box::new);
-    Command::Copy { file, uuid: uuid(number), name, replace: true, attributes }
+    Command::Copy {
+        file: file.to_owned(),
+        uuid: uuid(number),
+        name: name.to_owned(),
+        replace: true,
+        attributes: attributes.map(Box::new),
+    }
 }
 
 pub(crate) fn set_attributes(file: &str, attributes: Attributes) -> Command {
@@ -115,6 +129,7 @@ pub(crate) fn move_to(file: &str, name: &str) -> Command {
     Command::Move { file: file.to_owned(), name: name.to_owned(), replace: true }
 }
 
+/// Returns the label of the part `number`, with an ETag and a checksum made from that number.
 pub(crate) fn label(number: u32) -> PartLabel {
     PartLabel {
         checksum: Some(format!("sum{number}")),
@@ -122,6 +137,7 @@ pub(crate) fn label(number: u32) -> PartLabel {
     }
 }
 
+/// Returns the list of parts, by number and ETag, with which to complete a multipart upload.
 pub(crate) fn completion(numbers: impl IntoIterator<Item = u32>) -> Completion {
     Completion::new(numbers.into_iter().map(|number| (number, label(number).etag)).collect())
 }
@@ -130,11 +146,12 @@ pub(crate) fn complete(upload: &Multipart, numbers: impl IntoIterator<Item = u32
     Command::CompleteMultipart { upload: upload.clone(), completion: completion(numbers) }
 }
 
+/// Returns attributes that have only a content type.
 pub(crate) fn typed(content_type: &str) -> Attributes {
     Attributes { content_type: Some(content_type.to_owned()), ..Attributes::default() }
 }
 
-/// Returns attributes with every field but the time.
+/// Returns attributes in which every field but the modification time is set.
 pub(crate) fn rich(etag: &str) -> Attributes {
     Attributes {
         mode: Some(0o640),
@@ -146,6 +163,7 @@ pub(crate) fn rich(etag: &str) -> Attributes {
     }
 }
 
+/// Returns `attributes` with the modification time `seconds`.
 pub(crate) fn at(seconds: i64, attributes: Attributes) -> Attributes {
     Attributes { modified: Some(Timestamp::from_seconds(seconds)), ..attributes }
 }

@@ -21,7 +21,7 @@ pub struct Control {
 }
 
 impl Control {
-    /// Creates a handle to the server on whose thread this is called.
+    /// Creates a handle. Call this on the server's thread, because it captures the current runtime.
     pub(crate) fn new(admin: Arc<AdminService>) -> Self {
         Self { admin, runtime: Handle::current() }
     }
@@ -47,26 +47,27 @@ impl Control {
         self.run(async move { admin.status().await.ok() }).await?
     }
 
-    /// Waits until the cluster has reached the goal. Returns `None` if the server stops first, or
-    /// if it runs the file store instead of a custom state machine.
+    /// Waits until the cluster is in the state that `goal` describes. Returns `None` if the server
+    /// stops first, or if it runs the file store instead of a custom state machine.
     pub async fn reach(&self, goal: Goal) -> Option<Result<(), Missed>> {
         let relay = self.admin.relay.clone()?;
         self.run(async move { relay.reach(&goal).await }).await
     }
 
-    /// Runs a future on the server's thread. The future is cancelled if the caller stops waiting.
+    /// Runs a future on the server's thread, and returns its output, or `None` if the server stops
+    /// first. The future is cancelled if the caller stops waiting.
     async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let (mut done, result) = oneshot::channel();
+        let (mut sender, receiver) = oneshot::channel();
         self.runtime.spawn(async move {
             tokio::select! {
                 biased;
-                () = done.closed() => {}
-                value = work => drop(done.send(value)),
+                () = sender.closed() => {}
+                value = work => drop(sender.send(value)),
             }
         });
-        result.await.ok()
+        receiver.await.ok()
     }
 }

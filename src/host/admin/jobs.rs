@@ -17,7 +17,7 @@ pub(crate) async fn run_job<T: Send + 'static>(
 ) -> Option<T> {
     let (reply, result) = oneshot::channel();
     let job = Box::new(move |server: &Replica| {
-        // Fails if the client has disconnected.
+        // Sending fails if the HTTP client has disconnected. Nobody needs the result then.
         let _ = reply.send(job(server));
     });
     jobs.send(job).await.ok()?;

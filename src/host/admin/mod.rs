@@ -61,6 +61,7 @@ pub(crate) struct AdminService {
     pub(crate) health: HealthMonitor,
     pub(crate) incidents: Incidents,
     pub(crate) open_incidents: OpenIncidents,
+    /// The Prometheus metrics.
     pub(crate) registry: Registry,
     pub(crate) audit_log: Option<AuditLog>,
     pub(crate) archive: Option<ArchiveProgress>,
@@ -70,6 +71,7 @@ pub(crate) struct AdminService {
     pub(crate) services: Arc<dyn Services>,
     /// Returns a partial checkup, from the settings, the credentials and the clock alone.
     pub(crate) examine_setup: Box<dyn Fn() -> Checkup + Send + Sync>,
+    /// When the server started.
     pub(crate) began: Instant,
     /// Whether clients may inject faults.
     pub(crate) chaos: bool,
@@ -82,7 +84,7 @@ pub(crate) struct AdminService {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-/// The connections and the own addresses of the server.
+/// The server's connections to its peers, and its own addresses.
 #[derive(Clone)]
 pub(crate) struct Links {
     pub(crate) peers: Peers,
@@ -108,8 +110,13 @@ impl AdminService {
         }
         let archive = self.archive_reader.as_ref()?;
 
-        // An empty server does not know the bootstrap ID.
-        let identity = (!status.recovering).then(|| series_identity(self.cluster, self.founding()));
+        // The identity selects this cluster's restore points. It contains the bootstrap ID, which a
+        // server with an empty data directory does not know.
+        let identity = if status.recovering {
+            None
+        } else {
+            Some(series_identity(self.cluster, self.founding()))
+        };
         let lookup = archive.last_point(identity.as_deref());
         match tokio::time::timeout(ARCHIVE_TIMEOUT, lookup).await {
             Ok(Ok(Some(point))) => Some(point.summary),
@@ -129,29 +136,34 @@ impl AdminService {
     }
 
     /// Describes a member of the cluster, as this server sees it.
-    fn member(&self, id: ServerId, seen: &Observation) -> Member {
+    fn member(&self, id: ServerId, observation: &Observation) -> Member {
         let is_self = id == self.handle.id();
-        let Links { peers, peer, .. } = &self.links;
+        let Links { peers, peer: own_address, .. } = &self.links;
         let stats = peers.stats(id);
-        let peer = if is_self {
-            Some(peer.clone()).filter(|peer| !peer.is_empty())
+        let peer_address = if is_self {
+            Some(own_address.clone()).filter(|address| !address.is_empty())
         } else {
             peers.address(id).map(|(address, _)| address)
         };
-        let progress = seen.raft.peers.iter().find(|peer| peer.id == id).map(|peer| Progress {
+
+        let replication = observation.raft.peers.iter().find(|peer| peer.id == id);
+        let progress = replication.map(|peer| Progress {
             match_index: peer.match_index.0,
             alive: peer.alive,
             snapshot: peer.fetched.is_some(),
         });
+
         let round_trip = stats.as_ref().and_then(|stats| stats.round_trip);
         let connected = is_self || stats.is_some_and(|stats| stats.connected.is_some());
+        // Even a connected member can be refused, because it runs another state machine.
         let refusal = if connected { peers.machines().mismatch(id) } else { peers.refusal(id) };
+
         Member {
             id: id.0,
-            membership: membership(id, seen),
-            priority: seen.raft.configuration.priority(id),
+            membership: membership(id, observation),
+            priority: observation.raft.configuration.priority(id),
             http: self.http_of(id),
-            peer,
+            peer: peer_address,
             connected,
             refusal,
             round_trip_micros: round_trip.map(|it| it.as_micros() as u64),
@@ -170,14 +182,76 @@ impl AdminService {
             error => Problem::new(Code::Refused, error.to_string()),
         }
     }
+
+    /// Adds to `reasons` everything in the Raft state that makes the server unready. It uses the
+    /// latest health sample, so that a readiness check never waits for an actor.
+    fn add_raft_reasons(&self, reasons: &mut Vec<String>) {
+        let Some(sample) = self.health.latest() else {
+            reasons.push("the server has just started".to_owned());
+            return;
+        };
+        let raft = &sample.seen.raft;
+        let behind = raft.commit_index - sample.seen.applied;
+        let members = raft.configuration.members();
+
+        if !members.is_empty() && !members.contains(&raft.id) {
+            reasons.push("the server is not a member of the cluster".to_owned());
+        } else if raft.leader.is_none() {
+            reasons.push("the server knows no leader".to_owned());
+        }
+        if raft.recovering {
+            reasons.push(
+                "the server started with an empty data directory, and is waiting for a \
+                 majority to bring it up to date"
+                    .to_owned(),
+            );
+        }
+        if sample.seen.catching_up {
+            reasons.push("the server is fetching or restoring a snapshot".to_owned());
+        }
+        if behind > MAX_APPLY_LAG {
+            reasons.push(format!("the server still has {behind} log entries to apply"));
+        }
+    }
+
+    /// Adds to `reasons` the peers that this server refuses to work with. In most cases such a peer
+    /// does not make the server unready, and is listed only if there is another reason already.
+    fn add_refused_peers(&self, reasons: &mut Vec<String>) {
+        let ClusterView { leader, members } = self.handle.cluster_view();
+
+        // A peer that runs another state machine makes this server unready only if it is the
+        // leader.
+        let mut other_machine = self.links.peers.machines().mismatches();
+        other_machine.retain(|(id, _)| members.is_empty() || members.contains(id));
+        let is_leader_refused = other_machine.iter().any(|(id, _)| Some(*id) == leader);
+        if !reasons.is_empty() || is_leader_refused {
+            reasons.extend(other_machine.iter().map(|(id, why)| format!("{id} is refused: {why}")));
+        }
+
+        // Peers with another bootstrap ID make this server unready only if they outnumber the
+        // members. This server has then probably bootstrapped the cluster again by mistake, and
+        // clients should avoid it.
+        let other_bootstrap = self.links.peers.bootstrap().refused_servers();
+        if !reasons.is_empty() || other_bootstrap.len() > members.len() {
+            reasons
+                .extend(other_bootstrap.iter().map(|(id, why)| format!("{id} is refused: {why}")));
+        }
+    }
 }
 
 impl Admin for AdminService {
     fn status(&self) -> AdminFuture<'_, Status> {
         Box::pin(async {
-            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
-            let raft = &seen.raft;
+            let observation = self.handle.observe().await.ok_or_else(unanswered)?;
+            let raft = &observation.raft;
             let members = raft.configuration.members();
+
+            // A server counts as recovering until it has a durable entry or snapshot, even if the
+            // Raft core says otherwise. The core of an initial member has recovered once it has
+            // voted, but the disk may not record that before the first entry. A snapshot counts
+            // too, because there is no durable entry while a snapshot is being written.
+            let has_durable_data = raft.durable_index.max(raft.snapshot) != Index(0);
+
             Ok(Status {
                 id: raft.id.0,
                 cluster: self.cluster.to_string(),
@@ -189,18 +263,14 @@ impl Admin for AdminService {
                 last_log_term: raft.last_log.term.0,
                 log_base_index: raft.log_base.0,
                 commit_index: raft.commit_index.0,
-                last_applied: seen.applied.0,
+                last_applied: observation.applied.0,
                 snapshot_index: raft.snapshot.0,
-                // A server also counts as recovering until it has a durable entry or snapshot. An
-                // initial member that has voted has recovered, but its disk may not record that
-                // before the first entry. The snapshot counts because there is no durable entry
-                // while a snapshot is being written.
-                recovering: raft.recovering || raft.durable_index.max(raft.snapshot) == Index(0),
+                recovering: raft.recovering || !has_durable_data,
                 disk_full: self.health.latest().is_some_and(|sample| sample.full)
                     || self.handle.is_disk_full(),
                 configuration_index: raft.configured_at.0,
                 changing: raft.configuration.is_changing(),
-                members: members.into_iter().map(|id| self.member(id, &seen)).collect(),
+                members: members.into_iter().map(|id| self.member(id, &observation)).collect(),
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 uptime_seconds: self.began.elapsed().as_secs(),
             })
@@ -234,8 +304,8 @@ impl Admin for AdminService {
 
     fn level(&self) -> AdminFuture<'_, ClusterLevel> {
         Box::pin(async {
-            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
-            let mut level = level::report(&seen, &self.links.peers);
+            let observation = self.handle.observe().await.ok_or_else(unanswered)?;
+            let mut level = level::report(&observation, &self.links.peers);
             level.machine = self.machine.map(|name| name.to_string());
             Ok(level)
         })
@@ -243,18 +313,20 @@ impl Admin for AdminService {
 
     fn raise_level(&self, to: u32) -> AdminFuture<'_, ()> {
         Box::pin(async move {
-            let seen = self.handle.observe().await.ok_or_else(unanswered)?;
+            let observation = self.handle.observe().await.ok_or_else(unanswered)?;
             let levels = self.links.peers.levels();
-            let own = seen.raft.id;
-            let checked = level::check(&level::report(&seen, &self.links.peers), to);
-            let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < to);
-            match seen.raft.leader {
-                Some(leader) if leader == own => {
-                    checked?;
+            let own_id = observation.raft.id;
+            let check_result = level::check(&level::report(&observation, &self.links.peers), to);
+            let is_too_old = |id| levels.understood_by(id).is_some_and(|supported| supported < to);
+
+            match observation.raft.leader {
+                Some(leader) if leader == own_id => {
+                    check_result?;
                     level::raise(&self.handle, levels, to).await
                 }
-                // The leader may be too old to understand the request, so refuse it here.
-                Some(leader) if is_behind(leader) && checked.is_err() => checked,
+                // A leader that does not support the level may not even understand this request. So
+                // return the refusal here, instead of referring the client to that leader.
+                Some(leader) if is_too_old(leader) && check_result.is_err() => check_result,
                 _ => Err(Problem::not_leader(self.leader())),
             }
         })
@@ -276,12 +348,15 @@ impl Admin for AdminService {
 
             // Add the errors of the running services to the warnings about the setup.
             let mut setup = (self.examine_setup)();
-            setup.warnings.extend(self.audit_log.as_ref().and_then(AuditLog::error));
-            let archive_error = self.archive.as_ref().and_then(ArchiveProgress::follower_error);
-            setup.warnings.extend(
-                archive_error.map(|it| format!("this server cannot use the archive: {it}")),
-            );
-            setup.warnings.extend(self.services.error());
+            if let Some(error) = self.audit_log.as_ref().and_then(AuditLog::error) {
+                setup.warnings.push(error);
+            }
+            if let Some(error) = self.archive.as_ref().and_then(ArchiveProgress::follower_error) {
+                setup.warnings.push(format!("this server cannot use the archive: {error}"));
+            }
+            if let Some(error) = self.services.error() {
+                setup.warnings.push(error);
+            }
 
             Ok(Checkup {
                 last_point: self.last_point_without_leader(&status).await,
@@ -332,7 +407,8 @@ impl Admin for AdminService {
             let mut peers = self.handle.cluster_view().members;
             peers.retain(|peer| self.links.peers.is_connected(*peer));
             for peer in peers {
-                if peer_state::ask(&self.handle, peer).await.is_some_and(|it| it.has_its_data) {
+                let state = peer_state::ask(&self.handle, peer).await;
+                if state.is_some_and(|state| state.has_its_data) {
                     return Ok(true);
                 }
             }
@@ -366,8 +442,8 @@ impl Admin for AdminService {
             let orders = faults(&order)?;
             let disturb =
                 move |server: &Replica| orders.iter().try_for_each(|order| server.disturb(order));
-            let done = run_job(&self.jobs, disturb).await.ok_or_else(outcome_unknown)?;
-            done.map_err(|error| Problem::new(Code::Refused, error.to_string()))
+            let result = run_job(&self.jobs, disturb).await.ok_or_else(outcome_unknown)?;
+            result.map_err(|error| Problem::new(Code::Refused, error.to_string()))
         })
     }
 
@@ -392,12 +468,15 @@ impl Admin for AdminService {
     }
 
     fn live(&self) -> HealthResult {
-        let silence = match self.health.latest() {
+        let since_last_response = match self.health.latest() {
             Some(sample) => sample.at.elapsed(),
             None => self.began.elapsed(),
         };
-        if silence > LIVENESS_TIMEOUT {
-            Err(vec![format!("the server has not responded for {} s", silence.as_secs())])
+        if since_last_response > LIVENESS_TIMEOUT {
+            Err(vec![format!(
+                "the server has not responded for {} s",
+                since_last_response.as_secs()
+            )])
         } else {
             Ok(())
         }
@@ -410,52 +489,8 @@ impl Admin for AdminService {
         }
         reasons.extend(self.handle.unready_because());
         reasons.extend(self.services.unready_reason());
-
-        // Judge the Raft state by the latest sample, so that the check never waits for an actor.
-        match self.health.latest() {
-            None => reasons.push("the server has just started".to_owned()),
-            Some(sample) => {
-                let raft = &sample.seen.raft;
-                let applied = sample.seen.applied;
-                let behind = raft.commit_index - applied;
-                let members = raft.configuration.members();
-                if !members.is_empty() && !members.contains(&raft.id) {
-                    reasons.push("the server is not a member of the cluster".to_owned());
-                } else if raft.leader.is_none() {
-                    reasons.push("the server knows no leader".to_owned());
-                }
-                if raft.recovering {
-                    reasons.push(
-                        "the server started with an empty data directory, and is waiting for a \
-                         majority to bring it up to date"
-                            .to_owned(),
-                    );
-                }
-                if sample.seen.catching_up {
-                    reasons.push("the server is fetching or restoring a snapshot".to_owned());
-                }
-                if behind > MAX_APPLY_LAG {
-                    reasons.push(format!("the server still has {behind} log entries to apply"));
-                }
-            }
-        }
-
-        // A server that was refused for running another state machine is reported only if it is the
-        // leader, or if this server is not ready anyway.
-        let ClusterView { leader, members } = self.handle.cluster_view();
-        let mut refused = self.links.peers.machines().mismatches();
-        refused.retain(|(id, _)| members.is_empty() || members.contains(id));
-        if !reasons.is_empty() || refused.iter().any(|(id, _)| Some(*id) == leader) {
-            reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
-        }
-
-        // Servers with another bootstrap ID do not make this server unready either. But if they
-        // outnumber the members, this server has probably bootstrapped the cluster again by
-        // mistake, and clients should avoid it.
-        let refused = self.links.peers.bootstrap().refused_servers();
-        if !reasons.is_empty() || refused.len() > members.len() {
-            reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
-        }
+        self.add_raft_reasons(&mut reasons);
+        self.add_refused_peers(&mut reasons);
 
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
     }
@@ -470,7 +505,7 @@ impl Admin for AdminService {
     }
 }
 
-/// Has the leader execute `order`, and converts a failure into an HTTP error.
+/// Forwards `order` to the leader for execution, and converts a failure into an HTTP error.
 async fn relayed(relay: &Relay, order: relay::Order) -> Result<(), Problem> {
     relay.at_leader(order).await.map(drop).map_err(|declined| match declined {
         Declined::NoLeader => Problem::not_leader(None),
@@ -483,8 +518,9 @@ async fn relayed(relay: &Relay, order: relay::Order) -> Result<(), Problem> {
     })
 }
 
-fn membership(id: ServerId, seen: &Observation) -> Membership {
-    let configuration = &seen.raft.configuration;
+/// Returns whether a member is a voter or a learner, or is on its way into or out of the voters.
+fn membership(id: ServerId, observation: &Observation) -> Membership {
+    let configuration = &observation.raft.configuration;
     let is_voter = configuration.is_voter(id);
     let will_be_voter = configuration.future_voters().contains(&id);
     match (is_voter, will_be_voter) {
@@ -525,6 +561,7 @@ fn unique_server_ids(numbers: Vec<u64>) -> Result<Vec<ServerId>, Problem> {
     Ok(servers)
 }
 
+/// Converts the body of an HTTP request into a membership change for the Raft core.
 fn change_request(change: ChangeMembers) -> Result<ChangeRequest, Problem> {
     let ChangeMembers { voters, add, remove, priority, expected } = change;
     let change = match (voters, add, remove, priority) {
@@ -543,8 +580,8 @@ fn change_request(change: ChangeMembers) -> Result<ChangeRequest, Problem> {
     Ok(ChangeRequest { change, expected: expected.map(Index) })
 }
 
-/// Parses a console command that injects faults, into one or two orders. The caller executes them
-/// in sequence, until one is refused.
+/// Parses a console command that injects faults. Returns one order, or two for a fault in both
+/// directions of a link. The caller executes the orders in sequence, until one is refused.
 fn faults(line: &str) -> Result<Vec<Order>, Problem> {
     match parse(line, &Variables::default()) {
         Ok(Some(Statement::Order(order) | Statement::Try(order))) => Ok(vec![order]),

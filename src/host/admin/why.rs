@@ -32,8 +32,8 @@ pub(crate) async fn answer(
     // Handle the questions that the recorded events cannot answer.
     match inquiry.question {
         AnyQuestion::NotCommitted(index) if inquiry.at.is_none() => {
-            let seen = handle.observe().await.ok_or_else(unanswered)?;
-            return Ok(explain_uncommitted(index, &seen.raft));
+            let observation = handle.observe().await.ok_or_else(unanswered)?;
+            return Ok(explain_uncommitted(index, &observation.raft));
         }
         AnyQuestion::NotCommitted(_) => {
             let detail =
@@ -60,12 +60,13 @@ pub(crate) async fn answer(
         AnyQuestion::LostLeadership(_) | AnyQuestion::NoLeader => {}
     }
 
-    // Explain the rest from this server's events, preceded by the members at its start.
-    let history = |server: &Replica| {
+    // Answer the remaining questions from this server's events. The event with the initial members
+    // goes first.
+    let read_history = |server: &Replica| {
         let events = server.events().latest(usize::MAX);
         (events.iter().map(TraceEvent::from).collect::<Vec<_>>(), server.timing())
     };
-    let (events, timing) = run_job(jobs, history).await.ok_or_else(unanswered)?;
+    let (events, timing) = run_job(jobs, read_history).await.ok_or_else(unanswered)?;
     let events: Vec<_> = members.cloned().into_iter().chain(events).collect();
     let answer = explain_events(&events, timing, &inquiry);
     Ok(format!("{answer}(All times count from when {} started.)\n", handle.id()))
@@ -82,25 +83,27 @@ fn explain_uncommitted(index: Index, raft: &Status) -> String {
     if index > last {
         return format!("{own} has no entry {index}: its log ends at {last}.\n");
     }
-    let waits = match raft.leader {
+
+    let reason = match raft.leader {
         None => "it knows no leader".to_owned(),
         Some(leader) if leader != own => format!("{leader} leads, and knows which servers lack it"),
         Some(_) => {
+            // This server is the leader. List the servers that have not stored the entry yet.
             let peers = raft.peers.iter().map(|peer| (peer.id, peer.match_index));
             let stored = peers.chain([(own, raft.durable_index)]);
             let behind = stored.filter(|(_, last_stored)| *last_stored < index);
-            let lack: Vec<_> = behind.map(|(id, _)| id.to_string()).collect();
-            match lack.join(", ").as_str() {
+            let lagging: Vec<_> = behind.map(|(id, _)| id.to_string()).collect();
+            match lagging.join(", ").as_str() {
                 // Every server has the entry. It will be committed together with the first entry of
                 // this term (Raft paper, section 5.4.2).
                 "" => "it leads, and has not committed an entry of its own term yet".to_owned(),
-                lack => format!("it leads, and these do not have it on their disks: {lack}"),
+                ids => format!("it leads, and these do not have it on their disks: {ids}"),
             }
         }
     };
     format!(
         "{own} has entry {index}, but knows the log to be committed only up to {committed}: \
-         {waits}.\n"
+         {reason}.\n"
     )
 }
 

@@ -52,7 +52,8 @@ pub fn bootstrap(
     bootstrap_at(&DataPath::real(data), identity, voters, NEWEST_FORMAT)
 }
 
-/// Like [`bootstrap`], but on any file system, and for a cluster that starts at this feature level.
+/// Creates the data directory of an initial member like [`bootstrap`], but on any file system. The
+/// cluster starts at the feature level `level`.
 pub fn bootstrap_at(
     data: &DataPath,
     identity: &Identity,
@@ -60,6 +61,8 @@ pub fn bootstrap_at(
     level: u32,
 ) -> Result<(), BootstrapError> {
     ensure_voter(identity.server, voters)?;
+
+    // An operator has declared the cluster new, so a majority of the voters may bootstrap it.
     let unanimous = false;
     Ok(create_founder(data, identity, voters, level, unanimous)?)
 }
@@ -83,14 +86,17 @@ pub fn bootstrap_if_missing(
         return Ok((found.cluster, false));
     }
 
-    // A sole voter has nobody to ask whether the cluster exists, so it is safe only with a new
-    // UUID.
+    // Several voters must all be given the same UUID. A sole voter must not be given one: it has
+    // nobody to ask whether a cluster with that UUID exists already, and could bootstrap that
+    // cluster a second time. So it generates a new UUID.
     let cluster = match (cluster, voters) {
         (None, [_]) => Uuid::new_v4(),
         (None, _) => return Err(BootstrapError::NoCluster),
         (Some(_), [_]) => return Err(BootstrapError::Alone(server)),
         (Some(cluster), _) => cluster,
     };
+
+    // The directory may be missing because a disk was lost, so the bootstrap needs all voters.
     let unanimous = true;
     create_founder(&data, &Identity { cluster, server }, voters, NEWEST_FORMAT, unanimous)?;
     Ok((cluster, true))
@@ -101,7 +107,8 @@ fn ensure_voter(server: ServerId, voters: &[ServerId]) -> Result<(), BootstrapEr
 }
 
 /// Creates the data directory of a server that joins a cluster, or rejoins it after it has lost its
-/// disk. It neither votes nor counts towards a quorum until a quorum has recovered it.
+/// disk. The server neither votes nor counts towards a quorum until a quorum of the other servers
+/// has brought it up to date.
 ///
 /// # Errors
 /// If there is a data directory already, or it cannot be written.

@@ -8,7 +8,8 @@
 //!    then on. [`Levels`] makes every other server do the same before it receives anything more.
 //! 2. Only then may a log entry raise the level of the replicated state.
 //!
-//! So no older binary ever receives that entry, even if members change after they were checked.
+//! So no older binary ever receives that entry, even if a member is added or downgraded after the
+//! check that all members support the level.
 
 use std::sync::Arc;
 
@@ -29,14 +30,16 @@ use crate::http::problem::{Code, Problem};
 
 const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get());
 
-/// Makes a newly started server record its feature level in its data directory. The replicated
-/// state follows that level only if the server runs the file store (`has_files`), because the entry
-/// that raises the level is a command of the file store.
+/// Creates the `Levels` of a newly started server, which writes every raise of the feature level to
+/// the server's data directory.
+///
+/// `has_files` says whether the server runs the file store. Only then is the level also raised in
+/// the replicated state, because the log entry that does so is a command of the file store.
 pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> Arc<Levels> {
     let id = server.id();
-    let write = directory.level_writer();
+    let write_level = directory.level_writer();
     let levels = Levels::new(directory.level(), move |level| {
-        write(level).map_err(|error| error.to_string())?;
+        write_level(level).map_err(|error| error.to_string())?;
         log::info!(server = id.0; "{id} is at feature level {level}");
         Ok(())
     });
@@ -51,13 +54,20 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
         let levels = levels.clone();
         let founders = directory.founders();
         server.events().watch(move |event| {
-            // Keep the lower level if an initial member with an older binary is known, because the
-            // quorum may need it. A member that is down does not count.
-            let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < level);
-            if matches!(event.kind, EventKind::Founded { .. })
-                && !founders.iter().copied().any(is_behind)
-                && let Err(error) = levels.raise(level)
-            {
+            if !matches!(event.kind, EventKind::Founded { .. }) {
+                return;
+            }
+
+            // Keep the lower level if an initial member is known to run an older binary, because
+            // the quorum may need that member. A member that is down, and whose level is therefore
+            // unknown, does not prevent the raise.
+            let is_too_old =
+                |id| levels.understood_by(id).is_some_and(|supported| supported < level);
+            if founders.iter().copied().any(is_too_old) {
+                return;
+            }
+
+            if let Err(error) = levels.raise(level) {
                 // Finding: level_low
                 log::warn!(
                     "cannot record feature level {level}, so the new cluster may start at a lower \
@@ -72,25 +82,27 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
 
 /// Returns the current level, and the highest level that each member of the latest configuration
 /// supports.
-pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
+pub(crate) fn report(observation: &Observation, peers: &Peers) -> ClusterLevel {
     let member = |id: ServerId| {
-        if id == seen.raft.id {
+        if id == observation.raft.id {
             let is_connected = true;
             MemberLevel::new(id.0, Some(NEWEST_LEVEL), is_connected)
         } else {
             MemberLevel::new(id.0, peers.levels().understood_by(id), peers.is_connected(id))
         }
     };
-    let members = seen.raft.configuration.members().into_iter().map(member);
+    let members = observation.raft.configuration.members().into_iter().map(member);
     ClusterLevel::new(peers.levels().current(), NEWEST_LEVEL, members.collect())
 }
 
 /// Checks that the cluster can be raised to `level`.
 ///
-/// The current level is always accepted, because a raise that has begun must be completed, whatever
-/// has happened to the members since. A lower level is accepted too, so that a script that raises
-/// to it keeps working. The exception is the first level, which can only mean an attempt to lower
-/// the level.
+/// - A higher level is accepted only if every member is running and supports it.
+/// - The current level is always accepted. The operator may be repeating an interrupted raise,
+///   which must be completed whatever has happened to the members since.
+/// - A lower level is accepted too, so that a script with a fixed level keeps working after the
+///   cluster has gone beyond that level. The exception is `FeatureLevel::FIRST`. Nobody needs to
+///   raise a cluster to that level, so asking for it can only be an attempt to lower the level.
 pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
     let current = cluster.level;
     let obstacles = cluster.obstacles(level).join(", ");
@@ -107,7 +119,8 @@ pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
     Err(Problem::new(Code::Refused, detail))
 }
 
-/// Raises the level. This must run on the leader.
+/// Raises the level, first on this server's disk and then in the replicated state. Does nothing if
+/// the server is at a higher level already. This must run on the leader.
 pub(crate) async fn raise(
     handle: &ReplicaHandle,
     levels: &Levels,
@@ -123,6 +136,7 @@ pub(crate) async fn raise(
     if level < levels.current() {
         return Ok(());
     }
+
     levels.raise(level).map_err(unfinished)?;
     let applied = handle.proposer(handle.id()).propose(raise_level(FeatureLevel::new(level))).await;
     applied.map(drop).map_err(|error| unfinished(error.to_string()))

@@ -10,7 +10,9 @@
 //!
 //! A *founder* is an initial member. A bootstrap that needs all founders is *unanimous*, and
 //! `PreVoteGate` enforces it. The *charter* is the record in the data directory that says which
-//! bootstrap of the cluster the server belongs to.
+//! bootstrap of the cluster the server belongs to. A *later replica* is a peer that is not a
+//! founder, because the cluster has grown since its bootstrap. A *pre-vote* is a trial vote: a
+//! candidate starts a real election only after a majority has granted it a pre-vote.
 
 pub(crate) mod data_directory;
 pub(crate) mod level;
@@ -41,11 +43,13 @@ use crate::error::ServerError;
 
 /// How often to check whether the server has bootstrapped the cluster, or recovered.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval between warnings about what the server waits for, and the delay before the first.
+/// The interval between the warnings that say what an empty server is waiting for.
 const REMINDER: Duration = Duration::from_secs(30);
+/// The delay before the first such warning.
 const FIRST_REMINDER: Duration = Duration::from_secs(2);
 
-/// Creates the data directory of a server with the setting `founders`, unless it has one.
+/// Creates a missing data directory, if the settings allow that, as `founders` does. The directory
+/// prepares the server either to bootstrap a new cluster, or to join the cluster of its peers.
 pub(crate) fn create_if_missing(
     files: &dyn FileSystem,
     config: &Config,
@@ -57,6 +61,7 @@ pub(crate) fn create_if_missing(
         return Ok(());
     }
     let identity = Identity { cluster: cluster_of(settings)?, server: *id };
+
     // A sole founder would bootstrap without asking anybody. If it has peers, the cluster exists
     // and has grown since, so the founder must join instead.
     let has_grown = founders.len() == 1 && peers.0.keys().any(|peer| peer != id);
@@ -98,11 +103,11 @@ pub(crate) fn create_founder(
     unanimous: bool,
 ) -> Result<(), DataDirError> {
     // Start as recovering, because this server may have lost its disk, and cannot know that.
-    let founding = PersistentState {
+    let state = PersistentState {
         recovering: true,
         ..PersistentState::founding(Configuration::new(voters.iter().copied()))
     };
-    data.create_founder(identity, &founding, level, unanimous)
+    data.create_founder(identity, &state, level, unanimous)
 }
 
 /// Returns the cluster UUID for a server that has no data directory: from the setting `cluster`, or
@@ -130,22 +135,24 @@ pub(crate) fn of_directory(
     directory: &DataDir,
 ) -> Result<Arc<Bootstrap>, ServerError> {
     let id = directory.identity().server;
-    let write = directory.charter_writer();
-    let save_charter = move |record: &str| write(record).map_err(|error| error.to_string());
+    let write_charter = directory.charter_writer();
+    let save_charter = move |record: &str| write_charter(record).map_err(|error| error.to_string());
     let storage = directory.storage();
-    let empty = is_empty(directory).then(|| storage.load().persistent);
+    let state_if_empty = is_empty(directory).then(|| storage.load().persistent);
 
-    // The charter `salvaged TERM` counts only while the server is still in that term. Otherwise an
-    // older release has served the directory since, without updating the charter. That cluster was
-    // bootstrapped without an ID, and its other servers know none.
+    // A salvage leaves the charter `salvaged TERM`, which makes the server choose a new bootstrap
+    // ID. If the server is no longer in that term, an older release has run on the directory since,
+    // without updating the charter. That release has started the cluster without a bootstrap ID,
+    // and the cluster's other servers know none. So ignore the charter in that case.
     let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);
     let record = match directory.charter().and_then(|record| record.strip_prefix("salvaged ")) {
         Some(term) => is_current(term).then_some("salvaged"),
         None => directory.charter(),
     };
+
     let new_uuid = || environment.new_uuid();
-    Bootstrap::of_server(id, empty.as_ref(), record, new_uuid, save_charter).map_err(|error| {
-        match error {
+    Bootstrap::of_server(id, state_if_empty.as_ref(), record, new_uuid, save_charter).map_err(
+        |error| match error {
             CharterError::Unreadable => {
                 let path = directory.path().join("identity");
                 DataDirError::Unreadable { path, what: "charter" }.into()
@@ -154,8 +161,8 @@ pub(crate) fn of_directory(
                 what: "to store the bootstrap ID",
                 error: io::Error::other(why),
             },
-        }
-    })
+        },
+    )
 }
 
 /// Returns the bootstrap ID in the charter of a server that has data, if the charter has one.
@@ -163,8 +170,10 @@ pub fn bootstrap_id_in(server: ServerId, charter: Option<&str>) -> Option<Uuid> 
     Bootstrap::of_server(server, None, charter, Uuid::nil, |_| Ok(())).ok()?.id()
 }
 
-/// Returns the peers that are not founders, if the server has `replicas-file` and a unanimous
-/// bootstrap. They may be the only servers that still have the data.
+/// Returns the peers that are not founders. If all founders have lost their disks, these peers may
+/// still have the data, so a unanimous bootstrap must ask them too.
+///
+/// The list is empty unless the setting `replicas-file` is set and the bootstrap is unanimous.
 pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<ServerId> {
     let founders = directory.founders();
     if config.replicas_file.is_none() || !directory.is_unanimous() {
@@ -174,22 +183,23 @@ pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<Server
 }
 
 /// Finds out whether the `later` replicas have data, by asking them for pre-votes while this server
-/// is recovering and knows no leader. The Raft core asks only the founders.
+/// is recovering and knows no leader. This task is needed because the Raft core asks only the
+/// founders.
 ///
-/// A server that waits to join refuses with `Recovering` only if its log is empty. `PreVoteGate`
-/// evaluates the replies.
+/// A replica that is waiting to join refuses the pre-vote. It gives the reason `Recovering` only if
+/// its log is empty. The replies arrive at `PreVoteGate`, which evaluates them.
 pub(crate) async fn ask_whether_empty(
     later: Vec<ServerId>,
     server: ReplicaHandle,
     peers: Peers,
     timing: Timing,
 ) {
-    while let Some(seen) = server.observe().await
-        && seen.raft.recovering
+    while let Some(observation) = server.observe().await
+        && observation.raft.recovering
     {
-        let term = seen.raft.term.next();
+        let term = observation.raft.term.next();
         let last_log = Position::default();
-        if seen.raft.leader.is_none() {
+        if observation.raft.leader.is_none() {
             for id in &later {
                 let request = RequestVote { term, last_log, pre_vote: true, forced: None };
                 peers.send(*id, request.into(), Attachment::Empty);
@@ -209,11 +219,13 @@ pub(crate) struct PreVoteGate {
     others: Vec<ServerId>,
     /// The latest pre-vote that each other founder has granted, and when it arrived.
     granted: BTreeMap<ServerId, (Instant, Delivery)>,
-    /// The [`later_replicas`], and when each has last said that its log is empty.
+    /// For each of the [`later_replicas`], when it reported an empty log. The time is `None` if the
+    /// replica has not replied, or if its latest reply said anything else.
     later: BTreeMap<ServerId, Option<Instant>>,
     /// For how long a reply counts as evidence that its sender's log is empty.
     validity: Duration,
-    /// Whether a server has shown that the cluster exists. It need not be a founder.
+    /// Whether any server, founder or not, has asked for a vote with a non-empty log. The cluster
+    /// exists in that case, so the held pre-votes are never released.
     is_bootstrapped: bool,
 }
 
@@ -225,16 +237,18 @@ impl PreVoteGate {
         later: &[ServerId],
         timing: Timing,
     ) -> impl Fn(Delivery) + Send + Sync + use<> {
+        // Unless the bootstrap is unanimous, the list is empty, and the gate lets everything pass.
         let mut others = directory.founders();
         others.retain(|other| directory.is_unanimous() && *other != server.id());
-        let this = Arc::new(Mutex::new(Self::new(others, later, timing.election_timeout_max)));
-        actix_rt::spawn(Self::end_with_recovery(Arc::downgrade(&this), server.clone()));
+        let gate = Arc::new(Mutex::new(Self::new(others, later, timing.election_timeout_max)));
+        actix_rt::spawn(Self::open_after_recovery(Arc::downgrade(&gate), server.clone()));
+
         move |delivery| match delivery {
             Delivery::Message {
                 message: Message::RequestVote(_) | Message::RequestVoteReply(_),
                 ..
             } => {
-                let passed = lock(&this).pass(delivery, Instant::now());
+                let passed = lock(&gate).pass(delivery, Instant::now());
                 for delivery in passed {
                     server.deliver(delivery);
                 }
@@ -267,11 +281,12 @@ impl PreVoteGate {
                 let granted = std::mem::take(&mut self.granted);
                 return granted.into_values().map(|(_, delivery)| delivery).collect();
             }
-            // A later replica's reply only shows whether its log is empty. The core must not get
-            // it.
+            // A later replica's reply only shows whether its log is empty. Do not pass it to the
+            // Raft core, which did not send the request.
             Message::RequestVoteReply(reply) if !self.others.is_empty() => {
                 if let Some(empty_at) = self.later.get_mut(from) {
-                    *empty_at = (reply.vote == Err(VoteRefusal::Recovering)).then_some(now);
+                    let has_empty_log = reply.vote == Err(VoteRefusal::Recovering);
+                    *empty_at = has_empty_log.then_some(now);
                     return Vec::new();
                 }
             }
@@ -289,19 +304,22 @@ impl PreVoteGate {
 
     /// Opens the gate once the server has recovered. Until then, periodically logs what the server
     /// is waiting for.
-    async fn end_with_recovery(this: Weak<Mutex<Self>>, server: ReplicaHandle) {
-        let mut reminder = Instant::now() + FIRST_REMINDER;
-        while let Some(seen) = server.observe().await
-            && let Some(this) = this.upgrade()
+    async fn open_after_recovery(weak_gate: Weak<Mutex<Self>>, server: ReplicaHandle) {
+        let mut next_reminder = Instant::now() + FIRST_REMINDER;
+        while let Some(observation) = server.observe().await
+            && let Some(gate) = weak_gate.upgrade()
         {
-            if !seen.raft.recovering || lock(&this).others.is_empty() {
-                return lock(&this).others.clear();
+            if !observation.raft.recovering || lock(&gate).others.is_empty() {
+                // A gate that waits for no founder lets everything pass.
+                lock(&gate).others.clear();
+                return;
             }
-            if Instant::now() >= reminder && seen.raft.leader.is_none() {
-                reminder = Instant::now() + REMINDER;
+
+            if Instant::now() >= next_reminder && observation.raft.leader.is_none() {
+                next_reminder = Instant::now() + REMINDER;
                 let id = server.id();
-                let this = lock(&this);
-                let others = this.others.iter().chain(this.later.keys());
+                let gate = lock(&gate);
+                let others = gate.others.iter().chain(gate.later.keys());
                 let others: Vec<_> = others.map(ToString::to_string).collect();
                 // Finding: no_leader
                 log::warn!(

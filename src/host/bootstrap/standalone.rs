@@ -1,6 +1,9 @@
 //! A standalone server bootstraps a cluster of one on its first start. It generates a random UUID
 //! for that cluster, so that no server of an earlier cluster can be mistaken for one of its
 //! members.
+//!
+//! The server also generates its own `s3-secret`, the file from which the secrets of S3 access keys
+//! are derived.
 
 use std::io;
 
@@ -15,10 +18,12 @@ use crate::config::{Config, ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::ServerError;
 
+/// The maximum size of an `s3-secret` file.
 const MAX_SECRET_BYTES: u64 = 4096;
 
 impl Standalone {
-    /// Returns the UUID for a new cluster, unless the data directory exists.
+    /// Returns the UUID of the cluster that the server must create, or `None` if its data directory
+    /// exists already.
     pub(crate) fn cluster_to_create(
         environment: &Environment,
         settings: &Settings,
@@ -34,8 +39,11 @@ impl Standalone {
         if existing(&data, id, settings.cluster)?.is_some() {
             return Ok(None);
         }
+
+        // The setting `cluster` or the TLS certificates may prescribe the UUID.
         let is_given = settings.cluster.is_some() || settings.tls.is_some();
-        Ok(Some(if is_given { cluster_of(settings)? } else { environment.new_uuid() }))
+        let cluster = if is_given { cluster_of(settings)? } else { environment.new_uuid() };
+        Ok(Some(cluster))
     }
 
     /// Creates the data directory of a new cluster.
@@ -54,6 +62,9 @@ impl Standalone {
 
     /// Checks that the server is the only member of its cluster, and generates its `s3-secret` if
     /// it needs one. Returns whether a new secret was generated.
+    ///
+    /// `derived_secret` is the secret that is derived from the archive's key, if there is an
+    /// archive.
     pub(crate) fn prepare(
         &self,
         environment: &Environment,
@@ -74,15 +85,16 @@ impl Standalone {
             ))
             .into());
         }
+
         if !self.generates_secret {
             return Ok(false);
         }
         provide_secret(environment, config, directory, derived_secret)
     }
 
-    /// Deletes a newly generated `s3-secret` after the archive has prevented the start. The secret
-    /// may have been derived from a wrong archive key, and the access keys could then not be
-    /// restored.
+    /// Deletes a newly generated `s3-secret`. The server calls this if its check of the archive
+    /// fails during the start. The secret may have been derived from a wrong archive key, and with
+    /// such a secret the access keys could not be restored from the archive.
     pub(crate) fn discard_secret(environment: &Environment, directory: &DataDir) {
         let path = directory.path().join(STANDALONE_SECRET);
         if let Err(error) = environment.files.locate(&path).remove_file() {
@@ -91,13 +103,17 @@ impl Standalone {
         }
     }
 
-    /// Records the settings with which the server has started.
+    /// Writes the settings with which the server has started to a file in its data directory,
+    /// unless that file is up to date.
     pub(crate) fn record_settings(&self, environment: &Environment, directory: &DataDir) {
         let record = environment.files.locate(&directory.path().join(STANDALONE_SETTINGS));
-        // A server with a full disk must still start.
-        if record.read_to_string().ok().as_ref() != Some(&self.settings)
-            && let Err(error) = record.replace(&self.settings)
-        {
+        let is_up_to_date = record.read_to_string().ok().as_ref() == Some(&self.settings);
+        if is_up_to_date {
+            return;
+        }
+
+        // Only warn about a failure, because a server with a full disk must still start.
+        if let Err(error) = record.replace(&self.settings) {
             let id = directory.identity().server;
             // No finding: only `cluster create --from` reads the file, and asks for it.
             log::warn!(server = id.0; "cannot write {}: {error}", record.path().display());
@@ -107,9 +123,13 @@ impl Standalone {
 
 /// Gives the data directory an `s3-secret`, unless it has one. Returns whether the secret is new.
 ///
-/// Generated access keys work only with that secret. So a server with an archive uses a secret that
-/// it can find again after losing its volume. That is the `s3-secret` file next to the archive's
-/// key, which `cluster up` also uses, or else the secret `derived` from that key.
+/// Generated access keys work only with that secret, so a server with an archive needs a secret
+/// that it can find again after losing its volume. The new secret is the first of these that
+/// exists:
+///
+/// 1. The `s3-secret` file next to the archive's key, which `cluster up` also uses.
+/// 2. The secret `derived` from the archive's key.
+/// 3. A random secret, on a server without an archive.
 fn provide_secret(
     environment: &Environment,
     config: &Config,
@@ -118,14 +138,17 @@ fn provide_secret(
 ) -> Result<bool, ServerError> {
     let files = &*environment.files;
     let path = directory.path().join(STANDALONE_SECRET);
-    let saved = config.archive.as_ref().map(|it| it.key.with_file_name(STANDALONE_SECRET));
-    let is_saved = saved.as_ref().is_some_and(|saved| files.status(saved).is_some());
+    let saved_copy = config
+        .archive
+        .as_ref()
+        .map(|archive| archive.key.with_file_name(STANDALONE_SECRET))
+        .filter(|copy| files.status(copy).is_some());
 
-    // Keep an existing secret. If the archive was configured later, that secret is random, and the
-    // operator must save a copy.
+    // Keep an existing secret. If the archive was configured only after the first start, that
+    // secret is random and cannot be derived again, so the operator must save a copy.
     if files.status(&path).is_some() {
-        let own = read_text(files, &path, MAX_SECRET_BYTES).unwrap_or_default();
-        if !is_saved && derived.is_some_and(|derived| derived != own.trim()) {
+        let current = read_text(files, &path, MAX_SECRET_BYTES).unwrap_or_default();
+        if saved_copy.is_none() && derived.is_some_and(|derived| derived != current.trim()) {
             // No finding: no server can tell whether the operator has a copy.
             log::warn!(
                 "keys from `jangada key create` can be restored from the archive only with {}: \
@@ -137,9 +160,10 @@ fn provide_secret(
         return Ok(false);
     }
 
+    // A random secret is two UUIDs, written as 64 hexadecimal digits.
     let random = || [(); 2].map(|()| environment.new_uuid().simple().to_string()).concat();
-    let secret = match saved.filter(|_| is_saved) {
-        Some(saved) => read_text(files, &saved, MAX_SECRET_BYTES)?,
+    let secret = match saved_copy {
+        Some(copy) => read_text(files, &copy, MAX_SECRET_BYTES)?,
         None => derived.unwrap_or_else(random),
     };
     let failed = |error: io::Error| ServerError::System { what: "to store `s3-secret`", error };

@@ -20,6 +20,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of retained restore points, because each new point rewrites the list of all.
 const MAX_POINTS: u64 = 100_000;
+/// The maximum size of the key file and of the credentials file.
 const MAX_FILE_BYTES: u64 = 16 << 10;
 
 /// The settings of the archive.
@@ -28,9 +29,10 @@ const MAX_FILE_BYTES: u64 = 16 << 10;
 pub struct ArchiveSettings {
     /// The location of the archive, as in `s3://BUCKET/PREFIX`.
     pub url: String,
-    /// The file with its key. It is the same on all servers.
+    /// The file with the archive's encryption key. The key is the same on all servers.
     pub key: PathBuf,
-    /// The file with the credentials, if that is not `archive-credentials` beside the key.
+    /// The file with the credentials for the object store. If this is `None`, the file
+    /// `archive-credentials` next to the key file is used, if it exists.
     pub credentials: Option<PathBuf>,
     /// The time between two restore points. The default is a minute.
     pub interval: Duration,
@@ -50,12 +52,17 @@ pub struct OpenArchive {
 }
 
 impl ArchiveSettings {
-    /// An archive at this URL, with the key in this file.
+    /// Returns the default settings for an archive at `url`, whose encryption key is in the file
+    /// `key`.
     pub fn new(url: impl Into<String>, key: impl Into<PathBuf>) -> Self {
-        let url = url.into();
-        let key = key.into();
-        let keep = DEFAULT_KEEP.to_owned();
-        Self { url, key, credentials: None, interval: Duration::from_secs(60), keep, grace: DAY }
+        Self {
+            url: url.into(),
+            key: key.into(),
+            credentials: None,
+            interval: Duration::from_secs(60),
+            keep: DEFAULT_KEEP.to_owned(),
+            grace: DAY,
+        }
     }
 
     /// Validates the interval and the retention rules, and returns them in parsed form.
@@ -63,15 +70,16 @@ impl ArchiveSettings {
         if !(MIN_INTERVAL..=DAY).contains(&self.interval) {
             return Err(ConfigError("`archive-interval` must be from 100ms to 1d".to_owned()));
         }
-        let wrong = |why| ConfigError(format!("`archive-keep` = `{}`: {why}", self.keep));
+        let invalid = |why| ConfigError(format!("`archive-keep` = `{}`: {why}", self.keep));
 
-        // A unit such as `1M` is ambiguous, so the rules can have several readings. Take the first
-        // that does not keep too many points.
-        let fits = |it: &Retention| it.most_points(self.interval) <= MAX_POINTS;
+        // The unit in `1M` can mean months or minutes, so the rules can have several
+        // interpretations. Take the first interpretation that does not keep too many restore
+        // points.
+        let fits = |retention: &Retention| retention.most_points(self.interval) <= MAX_POINTS;
         let Some(retention) = Retention::readings(&self.keep).into_iter().find(fits) else {
             // Report a syntax error first, if there is one.
-            self.keep.parse::<Retention>().map_err(wrong)?;
-            return Err(wrong(format!(
+            self.keep.parse::<Retention>().map_err(invalid)?;
+            return Err(invalid(format!(
                 "this rule could keep over {MAX_POINTS} restore points: keep fewer, or raise \
                  `archive-interval`. Note that `1M` means one minute: write `monthly` for a month"
             )));
@@ -80,7 +88,7 @@ impl ArchiveSettings {
     }
 }
 
-/// The methods of [`ArchiveSettings`] that are for the other crates, and not for programs.
+/// The methods of [`ArchiveSettings`] that only jangada's own crates use. They are not public API.
 #[ext(ArchiveSettingsExt)]
 pub impl ArchiveSettings {
     /// Reads the key and the credentials, and opens the archive. If there is no credentials file,
@@ -91,17 +99,15 @@ pub impl ArchiveSettings {
         environment: &Environment,
         from_variables: bool,
     ) -> Result<OpenArchive, ConfigError> {
-        let wrong = |why: String| ConfigError(format!("the archive cannot be used: {why}"));
+        let unusable = |why: String| ConfigError(format!("the archive cannot be used: {why}"));
 
         // Catch a key that was given in place of its path, before an error message can quote it.
         let name = self.key.file_name().unwrap_or_default().as_encoded_bytes();
-        if name.len() >= 32
-            && name.iter().all(u8::is_ascii_hexdigit)
-            && environment.files.status(&self.key).is_none()
-        {
-            return Err(wrong("`archive-key` takes the path of a file, not the key".to_owned()));
+        let looks_like_key = name.len() >= 32 && name.iter().all(u8::is_ascii_hexdigit);
+        if looks_like_key && environment.files.status(&self.key).is_none() {
+            return Err(unusable("`archive-key` takes the path of a file, not the key".to_owned()));
         }
-        let location: Location = self.url.parse().map_err(wrong)?;
+        let location: Location = self.url.parse().map_err(unusable)?;
         let key: Key = parse_file(environment, &self.key)?;
 
         // By default, the credentials are in a file next to the key.
@@ -112,11 +118,12 @@ pub impl ArchiveSettings {
             CredentialSource { environment: environment.clone(), location, file, from_variables };
         let (credentials, mut last_version) = source.read()?;
         let client = (environment.buckets)(&source.location, &credentials)
-            .map_err(|it| wrong(it.to_string()))?;
+            .map_err(|error| unusable(error.to_string()))?;
 
         // After a failed request, create a new client if the credentials have changed.
         let reopen = move || {
-            // A half-written file is read again after the next failure.
+            // If the file cannot be read, perhaps because it is half written, keep the old client.
+            // The next failed request reads the file again.
             let (credentials, version) = source.read_again()?;
             if version == last_version {
                 return None;
@@ -135,14 +142,19 @@ pub impl ArchiveSettings {
 struct CredentialSource {
     environment: Environment,
     location: Location,
+    /// The credentials file, if there is one.
     file: Option<PathBuf>,
+    /// Whether the credentials may come from environment variables if there is no file.
     from_variables: bool,
 }
 
-/// A value that changes whenever the credentials change, or the CA bundle that they name.
+/// The text of the credentials, and the file status of the CA bundle that they name. Comparing two
+/// of these values shows whether either has changed.
 type CredentialVersion = (String, Option<FileStatus>);
 
 impl CredentialSource {
+    /// Reads the credentials. An archive in a local folder needs none. A relative path in a
+    /// credentials file is resolved against the directory of that file.
     fn read(&self) -> Result<(Credentials, CredentialVersion), ConfigError> {
         let credentials = match (&self.location, &self.file) {
             (Location::Folder(_), _) => Credentials::default(),
@@ -153,9 +165,10 @@ impl CredentialSource {
             })
             .relative_to(Path::new("")),
         };
-        let authority = credentials.get("AWS_CA_BUNDLE");
-        let authority = authority.and_then(|it| self.environment.files.status(it.as_ref()));
-        let version = (credentials.to_string(), authority);
+
+        let bundle = credentials.get("AWS_CA_BUNDLE");
+        let bundle_status = bundle.and_then(|file| self.environment.files.status(file.as_ref()));
+        let version = (credentials.to_string(), bundle_status);
         Ok((credentials, version))
     }
 
@@ -181,13 +194,18 @@ pub(super) fn without_secret(key: &str, value: &str) -> String {
     if key == "s3-secret-key" {
         return "***".to_owned();
     }
-    match Location::secret_in(value).filter(|it| key == "archive" && !it.is_empty()) {
-        Some(secret) => value.replacen(&format!("{secret}@"), "***@", 1),
-        None => value.to_owned(),
+
+    // The URL of the archive may contain credentials, before an `@`.
+    match Location::secret_in(value) {
+        Some(secret) if key == "archive" && !secret.is_empty() => {
+            value.replacen(&format!("{secret}@"), "***@", 1)
+        }
+        _ => value.to_owned(),
     }
 }
 
-/// Parses `archive-grace`. It reads the ambiguous `2M` as months, because that deletes less.
+/// Parses `archive-grace`. A value such as `2M` could mean months or minutes. It is read as months
+/// of 31 days, because the longer grace period deletes less.
 fn grace(text: &str) -> Result<Duration, String> {
     match months_or_minutes(text) {
         Some(number) => Ok(duration(&format!("{number}d"))?.saturating_mul(31)),
@@ -198,29 +216,35 @@ fn grace(text: &str) -> Result<Duration, String> {
 /// Returns a warning for each setting with a time such as `2M`, which could mean months or minutes.
 /// The warning says how the server reads it.
 pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
-    let plan = layers.archive().ok().flatten().and_then(|it| it.plan().ok());
-    let span = plan.as_ref().map(|it| Duration::from_millis(it.retention.longest_span()));
+    // Find the duration that the server has parsed from each setting, if the setting is valid.
+    let plan = layers.archive().ok().flatten().and_then(|settings| settings.plan().ok());
+    let span = plan.as_ref().map(|plan| Duration::from_millis(plan.retention.longest_span()));
     let scrub = layers.required("scrub", scrub_period).ok().flatten();
     let times =
-        [("archive-keep", span), ("archive-grace", plan.map(|it| it.grace)), ("scrub", scrub)];
+        [("archive-keep", span), ("archive-grace", plan.map(|plan| plan.grace)), ("scrub", scrub)];
+
     let warning = |(key, time): (&'static str, Option<Duration>)| {
         let (text, _) = layers.0.get(key)?;
         let time = time?;
-        // Some programs take a lowercase `m` for months too, and few people mean 24 minutes or less
-        // here. So a short time is also ambiguous in lowercase.
+
+        // Some programs also take a lowercase `m` for months. Hardly anybody wants 24 minutes or
+        // less for these settings, so `6m` may well be meant as months. For such a short time,
+        // convert the text to uppercase, which makes `m` count as ambiguous too.
         let spelled =
             if time <= Duration::from_secs(24 * 60) { text.to_uppercase() } else { text.clone() };
         let is_ambiguous = |word| word == "M" || months_or_minutes(word).is_some();
+        if !spelled.split([' ', ',']).any(is_ambiguous) {
+            return None;
+        }
+
         let meaning = match time.as_secs() / DAY.as_secs() {
             0 => format!("{} minutes", time.as_secs() / 60),
             days => format!("{days} days"),
         };
-        spelled.split([' ', ',']).any(is_ambiguous).then(|| {
-            format!(
-                "`{key}` = `{text}`: the unit can mean months or minutes, and this server reads \
-                 the setting as {meaning}. Write `min` for minutes, or a number of days"
-            )
-        })
+        Some(format!(
+            "`{key}` = `{text}`: the unit can mean months or minutes, and this server reads \
+             the setting as {meaning}. Write `min` for minutes, or a number of days"
+        ))
     };
     times.into_iter().filter_map(warning).collect()
 }

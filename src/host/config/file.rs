@@ -15,25 +15,16 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The typographic quotes that word processors insert.
 const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
 
-/// Reads the configuration file. Returns, for each setting in it, the value as the text that a flag
-/// would have, and the file's name as the origin of that value.
+/// Reads the configuration file, and returns a map from each setting's name to `(value, origin)`.
+/// The value is written as it would be in a flag. The origin is the name of the file.
 pub(super) fn read_file(
     files: &dyn FileSystem,
     path: &Path,
 ) -> Result<BTreeMap<String, (String, String)>, ConfigError> {
+    // TOML rejects non-ASCII blanks, such as a no-break space, so replace them with spaces.
     let text = plain_blanks(&read_text(files, path, MAX_FILE_BYTES)?);
-    let table: toml::Table = toml::from_str(&text).map_err(|error| {
-        let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
-        let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
-        // The full error quotes the offending line. Leave that out if the file may hold a secret.
-        let quoted = error.to_string();
-        let shown = if text.to_ascii_lowercase().replace('_', "-").contains("secret-key") {
-            format!("{}: {}\n", quoted.lines().next().unwrap_or_default(), error.message())
-        } else {
-            quoted
-        };
-        ConfigError::in_file(path, format!("{shown}{hint}"))
-    })?;
+    let table: toml::Table = toml::from_str(&text)
+        .map_err(|error| ConfigError::in_file(path, explain_syntax_error(&text, &error)))?;
 
     // The names of settings ignore case, and treat `_` as `-`.
     let mut values = BTreeMap::new();
@@ -43,19 +34,42 @@ pub(super) fn read_file(
             let reason = format!("unknown setting `{key}`{}", hint(&key));
             return Err(ConfigError::in_file(path, reason));
         }
-        // TOML would turn `1_000` or `0x10` into other digits.
+
+        // Without quotes, TOML would read a secret such as `1_000` or `0x10` as a number, which
+        // would change its text.
         if key == "s3-secret-key" && !value.is_str() {
             return Err(ConfigError::in_file(path, format!("`{key}` must be in quotes")));
         }
-        let text = plain(&value).ok_or_else(|| {
+
+        let flag_text = as_flag_value(&value).ok_or_else(|| {
             let wanted = "a string, a whole number, true, false, or a list of these";
             ConfigError::in_file(path, format!("`{key}` must be {wanted}"))
         })?;
-        if values.insert(key.clone(), (text, name(path).into_owned())).is_some() {
+        let previous = values.insert(key.clone(), (flag_text, name(path).into_owned()));
+        if previous.is_some() {
             return Err(ConfigError::in_file(path, format!("`{key}` is set twice")));
         }
     }
     Ok(values)
+}
+
+/// Returns the message for a syntax error in the configuration file, whose content is `text`.
+fn explain_syntax_error(text: &str, error: &toml::de::Error) -> String {
+    // Look for typographic quotes outside comments.
+    let has_curly_quotes =
+        |line: &str| line.split('#').next().is_some_and(|code| code.contains(CURLY));
+    let hint =
+        if text.lines().any(has_curly_quotes) { "quotes must be straight: \" or '" } else { "" };
+
+    // The full error quotes the offending line. Leave that line out if the file may hold a secret.
+    let full_error = error.to_string();
+    let may_hold_secret = text.to_ascii_lowercase().replace('_', "-").contains("secret-key");
+    let shown = if may_hold_secret {
+        format!("{}: {}\n", full_error.lines().next().unwrap_or_default(), error.message())
+    } else {
+        full_error
+    };
+    format!("{shown}{hint}")
 }
 
 /// Reads a text file of at most `limit` bytes that a setting names.
@@ -71,16 +85,17 @@ pub fn is_stream(path: &Path) -> bool {
 }
 
 /// Formats a value as a flag would give it: lists separated by commas, tables (of `peers`) as
-/// `key=value`.
-fn plain(value: &toml::Value) -> Option<String> {
+/// `key=value`. Returns `None` for a float or a date, which no setting takes.
+fn as_flag_value(value: &toml::Value) -> Option<String> {
     let join = |values: Option<Vec<String>>| values.map(|values| values.join(","));
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
         toml::Value::Boolean(on) => Some(on.to_string()),
-        toml::Value::Array(values) => join(values.iter().map(plain).collect()),
+        toml::Value::Array(values) => join(values.iter().map(as_flag_value).collect()),
         toml::Value::Table(table) => {
-            let pair = |(key, value): (&String, _)| Some(format!("{key}={}", plain(value)?));
+            let pair =
+                |(key, value): (&String, _)| Some(format!("{key}={}", as_flag_value(value)?));
             join(table.iter().map(pair).collect())
         }
         toml::Value::Float(_) | toml::Value::Datetime(_) => None,
@@ -90,8 +105,9 @@ fn plain(value: &toml::Value) -> Option<String> {
 /// Returns the end of the error message for an unknown setting. It suggests a similar name, if
 /// there is one.
 pub(super) fn hint(unknown: &str) -> String {
-    let similar = |key: &Key| (strsim::jaro_winkler(unknown, key.name), key.name);
-    let best = KEYS.iter().map(similar).max_by(|a, b| a.0.total_cmp(&b.0));
+    // The similarity ranges from 0 for unrelated names to 1 for equal names.
+    let with_similarity = |key: &Key| (strsim::jaro_winkler(unknown, key.name), key.name);
+    let best = KEYS.iter().map(with_similarity).max_by(|a, b| a.0.total_cmp(&b.0));
     match best {
         Some((similarity, name)) if similarity > 0.8 => format!("; did you mean `{name}`?"),
         _ => "; `jangada config show` lists the settings".to_owned(),

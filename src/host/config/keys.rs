@@ -2,17 +2,18 @@
 //! in the configuration file and its help.
 //!
 //! A new setting gets a row here, a field in [`Config`](super::Config), and a line in `layers.rs`
-//! that parses it. The compiler then asks for it in `Layers::settings`, and in the public `Config`
-//! of `daemon/config.rs`.
+//! that parses it. The compiler then reports the other places that must handle the new field:
+//! `Layers::settings`, and the public `Config` of `daemon/config.rs`.
 
 use super::archive;
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// Its name in the file, such as `snapshot-entries`. The flag has `--` before it.
+    /// The setting's name in the configuration file, such as `snapshot-entries`. The flag is `--`
+    /// followed by this name.
     pub name: &'static str,
-    /// The placeholder for its value in usage lines; `None` for a switch.
+    /// The placeholder for the value in usage lines, such as `FILE`; `None` for a boolean switch.
     pub value: Option<&'static str>,
     /// The help text.
     pub help: &'static str,
@@ -349,7 +350,8 @@ pub const KEYS: &[Key] = &[
         "FILTER",
         "The log level, either overall or per module, as in `warn,jangada::net=debug`. The \
          environment variable RUST_LOG also sets it",
-        // Events of jangada, and warnings of its dependencies.
+        // Log jangada's own events from `info` up, but only warnings and errors of its
+        // dependencies.
         Some("warn,jangada=info"),
     ),
     key(

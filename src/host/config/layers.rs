@@ -1,5 +1,8 @@
 //! [`Layers`] holds the text of each setting from flags, environment variables and the file, and
 //! parses it into a [`Config`].
+//!
+//! A *layer* is one source of values. In order of precedence, the layers are flags, environment
+//! variables, the configuration file, and the defaults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,7 +33,8 @@ use crate::environment::{Environment, FileSystem};
 #[derive(Clone, PartialEq, Eq)]
 pub struct Layers(pub(super) BTreeMap<&'static str, (String, String)>);
 
-/// Is appended to the origin of `archive` if an environment variable has overridden the file.
+/// The text that is appended to the origin of the setting `archive` if an environment variable has
+/// overridden a different value in the configuration file.
 pub(super) const OVERRIDES_FILE: &str = ", instead of the file's value";
 
 impl Layers {
@@ -55,48 +59,22 @@ impl Layers {
         variables: impl Fn(&str) -> Option<String>,
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let source = file;
-        let mut file = file.map(|path| read_file(files, path)).transpose()?.unwrap_or_default();
-
-        let value = |key: &Key| {
-            let flag = flags.get(key.name).map(|value| (value.clone(), format!("--{}", key.name)));
-            let by_variable = || {
-                let name = env_var_name(key.name);
-                let value = variables(&name).filter(|value| !value.is_empty())?;
-                Some((value, name))
-            };
-            // Other programs read this variable, too: an invalid value may be meant for them.
-            let by_rust_log = || {
-                let makes_sense = |value: &String| key.name == "log" && log_filter(value).is_ok();
-                let value = variables("RUST_LOG").filter(makes_sense)?;
-                Some((value, "RUST_LOG".to_owned()))
-            };
-            let by_default = || Some((key.default?.to_owned(), "default".to_owned()));
-            let file = file.remove(key.name);
-
-            // `jangada cluster env` sets `JANGADA_ARCHIVE` for readers of the archive. A copy of a
-            // server that runs in such a shell must not write to the archive, so `off` in the file
-            // overrides the variable.
-            let off_in_file =
-                file.clone().filter(|(value, _)| key.name == "archive" && is_word(value, "off"));
-            let by_variable = || {
-                let (value, mut origin) = by_variable()?;
-                if key.name == "archive" && file.as_ref().is_some_and(|(own, _)| *own != value) {
-                    origin += OVERRIDES_FILE;
-                }
-                Some((value, origin))
-            };
-
-            // Take the value from the first layer that has one.
-            let given = flag.or(off_in_file).or_else(by_variable).or_else(by_rust_log).or(file);
-            let found = given.or_else(by_default)?;
-            Some((key.name, found))
+        let mut file_values = match file {
+            Some(file) => read_file(files, file)?,
+            None => BTreeMap::new(),
         };
-        let mut layers = Self(KEYS.iter().filter_map(value).collect());
+
+        let mut layers = Self(BTreeMap::new());
+        for key in KEYS {
+            let in_file = file_values.remove(key.name);
+            if let Some(chosen) = choose_value(key, flags, &variables, in_file) {
+                layers.0.insert(key.name, chosen);
+            }
+        }
 
         // Fill in the values that depend on other settings or on the data directory.
-        if let Some(source) = source {
-            layers.resolve_beside(source, variables("STATE_DIRECTORY").as_deref());
+        if let Some(file) = file {
+            layers.resolve_beside(file, variables("STATE_DIRECTORY").as_deref());
         }
         layers.add_pod_defaults();
         if let Some(Ok(id)) = layers.id_on_disk() {
@@ -126,13 +104,18 @@ impl Layers {
     /// the ID is missing or invalid.
     fn add_default_addresses(&mut self) {
         let Ok(id) = self.required("id", server_id) else { return };
-        let local = |base: u64| (format!("127.0.0.1:{}", base + id.0), "default".to_owned());
-        // The other servers look for this one at its address in `peers`.
+        let loopback =
+            |base_port: u64| (format!("127.0.0.1:{}", base_port + id.0), "default".to_owned());
+
+        // If `peers` has an address for this server, the other servers will connect to that
+        // address, so listen there.
         let peers = self.get("peers", str::parse::<PeerAddresses>).ok().flatten();
-        let own = peers.and_then(|mut peers| peers.0.remove(&id));
-        let own = own.map(|address| (address, "from `peers`".to_owned()));
-        self.0.entry("listen").or_insert_with(|| own.unwrap_or_else(|| local(4000)));
-        self.0.entry("http").or_insert_with(|| local(3000));
+        let listen = match peers.and_then(|mut peers| peers.0.remove(&id)) {
+            Some(address) => (address, "from `peers`".to_owned()),
+            None => loopback(4000),
+        };
+        self.0.entry("listen").or_insert(listen);
+        self.0.entry("http").or_insert_with(|| loopback(3000));
     }
 
     /// Parses the values.
@@ -141,12 +124,14 @@ impl Layers {
     /// If a value is invalid or missing, or contradicts another.
     pub fn config(&self) -> Result<Config, ConfigError> {
         let standalone = self.standalone()?;
+        // `pod` has already been turned into other settings, so it is only validated here.
         self.pod()?;
         let settings = self.basic_settings()?;
         let replicas_file = self.get("replicas-file", path)?;
         let founders = self.get("founders", server_ids)?.unwrap_or_default();
         let audit_log = self.get("audit-log", path)?;
         let archive = self.archive()?;
+        // `portable` has already been applied to the paths, so it is only validated here.
         self.required("portable", boolean)?;
         let secure = settings.http_settings.secure;
         let s3 = self.s3(standalone.is_some())?;
@@ -193,7 +178,9 @@ impl Layers {
             joins: _,
             standalone,
         } = self.config()?;
-        let newer = [
+
+        // `Settings` has no fields for these settings. Refuse them rather than ignore them.
+        let unsupported = [
             ("standalone", standalone.is_some()),
             ("founders", !founders.is_empty()),
             ("replicas-file", replicas_file.is_some()),
@@ -202,12 +189,13 @@ impl Layers {
             ("audit-log", audit_log.is_some()),
             ("archive", archive.is_some()),
         ];
-        match newer.into_iter().find(|(_, is_set)| *is_set) {
+        match unsupported.into_iter().find(|(_, is_set)| *is_set) {
             Some((key, _)) => Err(ConfigError(format!("this binary does not support `{key}`"))),
             None => Ok(settings),
         }
     }
 
+    /// Parses the settings that have a field in `Settings`.
     fn basic_settings(&self) -> Result<Settings, ConfigError> {
         let id = self.required("id", server_id).map_err(|error| match self.id_on_disk() {
             Some(Err(why)) => ConfigError(format!("{error}. It cannot be read either: {why}")),
@@ -270,17 +258,25 @@ impl Layers {
         })
     }
 
+    /// Returns the TLS files of the server `id`, or `None` if the setting `insecure` turns TLS off.
     fn tls(&self, id: ServerId) -> Result<Option<TlsFiles>, ConfigError> {
         let insecure = self.required("insecure", boolean)?;
         let directory = self.get("tls", path)?;
-        let directory = directory.map(|it| TlsFiles::in_directory(&it, &Role::Server(id)));
+        let defaults =
+            directory.map(|directory| TlsFiles::in_directory(&directory, &Role::Server(id)));
 
         // `tls-ca`, `tls-cert` and `tls-key` each override the file in the `tls` directory.
-        let (authority, own) = directory.map(|files| (files.authority, files.identity)).unzip();
-        let (certificate, key) = own.flatten().map(|own| (own.certificate, own.key)).unzip();
-        let authority = self.get("tls-ca", path)?.or(authority);
-        let certificate = self.get("tls-cert", path)?.or(certificate);
-        let key = self.get("tls-key", path)?.or(key);
+        let (default_authority, default_identity) = match defaults {
+            Some(files) => (Some(files.authority), files.identity),
+            None => (None, None),
+        };
+        let (default_certificate, default_key) = match default_identity {
+            Some(identity) => (Some(identity.certificate), Some(identity.key)),
+            None => (None, None),
+        };
+        let authority = self.get("tls-ca", path)?.or(default_authority);
+        let certificate = self.get("tls-cert", path)?.or(default_certificate);
+        let key = self.get("tls-key", path)?.or(default_key);
 
         let why = match (insecure, authority, certificate, key) {
             (true, None, None, None) => return Ok(None),
@@ -334,6 +330,49 @@ impl Layers {
     }
 }
 
+/// Returns `(value, origin)` of one setting, from the layer with the highest precedence that has a
+/// value. `in_file` is the `(value, origin)` that the configuration file has for the setting.
+fn choose_value(
+    key: &Key,
+    flags: &BTreeMap<&'static str, String>,
+    variables: &impl Fn(&str) -> Option<String>,
+    in_file: Option<(String, String)>,
+) -> Option<(String, String)> {
+    if let Some(value) = flags.get(key.name) {
+        return Some((value.clone(), format!("--{}", key.name)));
+    }
+
+    // As an exception, `archive = "off"` in the file overrides the environment variable.
+    // `jangada cluster env` sets `JANGADA_ARCHIVE` for commands that read the archive, and a copy
+    // of a server that is started in such a shell must not write to that archive.
+    let is_archive = key.name == "archive";
+    if is_archive && in_file.as_ref().is_some_and(|(value, _)| is_word(value, "off")) {
+        return in_file;
+    }
+
+    let variable = env_var_name(key.name);
+    if let Some(value) = variables(&variable).filter(|value| !value.is_empty()) {
+        let mut origin = variable;
+        if is_archive && in_file.as_ref().is_some_and(|(file_value, _)| *file_value != value) {
+            origin += OVERRIDES_FILE;
+        }
+        return Some((value, origin));
+    }
+
+    // Ignore an invalid `RUST_LOG`, because it may be meant for another program.
+    if let Some(value) = variables("RUST_LOG")
+        && key.name == "log"
+        && log_filter(&value).is_ok()
+    {
+        return Some((value, "RUST_LOG".to_owned()));
+    }
+
+    if in_file.is_some() {
+        return in_file;
+    }
+    key.default.map(|value| (value.to_owned(), "default".to_owned()))
+}
+
 /// Formats the effective values as an equivalent configuration file, with their origins as
 /// comments.
 impl fmt::Display for Layers {
@@ -344,6 +383,9 @@ impl fmt::Display for Layers {
                 continue;
             };
             let value = &archive::without_secret(key.name, value);
+
+            // Write numbers and booleans without quotes. A text such as `007` keeps its quotes,
+            // because it is not how TOML writes that number.
             let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value);
             let is_switch = key.value.is_none();
             let is_bare = is_number || (is_switch && value.parse::<bool>().is_ok());

@@ -1,5 +1,6 @@
 //! The HTTP server bounds every resource that a client can consume: connections, memory and time.
-//! Settings change some of these limits, and a program can change all of them.
+//! Settings change some of these limits, and a program that embeds the server can change all of
+//! them.
 
 use std::time::Duration;
 
@@ -19,30 +20,33 @@ pub struct Limits {
     /// - A small body counts with its size, and a larger upload or download counts as 512 KiB.
     ///   Responses of up to 32 KiB do not count.
     /// - A fast upload takes up to 5 MiB while there is spare memory.
-    /// - Requests may use at most three quarters of the memory, and so may responses.
-    /// - One token or access key may use at most three quarters of what the others leave.
-    /// - Requests of up to 256 KiB have an additional reserve of one sixteenth.
+    /// - Requests may use at most three quarters of the memory. The same holds for responses.
+    /// - One token or access key may use at most three quarters of the memory that the other tokens
+    ///   and keys are not using.
+    /// - Requests of up to 256 KiB have an additional reserve of one sixteenth of the memory.
     pub body_memory: usize,
     /// The maximum size of a request body, in bytes; a larger one is refused with 413. If the limit
     /// is at least 1 GiB, the default, it applies only to bodies of unknown length. A body with a
     /// declared length is then bounded by the cluster's limit on file size.
     pub body: u64,
-    /// Requests per second of one token, or of all clients without a token together; more are
-    /// answered with 429. A token may have its own limit.
+    /// The maximum number of requests per second for each token, or for all clients without a token
+    /// together; more are answered with 429. A token may have its own limit.
     pub rate: Option<u32>,
-    /// How long a client may take from opening a connection to completing the headers of a request
-    /// (408).
+    /// How long a client may take from opening a connection to completing the headers of a request.
+    /// A slower client is answered with 408.
     pub header_timeout: Duration,
-    /// How long a client may stall while it sends a body (408), or while it reads a response (the
-    /// connection is closed).
+    /// How long a client may stall. A client that stalls while it sends a body is answered with
+    /// 408. If it stalls while it reads a response, the connection is closed.
     pub silence: Duration,
-    /// The minimum average rate at which a body must arrive, after an initial period of `silence`.
+    /// The minimum average rate at which a body must arrive, after a grace period as long as
+    /// `silence`.
     pub min_bytes_per_second: u64,
     /// How long a connection may stay open without a request. Most proxies and load balancers keep
     /// idle connections for 60 s. They should be the side that closes first, so that they never
     /// send a request on a connection that is being closed.
     pub keep_alive: Duration,
-    /// How long the cluster may take for a request (503, or 504 if its outcome is unknown).
+    /// How long the cluster may take for a request. After that, the request is answered with 503,
+    /// or with 504 if its outcome is unknown.
     pub request_timeout: Duration,
     /// How often a watch without changes sends a heartbeat.
     pub heartbeat: Duration,

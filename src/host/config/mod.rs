@@ -40,13 +40,13 @@ use uuid::Uuid;
 
 use layers::Layers;
 
-/// Why the settings cannot be used, and what would be valid.
+/// An error in the settings. Its message says what is wrong, and what would be valid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub(crate) String);
 
-/// All settings of a server: [`Settings`], which cannot get new fields, and the settings of later
-/// releases.
+/// All settings of a server. The basic settings are in [`Settings`]. Adding a field to that public
+/// struct would break the programs that use it, so all other settings are fields of this struct.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
     /// The basic settings.
@@ -74,11 +74,10 @@ pub struct Config {
 
 impl From<Settings> for Config {
     fn from(settings: Settings) -> Self {
-        let founders = Vec::new();
         Self {
             settings,
             https: None,
-            founders,
+            founders: Vec::new(),
             replicas_file: None,
             s3: None,
             audit_log: None,
@@ -103,12 +102,12 @@ impl Config {
     }
 }
 
-/// A server's basic settings. `Config` adds those of later releases.
+/// A server's basic settings. `Config` contains these and all other settings.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Settings {
     /// The server's ID.
     pub id: ServerId,
-    /// Its data directory.
+    /// The server's data directory.
     pub data: PathBuf,
     /// If set, the server refuses a data directory of any other cluster.
     pub cluster: Option<Uuid>,
@@ -124,7 +123,7 @@ pub struct Settings {
     pub peers: PeerAddresses,
     /// The certificates; `None` for plain text.
     pub tls: Option<TlsFiles>,
-    /// The token file.
+    /// The file that lists the tokens of HTTP clients.
     pub tokens: Option<PathBuf>,
     /// The settings of the HTTP server.
     pub http_settings: HttpSettings,
@@ -160,13 +159,14 @@ pub struct HttpSettings {
     pub secure: bool,
     /// Whether to serve other hosts without requiring tokens.
     pub open: bool,
-    /// Further host names of the server.
+    /// The host names that clients may use for this server, besides `localhost`, its own addresses
+    /// and the names in its certificate.
     pub hosts: Vec<String>,
     /// The origins whose pages may make cross-origin requests.
     pub origins: Vec<String>,
-    /// The number of threads.
+    /// The number of HTTP worker threads.
     pub workers: usize,
-    /// Limits on size, number and time.
+    /// The limits on the connections, memory and time that clients can consume.
     pub limits: Limits,
 }
 
@@ -187,7 +187,7 @@ impl ConfigError {
     }
 }
 
-/// The methods of [`ConfigError`] that are for the other crates, and not for programs.
+/// The methods of [`ConfigError`] that only jangada's own crates use. They are not public API.
 #[ext(ConfigErrorExt)]
 pub impl ConfigError {
     /// Reports what is wrong with the file at `path`.
@@ -205,6 +205,8 @@ impl Settings {
     /// # Errors
     /// If `id` is not a valid server ID, or the path is empty.
     pub fn new(id: ServerId, data: &Path, tls: Option<TlsFiles>) -> Result<Self, ConfigError> {
+        // Get the defaults by parsing a minimal set of flags. `insecure` only lets the parser
+        // accept the missing certificates; `tls` is filled in afterwards.
         let id = id.0.to_string();
         let path = data.display().to_string();
         let given = [("id", id), ("data", path), ("insecure", "true".to_owned())];

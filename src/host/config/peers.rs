@@ -23,14 +23,12 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     let text = trim(text);
     let wanted = "expected HOST:PORT, such as `127.0.0.1:4001` or `[::1]:4001`";
     let (host, port) = text.rsplit_once(':').ok_or(wanted)?;
+
     let is_unbracketed_ipv6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
     let has_invalid_character =
         host.contains(|c: char| c.is_whitespace() || is_blank(c) || c == '/' || c == '=');
-    if host.is_empty()
-        || is_unbracketed_ipv6
-        || has_invalid_character
-        || port.parse::<u16>().is_err()
-    {
+    let is_bad_host = host.is_empty() || is_unbracketed_ipv6 || has_invalid_character;
+    if is_bad_host || port.parse::<u16>().is_err() {
         return Err(wanted.to_owned());
     }
     Ok(text.to_owned())
@@ -59,13 +57,18 @@ impl FromStr for PeerAddresses {
         let mut peers: BTreeMap<ServerId, String> = BTreeMap::new();
         for part in list(text) {
             let wanted = || format!("`{part}` is not N=HOST:PORT");
-            let (id, at) = part.split_once('=').ok_or_else(wanted)?;
+            let (id, address) = part.split_once('=').ok_or_else(wanted)?;
             let id = server_id(id).map_err(|why| format!("`{part}`: {why}"))?;
-            let at = parse_address(at).map_err(|why| format!("`{part}`: {why}"))?;
-            if let Some((other, _)) = peers.iter().find(|(other, it)| **other != id && **it == at) {
-                return Err(format!("{other} and {id} cannot both be at {at}"));
+            let address = parse_address(address).map_err(|why| format!("`{part}`: {why}"))?;
+
+            for (other, other_address) in &peers {
+                if *other != id && *other_address == address {
+                    return Err(format!("{other} and {id} cannot both be at {address}"));
+                }
             }
-            if peers.insert(id, at).is_some() {
+
+            let previous = peers.insert(id, address);
+            if previous.is_some() {
                 return Err(format!("{id} is named twice"));
             }
         }

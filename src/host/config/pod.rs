@@ -14,7 +14,7 @@ use super::values::path;
 use super::{ConfigError, ConfigErrorExt};
 use crate::environment::{Environment, FileSystem};
 
-/// Each pod has its own IP address, so all pods use the same ports.
+// Each pod has its own IP address, so all pods use the same ports.
 const HTTP_PORT: u16 = 3000;
 const PEER_PORT: u16 = 4000;
 
@@ -29,14 +29,15 @@ pub(super) struct Pod {
 
 impl Pod {
     fn parse(text: &str) -> Result<Self, String> {
-        let parts = || {
+        let try_parse = || {
+            // Check that the text is valid as the host of an address.
             parse_address(&format!("{}:{PEER_PORT}", trim(text))).ok()?;
             let (name, domain) = trim(text).split_once('.')?;
             let (set, ordinal) = name.rsplit_once('-')?;
             let id = ServerId::from_number(u64::from(ordinal.parse::<u8>().ok()?) + 1)?;
             Some(Self { set: set.to_owned(), id, domain: domain.to_owned() })
         };
-        parts().ok_or_else(|| {
+        try_parse().ok_or_else(|| {
             format!(
                 "expected the name of a StatefulSet's pod with an ordinal below {}, followed by \
                  the domain of its headless service, as in \
@@ -46,7 +47,7 @@ impl Pod {
         })
     }
 
-    /// The address of a server of the same StatefulSet.
+    /// Returns the address of the server `id` in the same StatefulSet.
     fn address_of(&self, id: ServerId, port: u16) -> String {
         format!("{}-{}.{}:{port}", self.set, id.0 - 1, self.domain)
     }
@@ -73,11 +74,11 @@ impl Layers {
     pub(super) fn add_pod_defaults(&mut self) {
         let Ok(Some((pod, replicas))) = self.pod() else { return };
         let peers = (1..=replicas).map(ServerId).map(|id| (id, pod.address_of(id, PEER_PORT)));
-        let everywhere = everywhere();
+        let wildcard = everywhere();
         for (key, value) in [
             ("id", pod.id.0.to_string()),
-            ("listen", format!("{everywhere}:{PEER_PORT}")),
-            ("http", format!("{everywhere}:{HTTP_PORT}")),
+            ("listen", format!("{wildcard}:{PEER_PORT}")),
+            ("http", format!("{wildcard}:{HTTP_PORT}")),
             ("advertise", pod.address_of(pod.id, PEER_PORT)),
             ("advertise-http", pod.address_of(pod.id, HTTP_PORT)),
             ("peers", PeerAddresses(peers.collect()).to_string()),
@@ -88,8 +89,10 @@ impl Layers {
         }
 
         // An `s3` that is only a port number listens on all addresses.
-        if let Some((port, _)) = self.0.get_mut("s3").filter(|(it, _)| it.parse::<u16>().is_ok()) {
-            *port = format!("{everywhere}:{port}");
+        if let Some((value, _)) = self.0.get_mut("s3")
+            && value.parse::<u16>().is_ok()
+        {
+            *value = format!("{wildcard}:{value}");
         }
     }
 }
@@ -104,9 +107,11 @@ pub(super) fn everywhere() -> &'static str {
 /// The maximum size of `replicas-file`.
 const MAX_FILE_BYTES: u64 = 1 << 10;
 
+/// Reads the desired number of servers from `replicas-file`. The servers are numbered from 1, so
+/// the number must be a valid server ID.
 pub(crate) fn read_replicas(files: &dyn FileSystem, file: &Path) -> Result<u64, ConfigError> {
     let number = jangada_text::trim(&read_text(files, file, MAX_FILE_BYTES)?).parse().ok();
-    number.and_then(ServerId::from_number).map(|last| last.0).ok_or_else(|| {
+    number.and_then(ServerId::from_number).map(|highest_id| highest_id.0).ok_or_else(|| {
         let wanted = format!("expected the number of replicas, from 1 to {}", ServerId::MAX_NUMBER);
         ConfigError::in_file(file, wanted)
     })

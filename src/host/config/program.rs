@@ -24,14 +24,17 @@ impl Layers {
         given: &BTreeMap<String, String>,
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let mut known = BTreeMap::new();
+        let mut flags = BTreeMap::new();
         for (name, value) in given {
             let key = KEYS.iter().find(|key| key.name == name.replace('_', "-"));
             let unknown = || ConfigError(format!("unknown setting `{name}`{}", hint(name)));
-            known.insert(key.ok_or_else(unknown)?.name, value.clone());
+            flags.insert(key.ok_or_else(unknown)?.name, value.clone());
         }
-        let mut layers = Self::new(&known, |_| None, file)?;
-        for (name, value) in known {
+
+        // Merge the values as if they were flags, and then correct the origin that is shown for
+        // them.
+        let mut layers = Self::new(&flags, |_| None, file)?;
+        for (name, value) in flags {
             layers.0.insert(name, (value, PROGRAM.to_owned()));
         }
         Ok(layers)
@@ -66,14 +69,19 @@ pub fn cluster_uuid(text: &str) -> Result<Uuid, String> {
     if let Ok(uuid) = name.parse() {
         return Ok(uuid);
     }
+
+    // Do not take a mistyped uuid for a name, because it would silently identify another cluster. A
+    // uuid has 36 characters in five groups, of which the first has 8 characters.
     let looks_like_uuid =
         name.len() > 30 && name.split('-').count() == 5 && name.find('-') == Some(8);
     if name.is_empty() || looks_like_uuid {
         let example = "176832c1-8c8f-4703-a65b-f2e73aea0b4e";
         return Err(format!("expected a name, such as `my-bank`, or a uuid, such as {example}"));
     }
+
+    // The uuid is made from the first 16 bytes of the name's hash.
     let hash = blake3::derive_key("jangada: the uuid of a cluster", name.as_bytes());
-    Ok(Builder::from_custom_bytes(std::array::from_fn(|place| hash[place])).into_uuid())
+    Ok(Builder::from_custom_bytes(std::array::from_fn(|index| hash[index])).into_uuid())
 }
 
 #[cfg(test)]

@@ -42,11 +42,9 @@ pub struct S3Settings {
 impl S3Settings {
     /// Returns the settings for a port at this address that takes only path-style requests.
     pub fn new(address: impl Into<String>, secret: impl Into<PathBuf>) -> Self {
-        let address = address.into();
-        let secret = secret.into();
         Self {
-            address,
-            secret,
+            address: address.into(),
+            secret: secret.into(),
             previous_secret: None,
             domains: Vec::new(),
             certificate: None,
@@ -58,7 +56,7 @@ impl S3Settings {
     }
 }
 
-/// The methods of [`S3Settings`] that are for the other crates, and not for programs.
+/// The methods of [`S3Settings`] that only jangada's own crates use. They are not public API.
 #[ext(S3SettingsExt)]
 pub impl S3Settings {
     /// Returns the access keys whose secrets are in the settings.
@@ -80,16 +78,20 @@ impl Layers {
         let anonymous_rate = self.required("s3-anonymous-rate", positive_u32)?;
         let users = self.s3_users()?;
         let buckets = self.required("buckets", buckets)?;
+
+        // `s3-cert = off` does not name a file. It asks for plain HTTP.
         let certificate = self.get("s3-cert", path)?;
         let key = self.get("s3-key", path)?;
         let is_plain = key.is_none() && self.is_off("s3-cert");
-        let certificate = match (certificate.filter(|_| !is_plain), key) {
+        let certificate = match (certificate, key) {
+            _ if is_plain => None,
             (Some(certificate), Some(key)) => Some(IdentityFiles { certificate, key }),
             (None, None) => None,
             _ => return Err(ConfigError("`s3-cert` and `s3-key` must be given together".into())),
         };
 
-        // An open port needs a secret, and on a standalone server also a user.
+        // An open port needs `s3-secret`. On a standalone server, it also needs an access key in
+        // the settings.
         let Some(address) = self.required("s3", address_or_off)? else { return Ok(None) };
         if is_standalone && users.is_empty() {
             let why = "there is no default password: set JANGADA_S3_ACCESS_KEY and \
@@ -117,7 +119,7 @@ impl Layers {
         }))
     }
 
-    /// Whether a setting has the value `off`.
+    /// Returns whether a setting has the value `off`.
     pub(super) fn is_off(&self, key: &str) -> bool {
         self.0.get(key).is_some_and(|(value, _)| is_word(value, "off"))
     }
@@ -135,12 +137,15 @@ fn address_or_off(text: &str) -> Result<Option<String>, String> {
     }
 }
 
+/// Parses the setting `s3-domains`: a list of host names, without wildcards or IP addresses.
 fn domains(text: &str) -> Result<Vec<String>, String> {
     let domain = |word: &str| {
         let is_name = is_host(word) && !word.contains('*') && word.parse::<IpAddr>().is_err();
-        is_name.then(|| word.to_ascii_lowercase()).ok_or_else(|| {
-            format!("`{word}` would match no request: write it in the form `s3.example.org`")
-        })
+        if is_name {
+            Ok(word.to_ascii_lowercase())
+        } else {
+            Err(format!("`{word}` would match no request: write it in the form `s3.example.org`"))
+        }
     };
     list(text).map(domain).collect()
 }

@@ -1,9 +1,14 @@
-//! Enforces the [`Scope`] of a client, whichever port the client has used.
+//! Enforces the [`Scope`] of a client, whichever port the client has used. A scope restricts a
+//! client to the files and locks whose names have certain prefixes.
 //!
 //! Every command and query of a client with a scope passes through this module before the store
 //! executes it, including each nested one. The two `confine` functions match without a wildcard, so
 //! a new kind of request does not compile until it has a rule here. If a client identifies a file
 //! or lock outside its scope by uuid or lock token, the store answers as if it did not exist.
+//!
+//! A request identifies a file by a *reference*: a name, a uuid, or the first digits of a uuid. An
+//! *exact* reference has the form `/NAME`, and can only mean the file with that name. This module
+//! makes every reference exact, so that the store cannot resolve it to a file outside the scope.
 
 #[cfg(test)]
 mod tests;
@@ -38,19 +43,24 @@ impl Scope<'_> {
         name_of: impl FnOnce(Uuid) -> Option<&'a FileName>,
     ) -> Result<(), Refusal> {
         if let Some(name) = reference.strip_prefix('/') {
-            // No file name begins with `/`, so such a reference needs no check. The stand-in
-            // command that logs a rejected request (`protocol/declined.rs`) relies on that.
+            // The reference is exact already. If it has the form `//...`, it matches no file,
+            // because no file name begins with `/`. Let such a reference pass: a client uses it to
+            // record in the log that a request was rejected (see `protocol/declined.rs`).
             return if name.starts_with('/') { Ok(()) } else { self.require(name) };
         }
 
         // An existing name in the scope takes precedence over a uuid with the same text.
-        let is_name = self.covers(reference);
-        let uuid = Uuid::try_parse(reference).ok().filter(|_| !(is_name && exists(reference)));
-        match uuid.map(|uuid| name_of(uuid).filter(|name| self.covers(name.as_str()))) {
+        let could_be_name = self.covers(reference);
+        let mut uuid = Uuid::try_parse(reference).ok();
+        if uuid.is_some() && could_be_name && exists(reference) {
+            uuid = None;
+        }
+
+        match uuid.and_then(name_of) {
             // The reference is the uuid of a file in the scope.
-            Some(Some(name)) => *reference = name.to_string(),
+            Some(name) if self.covers(name.as_str()) => *reference = name.to_string(),
             // The reference is any other uuid, and cannot be a name in the scope.
-            Some(None) if !is_name => {
+            _ if uuid.is_some() && !could_be_name => {
                 return Err(Refusal::NoSuchFile { file: truncated_name(reference) });
             }
             // The reference is a name.
@@ -60,6 +70,7 @@ impl Scope<'_> {
         Ok(())
     }
 
+    /// Fails unless the whole folder is in this scope.
     fn require_folder(self, folder: &str) -> Result<(), Refusal> {
         self.require(&format!("{folder}/"))
     }
@@ -98,6 +109,8 @@ impl Files {
         let exact = |file| self.make_exact(scope, file);
         match command {
             Command::Stage { onto, .. } => {
+                // `onto` is the file to which the upload will be appended. Ignore it if it is
+                // outside the scope.
                 *onto = onto.filter(|uuid| self.is_in(scope, *uuid));
                 Ok(())
             }
@@ -124,11 +137,13 @@ impl Files {
             Command::Release { token } | Command::IfLock { token, .. } => {
                 self.require_lock_in(scope, *token)
             }
-            Command::When { conditions, .. } => conditions.iter_mut().try_for_each(|it| match it {
-                Condition::File { file, .. } => exact(file),
-                Condition::Bucket { name } => scope.require_folder(name),
-                Condition::Granted { .. } => Err(scope.refuse(ADMINISTRATION)),
-            }),
+            Command::When { conditions, .. } => {
+                conditions.iter_mut().try_for_each(|condition| match condition {
+                    Condition::File { file, .. } => exact(file),
+                    Condition::Bucket { name } => scope.require_folder(name),
+                    Condition::Granted { .. } => Err(scope.refuse(ADMINISTRATION)),
+                })
+            }
             Command::DeleteEach { files } => {
                 files.iter().try_for_each(|file| scope.require(&file.name))
             }
@@ -150,17 +165,19 @@ impl Files {
         }
     }
 
+    /// Resolves a reference among the current files, rewrites it to `/NAME`, and checks that the
+    /// name is in the scope.
     fn make_exact(&self, scope: Scope<'_>, reference: &mut String) -> Result<(), Refusal> {
         let exists = |name: &str| self.catalogue.named(name).is_some();
         scope.make_exact(reference, exists, |uuid| Some(&self.catalogue.get(uuid)?.name))
     }
 
-    /// Returns whether a file has this uuid, and a name in the scope.
+    /// Returns whether the file with this uuid exists, and has a name in the scope.
     pub(super) fn is_in(&self, scope: Scope<'_>, uuid: Uuid) -> bool {
         self.catalogue.get(uuid).is_some_and(|file| scope.covers(file.name.as_str()))
     }
 
-    /// Fails unless the token is that of a lock in the scope.
+    /// Fails unless the fencing token belongs to a lock in the scope.
     pub(super) fn require_lock_in(
         &self,
         scope: Scope<'_>,
@@ -204,17 +221,9 @@ impl FileStore {
                 gone_unless(is_inside, *uuid)
             }
             Query::Author { uuid, index } => {
-                let file = self.files.catalogue.get(*uuid);
-                let is_latest = file.is_some_and(|file| file.index() == *index);
-                let mut changes = self.history.records().iter().map(|record| &record.change);
-                let is_inside = (is_latest && self.files.is_in(scope, *uuid))
-                    || changes.any(|change| {
-                        change.uuid == *uuid
-                            && change.index == *index
-                            && scope.view(change, 0).is_some()
-                    });
-                if !is_inside {
-                    // Ask about entry 0 instead, which has no author.
+                if !self.is_change_in_scope(scope, *uuid, *index) {
+                    // Ask about entry 0 instead, which has no author. The client then gets the same
+                    // response as for a change that does not exist.
                     *uuid = Uuid::nil();
                     *index = 0;
                 }
@@ -228,6 +237,8 @@ impl FileStore {
             Query::InBucket { bucket, .. } | Query::Bucket { name: bucket } => {
                 scope.require_folder(bucket)
             }
+            // A token with a scope has its own namespace of idempotency keys and sessions.
+            // Translate the client's ID to the ID under which the store keeps the response.
             Query::RecallKey(key) => {
                 *key = scope.key(*key);
                 Ok(())
@@ -259,7 +270,24 @@ impl FileStore {
         }
     }
 
-    /// Returns whether the file that a read by uuid would return is in the scope.
+    /// Returns whether a client with this scope may see the change that the log entry `index` made
+    /// to the file `uuid`.
+    fn is_change_in_scope(&self, scope: Scope<'_>, uuid: Uuid, index: u64) -> bool {
+        let file = self.files.catalogue.get(uuid);
+        let is_latest_change = file.is_some_and(|file| file.index() == index);
+        if is_latest_change && self.files.is_in(scope, uuid) {
+            return true;
+        }
+
+        // Look for the change in the history. The file size that `view` takes does not matter here.
+        let mut changes = self.history.records().iter().map(|record| &record.change);
+        changes.any(|change| {
+            change.uuid == uuid && change.index == index && scope.view(change, 0).is_some()
+        })
+    }
+
+    /// Returns whether the file with this uuid is in the scope. A removed file that can still be
+    /// read counts under the last name that it had.
     pub(super) fn is_or_was_in(&self, scope: Scope<'_>, uuid: Uuid) -> bool {
         let file = self.files.catalogue.files().get(uuid).cloned().or_else(|| self.removed(uuid));
         file.is_some_and(|file| scope.covers(file.name.as_str()))
