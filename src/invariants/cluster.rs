@@ -27,8 +27,9 @@ pub(super) struct Cluster {
     founding: Arc<Configuration>,
     /// All committed entries, from index 1.
     committed: Vec<Link>,
-    /// Whether reports may be incomplete, so that a server may have acted on another server's event
-    /// that the monitor has not seen.
+    /// Whether the monitor may have missed facts, as in the replay of incomplete recordings. For
+    /// example, a leader may then commit an entry although the monitor has not seen the followers
+    /// write it.
     pub(super) partial_view: bool,
 }
 
@@ -41,6 +42,7 @@ pub(super) struct Shortfall {
 }
 
 impl Cluster {
+    /// Creates the model of a new cluster with the initial configuration `founding`.
     pub(super) fn new(founding: Configuration) -> Self {
         let founding = Arc::new(founding);
         let server = |id| Server::new(id, founding.clone());
@@ -52,17 +54,20 @@ impl Cluster {
         }
     }
 
+    /// Returns the server's position in `servers`, or `None` if the server is unknown.
     pub(super) fn place(&self, id: ServerId) -> Option<usize> {
         self.servers.binary_search_by_key(&id, |server| server.id).ok()
     }
 
     /// Adds the server unless it is known, and returns its position in `servers`.
     pub(super) fn add(&mut self, id: ServerId) -> usize {
-        let place = self.servers.binary_search_by_key(&id, |server| server.id);
-        place.unwrap_or_else(|place| {
-            self.servers.insert(place, Server::new(id, Arc::default()));
-            place
-        })
+        match self.servers.binary_search_by_key(&id, |server| server.id) {
+            Ok(place) => place,
+            Err(place) => {
+                self.servers.insert(place, Server::new(id, Arc::default()));
+                place
+            }
+        }
     }
 
     /// Reconstructs a running cluster from its committed entries, from index 1 on, and the
@@ -73,7 +78,7 @@ impl Cluster {
         configurations: &[(Index, Arc<Configuration>)],
     ) -> Self {
         let mut cluster = Self::new(founding);
-        for id in configurations.iter().flat_map(|(_, it)| it.members()) {
+        for id in configurations.iter().flat_map(|(_, configuration)| configuration.members()) {
             let place = cluster.add(id);
             cluster.servers[place] = Server::new(id, cluster.founding.clone());
         }
@@ -94,13 +99,16 @@ impl Cluster {
         cluster
     }
 
-    /// Whether the monitor has seen every event that a server can have acted on.
+    /// Returns whether the monitor has seen all facts of all servers. Checks that need evidence
+    /// from other servers, such as counting the copies of an entry, are valid only then.
     pub(super) fn has_full_view(&self) -> bool {
         !self.partial_view && self.servers.iter().all(|server| !server.unobserved)
     }
 
-    /// The lowest term of any server. Ignores a stopped server that has been removed, which means
-    /// that it is a member neither of the committed configuration nor of a later one.
+    /// Returns the lowest current term of any server. The checks use it to forget older terms.
+    ///
+    /// Ignores servers that are both stopped and removed. A server counts as removed if it is in
+    /// neither the latest committed configuration nor any later configuration.
     pub(super) fn lowest_term(&self) -> Term {
         let (at, committed) = &self.configuration;
         let is_member = |id: ServerId| {
@@ -119,7 +127,8 @@ impl Cluster {
         Index(self.committed.len() as u64)
     }
 
-    /// The chained hash of the committed entry at `index`; 0 for index 0.
+    /// Returns the chained hash of the committed entry at `index`, or `None` if that index is not
+    /// committed yet. The hash for index 0 is 0.
     pub(super) fn committed(&self, index: Index) -> Option<u64> {
         self.committed_link(index).map(|link| link.chain)
     }
@@ -128,43 +137,48 @@ impl Cluster {
         Link::find(&self.committed, index)
     }
 
-    /// Whether the committed entry at this index is of this term.
+    /// Returns whether an entry with this index and this term is committed.
     pub(super) fn is_committed(&self, position: Position) -> bool {
         self.committed_link(position.index).is_some_and(|link| link.term == position.term)
     }
 
-    /// The latest committed configuration up to `index`.
+    /// Returns the latest committed configuration at or before `index`.
     pub(super) fn configuration_at(&self, index: Index) -> IndexedConfiguration {
         let latest = self.configurations.latest(index, |index| self.committed_link(index));
         latest.unwrap_or_else(|| (Index(0), self.founding.clone()))
     }
 
-    /// Checks that a majority of each set of voters has the entry at `index` with this chained
-    /// hash, and thus all entries before it. Returns the counts for the first set that falls short.
+    /// Checks that a majority of each set of voters has durably stored the entry at `index` with
+    /// the chained hash `chain`, and thus all entries before it. (A joint configuration has two
+    /// sets.) Returns the counts for the first set without such a majority, or `None` if all sets
+    /// have one.
     pub(super) fn shortfall<'a>(
         &self,
         sets: impl Iterator<Item = &'a [ServerId]>,
         index: Index,
         chain: Option<u64>,
     ) -> Option<Shortfall> {
-        let keeps = |id: &&ServerId| {
+        let has_entry = |id: &&ServerId| {
             self.place(**id).is_some_and(|place| self.servers[place].keeps(index, chain))
         };
-        let count = |voters: &[ServerId]| {
-            let keepers = voters.iter().filter(keeps).count();
-            let voters = voters.len();
-            Shortfall { keepers, voters }
-        };
-        sets.map(count).find(|it| it.keepers < majority(it.voters))
+        for voters in sets {
+            let keepers = voters.iter().filter(has_entry).count();
+            if keepers < majority(voters.len()) {
+                return Some(Shortfall { keepers, voters: voters.len() });
+            }
+        }
+        None
     }
 
-    /// Starts a server from the state of its disk. The entries before its log are committed.
+    /// Resets the model of a server to the state of its disk. The entries that the server has
+    /// compacted away, up to `disk.base`, are filled in from the cluster's committed entries.
     pub(super) fn start(&mut self, place: usize, disk: &DiskState<'_>) {
         let committed = &self.committed[..disk.base.index.0 as usize];
         self.servers[place].start(disk, committed, &self.configurations);
     }
 
-    /// Replaces a server's log with a snapshot of the committed entries up to `index`.
+    /// Replaces a server's log with a snapshot of the committed entries up to `index`. `write` is
+    /// the sequence number of that disk write.
     pub(super) fn install(
         &mut self,
         place: usize,
@@ -182,7 +196,8 @@ impl Cluster {
     pub(super) fn commit(&mut self, place: usize, index: Index) -> bool {
         let server = &mut self.servers[place];
         server.commit_index = index;
-        self.committed.extend(server.links(Index(self.committed.len() as u64), index));
+        let previous_commit = Index(self.committed.len() as u64);
+        self.committed.extend(server.links(previous_commit, index));
 
         // The new entries may include a configuration.
         let previous_at = self.configuration.0;

@@ -1,6 +1,9 @@
 //! The monitor checks that a committed entry never changes. The first server to commit an entry
 //! determines the entry at that index: no server ever commits a different one, and no server that
-//! knows of the commit removes it (section 5.4).
+//! knows of the commit removes it (section 5.4 of the Raft paper).
+//!
+//! Logs are compared by the *chained hash* (`chain`) of an entry, which covers that entry and all
+//! entries before it.
 
 use jangada_raft::{Index, Position, ServerId};
 
@@ -18,15 +21,16 @@ pub(super) fn committed(cluster: &Cluster, server: &Server, index: Index) -> Che
         format!("{id} commits up to {index}, but its log ends at {last}")
     })?;
 
-    // Compare the chained hashes at the last of these entries that was committed before. Such a
-    // hash also covers all earlier entries.
+    // Other servers may have committed some of these entries already, up to `known`. This server
+    // must have the same entries, so its chained hash at `known` must match.
     let known = index.min(cluster.commit_index());
     property.holds(server.has(known, cluster.committed(known)), || {
         format!("{id} commits another entry {known}, or others before it, than was committed there")
     })
 }
 
-/// Checks a server that is about to replace its log from `first` on.
+/// Checks that a server that is about to replace its log from `first` on overwrites no entry that
+/// it knows to be committed.
 pub(super) fn replaced(server: &Server, first: Index) -> Check {
     let id = server.id;
     let commit = server.commit_index;
@@ -43,17 +47,21 @@ pub(super) fn started(cluster: &Cluster, id: ServerId, disk: &DiskState<'_>) -> 
     property.holds(cluster.is_committed(base), || {
         format!("{id} starts with a log behind {base}, which was never committed")
     })?;
+
+    // The snapshot must end within the stored log, or at its base.
     let last = disk.last();
     property.holds(base.index <= snapshot && snapshot <= last, || {
         format!("{id} starts with a snapshot up to {snapshot} and a log of {base} to {last}")
     })?;
+
+    // Up to the end of the snapshot, the stored log must consist of the committed entries.
     let chain = disk.chain(cluster.committed(base.index), snapshot);
     property.holds(chain == cluster.committed(snapshot), || {
         format!("{id} starts with a snapshot up to {snapshot}, where another entry was committed")
     })
 }
 
-/// Checks a server that is about to replace its log with a snapshot.
+/// Checks that the snapshot that a server is about to install ends at a committed entry.
 pub(super) fn installs(cluster: &Cluster, id: ServerId, last_included: Position) -> Check {
     Property::CommittedIsFixed.holds(cluster.is_committed(last_included), || {
         format!("{id} installs a snapshot up to {last_included}, which was never committed")

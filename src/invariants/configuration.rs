@@ -1,5 +1,6 @@
 //! The monitor checks that only voters lead, and that any two quorums that can make decisions at
-//! the same time intersect (section 6).
+//! the same time intersect (section 6 of the Raft paper). A *configuration* is a log entry that
+//! lists the cluster's members.
 //!
 //! Quorum intersection is checked whenever a configuration is appended. The previous configuration
 //! must be committed. The new configuration must also have intersecting quorums with the previous
@@ -19,7 +20,7 @@ use crate::fact::Vote;
 
 /// Checks a server that has just become leader. The server must be a voter of the latest
 /// configuration in its log. Until the server knows that this configuration is committed, being a
-/// voter of the previous configuration is enough (thesis 4.2.2).
+/// voter of the previous configuration is enough (section 4.2.2 of Ongaro's thesis).
 pub(super) fn elected(cluster: &Cluster, server: &Server) -> Check {
     let id = server.id;
     let Vote { term, .. } = server.vote;
@@ -53,25 +54,29 @@ pub(super) fn appended(
         });
     };
 
-    // A configuration entry is checked in full only when it first appears in any log.
+    // A configuration entry is checked in full only when it first appears in any log. It is
+    // recognized by its index and by `link.chain`, a hash of the entry and all entries before it.
     if let Some(known) = cluster.configurations.get(at, link.chain) {
         property.holds(known == configuration, || {
             format!("{id} goes by {configuration} of {at}, where others have {known}")
         })?;
     } else {
-        // The previous configuration must be committed.
-        let (before, earlier) = server.configuration_before(at, &cluster.configurations);
-        let chain = server.link(before).map(|link| link.chain);
-        let committed = cluster.committed(before) == chain || !cluster.has_full_view();
-        property.holds(committed, || {
-            format!("{id} appends {configuration} at {at}, but that of {before} is not committed")
+        // The previous configuration must be committed. If the monitor has missed facts, it may
+        // have missed that commit, so it cannot insist.
+        let (previous_at, previous) = server.configuration_before(at, &cluster.configurations);
+        let previous_chain = server.link(previous_at).map(|link| link.chain);
+        let is_previous_committed = cluster.committed(previous_at) == previous_chain;
+        property.holds(is_previous_committed || !cluster.has_full_view(), || {
+            format!(
+                "{id} appends {configuration} at {at}, but that of {previous_at} is not committed"
+            )
         })?;
 
         // The new quorums must intersect with those of the previous configuration, and of all its
         // other successors.
-        let after = (before, chain.unwrap_or_default());
-        let others = cluster.configurations.successors(after);
-        for other in others.map(|seen| &seen.configuration).chain([&earlier]) {
+        let previous_entry = (previous_at, previous_chain.unwrap_or_default());
+        let successors = cluster.configurations.successors(previous_entry);
+        for other in successors.map(|successor| &successor.configuration).chain([&previous]) {
             property.holds(quorums_intersect(configuration, other), || {
                 format!(
                     "{id} appends {configuration} at {at}, but without a common server a quorum \
@@ -79,7 +84,11 @@ pub(super) fn appended(
                 )
             })?;
         }
-        cluster.configurations.add((at, link.chain), after, Arc::new(configuration.clone()));
+        cluster.configurations.add(
+            (at, link.chain),
+            previous_entry,
+            Arc::new(configuration.clone()),
+        );
     }
 
     cluster.servers[place].configure(&cluster.configurations);
@@ -87,7 +96,10 @@ pub(super) fn appended(
 }
 
 /// Checks that a snapshot up to `index` contains the configuration that was committed at that
-/// point. A joining server that has never been in the cluster has an empty configuration.
+/// point. The last parameter is the snapshot's configuration, with the index of its log entry.
+///
+/// The exception is a joining server that has never been in the cluster. It has no snapshot (index
+/// 0) and an empty configuration.
 pub(super) fn snapshotted(
     cluster: &Cluster,
     server: ServerId,
@@ -95,13 +107,12 @@ pub(super) fn snapshotted(
     (at, configuration): (Index, &Configuration),
 ) -> Check {
     let is_joining = index == Index(0) && *configuration == Configuration::default();
-    // The committed configuration (`holds`) and its index (`there`).
-    let (there, holds) = cluster.configuration_at(index);
-    let is_committed = there == at && *holds == *configuration;
+    let (committed_at, committed) = cluster.configuration_at(index);
+    let is_committed = committed_at == at && *committed == *configuration;
     Property::Configuration.holds(is_joining || is_committed, || {
         format!(
-            "{server} has {configuration} of {at} in its snapshot up to {index}, but it is {holds} \
-             of {there} that was committed"
+            "{server} has {configuration} of {at} in its snapshot up to {index}, but it is \
+             {committed} of {committed_at} that was committed"
         )
     })
 }

@@ -15,8 +15,8 @@ use crate::entry_link::Link;
 /// A configuration with its index in the log; 0 for the initial configuration.
 pub(super) type IndexedConfiguration = (Index, Arc<Configuration>);
 
-/// All configurations that have ever been in a log, sorted by index. Each requested membership
-/// change adds three or four.
+/// All configurations that have ever been in a log, sorted by index. The list stays short: each
+/// membership change that a user requests adds three or four configurations.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Configurations {
     seen: Vec<LoggedConfiguration>,
@@ -25,6 +25,7 @@ pub(super) struct Configurations {
 /// A configuration as an entry of a log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct LoggedConfiguration {
+    /// The index of the entry.
     at: Index,
     /// The chained hash of the entry.
     chain: u64,
@@ -50,13 +51,15 @@ impl Configurations {
         Some((seen.at, seen.configuration.clone()))
     }
 
-    /// The configuration at `at` with this chained hash, if known.
+    /// Returns the configuration with the index `at` and this chained hash, if it is recorded.
     pub(super) fn get(&self, at: Index, chain: u64) -> Option<&Configuration> {
         let place = self.place(at, chain).ok()?;
         Some(&self.seen[place].configuration)
     }
 
-    /// Records a configuration, unless another log has had it before.
+    /// Records a configuration, unless it is already recorded. The first tuple is the index and the
+    /// chained hash of its entry, and `after` identifies the previous configuration in the same
+    /// way.
     pub(super) fn add(
         &mut self,
         (at, chain): (Index, u64),
@@ -68,11 +71,13 @@ impl Configurations {
         }
     }
 
+    /// Returns the entry's position in `seen`, or as `Err` the position at which to insert it.
     fn place(&self, at: Index, chain: u64) -> Result<usize, usize> {
         self.seen.binary_search_by_key(&(at, chain), |seen| (seen.at, seen.chain))
     }
 
-    /// All configurations that directly followed the given one in any log.
+    /// Returns all configurations that, in any log, directly followed the configuration with the
+    /// index and the chained hash in `after`.
     pub(super) fn successors(
         &self,
         after: (Index, u64),
@@ -80,15 +85,17 @@ impl Configurations {
         self.later_than(after.0).filter(move |seen| seen.after == after)
     }
 
-    /// All configurations after `index` in any log.
+    /// Returns all configurations after `index` in any log.
     pub(super) fn later_than(&self, index: Index) -> impl Iterator<Item = &LoggedConfiguration> {
         self.seen[self.seen.partition_point(|seen| seen.at <= index)..].iter()
     }
 }
 
-/// The sets of voters that each need a majority for a decision (section 6).
+/// Returns the sets of voters that each need a majority for a decision (section 6 of the Raft
+/// paper). A joint configuration has two sets: the new voters, followed by the old voters. Any
+/// other configuration has one set.
 pub(super) fn voter_sets(configuration: &Configuration) -> impl Iterator<Item = &[ServerId]> {
-    let outgoing = Some(configuration.outgoing()).filter(|half| !half.is_empty());
+    let outgoing = Some(configuration.outgoing()).filter(|voters| !voters.is_empty());
     std::iter::once(configuration.incoming()).chain(outgoing)
 }
 
@@ -96,17 +103,17 @@ pub(super) fn majority(servers: usize) -> usize {
     servers / 2 + 1
 }
 
-/// Whether every quorum of one configuration intersects every quorum of the other. This holds if
-/// each configuration has a set of voters such that the majorities of these two sets always
-/// overlap.
+/// Returns whether every quorum of one configuration intersects every quorum of the other. This
+/// holds if each configuration has a set of voters such that the majorities of these two sets
+/// always overlap.
 pub(super) fn quorums_intersect(one: &Configuration, other: &Configuration) -> bool {
     // Two majorities must overlap if together they are larger than the union of the two sets.
-    let majorities_overlap = |one: &[ServerId], other: &[ServerId]| {
-        let only_in_other = other.iter().filter(|server| !one.contains(server)).count();
-        let union_size = one.len() + only_in_other;
-        majority(one.len()) + majority(other.len()) > union_size
+    let majorities_overlap = |left: &[ServerId], right: &[ServerId]| {
+        let only_in_right = right.iter().filter(|server| !left.contains(server)).count();
+        let union_size = left.len() + only_in_right;
+        majority(left.len()) + majority(right.len()) > union_size
     };
-    voter_sets(one).any(|voters| voter_sets(other).any(|others| majorities_overlap(voters, others)))
+    voter_sets(one).any(|left| voter_sets(other).any(|right| majorities_overlap(left, right)))
 }
 
 #[cfg(test)]

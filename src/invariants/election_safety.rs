@@ -1,5 +1,6 @@
 //! *Election Safety* (figure 3 of the Raft paper) says that at most one server can be elected
-//! leader in a given term (section 5.2).
+//! leader in a given term (section 5.2). The monitor calls this check whenever a server changes its
+//! role, stops, or completes a disk write.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,10 @@ use crate::fact::Vote;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ElectionSafety {
     leaders: BTreeMap<Term, ServerId>,
-    /// Servers that elected themselves as the only voter, and whose vote is not on disk yet. No
-    /// other server can have heard of them, and a crash ends their leadership without a trace.
-    unheard: BTreeMap<ServerId, Term>,
+    /// Leaders whose own vote is not on disk yet, with their terms. This happens when a server is
+    /// the only voter and elects itself. Such a server cannot have sent a message in that term, and
+    /// a crash would erase the election. So it is added to `leaders` only once its vote is durable.
+    awaiting_durable_vote: BTreeMap<ServerId, Term>,
 }
 
 impl ElectionSafety {
@@ -25,7 +27,7 @@ impl ElectionSafety {
         let id = server.id;
         let term = server.vote.term;
         if server.durable_vote != server.vote {
-            self.unheard.insert(id, term);
+            self.awaiting_durable_vote.insert(id, term);
             return Ok(());
         }
         self.leads(cluster, id, term)
@@ -33,17 +35,17 @@ impl ElectionSafety {
 
     /// Notes that a server has stepped down or terminated.
     pub(super) fn stepped_down(&mut self, server: ServerId) {
-        self.unheard.remove(&server);
+        self.awaiting_durable_vote.remove(&server);
     }
 
     /// Checks a server after its disk has completed a write. A server that elected itself counts as
     /// leader once its own vote is durable.
     pub(super) fn durable(&mut self, cluster: &Cluster, server: &Server) -> Check {
-        let Some(term) = self.unheard.get(&server.id).copied() else { return Ok(()) };
+        let Some(term) = self.awaiting_durable_vote.get(&server.id).copied() else { return Ok(()) };
         if server.durable_vote != (Vote { term, voted_for: Some(server.id) }) {
             return Ok(());
         }
-        self.unheard.remove(&server.id);
+        self.awaiting_durable_vote.remove(&server.id);
         self.leads(cluster, server.id, term)
     }
 
@@ -52,7 +54,8 @@ impl ElectionSafety {
         let leader = *self.leaders.entry(term).or_insert(id);
         Property::ElectionSafety
             .holds(leader == id, || format!("{leader} and {id} both lead term {term}"))?;
-        // No server can be elected in a term that all servers have moved past.
+
+        // Forget the terms that all servers have moved past, because nobody can be elected in them.
         self.leaders = self.leaders.split_off(&cluster.lowest_term());
         Ok(())
     }

@@ -5,8 +5,8 @@ use jangada_raft::{Index, Term};
 
 use super::fact::EntryDigest;
 
-/// An entry, identified together with all entries before it. The default is the link before the
-/// first entry.
+/// The term of a log entry, and a hash that identifies the whole log up to that entry. The default
+/// value stands for index 0, before the first entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Link {
     pub(super) term: Term,
@@ -15,8 +15,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// The entry at `index` of a log that begins at index 1; for index 0, the link before the first
-    /// entry.
+    /// Returns the link at `index` of a log that begins at index 1, or `None` if the log is too
+    /// short. Returns the default link for index 0.
     pub(super) fn find(log: &[Self], index: Index) -> Option<Self> {
         match index.0.checked_sub(1) {
             None => Some(Self::default()),

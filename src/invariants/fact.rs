@@ -1,6 +1,13 @@
 //! A [`Fact`] is an event that a server reports to the invariant monitor, which checks Raft's
 //! safety properties in tests, simulations and replays. The monitor knows nothing else about the
 //! servers.
+//!
+//! Disk writes are asynchronous. A server numbers its writes, and reports each one with a `Wrote*`
+//! fact when it issues the write. A later `Durable` fact says up to which number the writes have
+//! reached the disk.
+//!
+//! A server is *recovering* after it has lost its disk. It no longer knows what it voted for or
+//! acknowledged, so it does not count towards any quorum until its peers have restored its state.
 
 use jangada_raft::{
     Configuration, Entry, Index, Message, Payload, Position, RoleKind, ServerId, Term, Ticket,
@@ -18,9 +25,9 @@ pub enum Fact<'a> {
         /// What the server has found on its disk.
         disk: DiskState<'a>,
     },
-    /// The server's events are not reported until it [starts](Self::Started) again. If it starts in
-    /// recovery, the gap lasts until it has recovered. In the meantime, the monitor skips the
-    /// checks that depend on this server.
+    /// The server's events are not reported until it [starts](Self::Started) again. In the
+    /// meantime, the monitor skips the checks that depend on this server. If the server then starts
+    /// as recovering, the monitor skips those checks until the server has recovered.
     Unobserved {
         /// The server that the fact is about.
         server: ServerId,
@@ -52,7 +59,7 @@ pub enum Fact<'a> {
         /// The new entries, in order.
         entries: &'a [EntryDigest],
     },
-    /// A server replaced its entire log with its leader's snapshot; that is not durable yet.
+    /// A server replaced its entire log with its leader's snapshot. The write is not durable yet.
     WroteSnapshot {
         /// The server that the fact is about.
         server: ServerId,
@@ -63,7 +70,7 @@ pub enum Fact<'a> {
         /// The configuration at that point, with its index.
         configuration: (Index, &'a Configuration),
     },
-    /// A recovering server wrote that it has recovered; that is not durable yet.
+    /// A recovering server wrote to its disk that it has recovered. The write is not durable yet.
     WroteRecovered {
         /// The server that the fact is about.
         server: ServerId,
@@ -79,7 +86,7 @@ pub enum Fact<'a> {
         /// The new configuration.
         configuration: &'a Configuration,
     },
-    /// A server knows that all writes up to this one are durable.
+    /// A server knows that all of its writes up to the number `write` are durable.
     Durable {
         /// The server that the fact is about.
         server: ServerId,
@@ -104,7 +111,7 @@ pub enum Fact<'a> {
         /// The server's current term.
         term: Term,
     },
-    /// A server knows that all entries up to this one are committed.
+    /// A server knows that all entries up to `index` are committed.
     Committed {
         /// The server that the fact is about.
         server: ServerId,
@@ -121,8 +128,8 @@ pub enum Fact<'a> {
         entry: EntryDigest,
         /// The state machine's response.
         answer: &'a [u8],
-        /// The session and serial number of the request, if it was executed and not answered from
-        /// the session table.
+        /// The session and the serial number of the request that was executed. `None` if no request
+        /// of a session was executed, as for a retry that was answered from the session table.
         request: Option<(u64, u64)>,
     },
     /// A server's state machine starts over from the latest snapshot, which covers the entries up
@@ -134,13 +141,12 @@ pub enum Fact<'a> {
         index: Index,
     },
     /// A server's state machine has restored a snapshot, which covers the entries up to `index`.
-    /// The digest is that of the state, if known.
     Restored {
         /// The server that the fact is about.
         server: ServerId,
         /// The last entry that the snapshot covers.
         index: Index,
-        /// The hash of the restored state.
+        /// The hash of the restored state, if it is known.
         digest: Option<[u8; 32]>,
     },
     /// The digest of a server's entire state, right after it has applied the entry at `index`.
@@ -166,14 +172,14 @@ pub enum Fact<'a> {
         /// Identifies the read on that server.
         ticket: Ticket,
     },
-    /// A read was confirmed: the answer will include the entries up to `index`. `None` if the read
-    /// was refused.
+    /// A linearizable read was confirmed or refused.
     ReadEnded {
         /// The server that the fact is about.
         server: ServerId,
         /// Identifies the read on that server.
         ticket: Ticket,
-        /// The index that the state machine must apply before it answers.
+        /// The index that the state machine must apply before it answers, so that the answer
+        /// includes all entries up to there. `None` if the read was refused.
         index: Option<Index>,
     },
     /// A simulated disk fault was injected, which may make this server lose data.
@@ -189,17 +195,18 @@ pub enum Fact<'a> {
         /// What happened, in words for the report of a violation.
         how: &'a str,
     },
-    /// A server was turned into a cluster of its own, based on its own state. From here on there
-    /// are two diverging clusters, and committed entries may be lost. Nothing more is checked.
+    /// A server was salvaged: its data directory became a new cluster of its own. From here on
+    /// there are two diverging clusters, and committed entries may be lost. Nothing more is
+    /// checked.
     Salvaged {
         /// The server that the fact is about.
         server: ServerId,
     },
-    /// How much a server uses of a bounded resource, which is named in the plural.
+    /// A server reports how much it uses of a bounded resource, such as a queue or a buffer.
     ResourceUsage {
         /// The server that the fact is about.
         server: ServerId,
-        /// The name of the resource.
+        /// The name of the resource, in the plural, because messages print it after `count`.
         what: &'static str,
         /// How much of the resource is in use.
         count: u64,
@@ -219,11 +226,12 @@ pub struct DiskState<'a> {
     pub snapshot: Index,
     /// The configuration at that point, with its index.
     pub configuration: (Index, &'a Configuration),
-    /// The entry before the first of `log`.
+    /// The index and the term of the entry just before the first entry of `log`.
     pub base: Position,
     /// The entries after `base`.
     pub log: &'a [EntryDigest],
-    /// The server does not know what it voted for or acknowledged before its disk was formatted.
+    /// Whether the server is recovering: its disk was formatted, and it does not know what it voted
+    /// for or acknowledged before that.
     pub recovering: bool,
 }
 
@@ -241,21 +249,26 @@ impl DiskState<'_> {
         Vote { term: self.term, voted_for: self.voted_for }
     }
 
-    /// Whether the disk is newly formatted, or looks like it.
+    /// Returns whether the disk is as empty as a newly formatted one: it has no term, no vote, no
+    /// snapshot and no log.
     pub(super) fn is_formatted(&self) -> bool {
-        let nothing = (Vote::default(), Index(0), Position::default());
-        (self.vote(), self.snapshot, self.base) == nothing && self.log.is_empty()
+        self.vote() == Vote::default()
+            && self.snapshot == Index(0)
+            && self.base == Position::default()
+            && self.log.is_empty()
     }
 
+    /// Returns the index of the last entry in the log.
     pub(super) fn last(&self) -> Index {
         Index(self.base.index.0 + self.log.len() as u64)
     }
 
-    /// Computes the chained hash of the entry at `index` from `base`, the chained hash of the log's
-    /// base. `index` must not be before the base.
-    pub(super) fn chain(&self, base: Option<u64>, index: Index) -> Option<u64> {
+    /// Computes the chained hash (see `EntryDigest::chain`) of the entry at `index`, which must not
+    /// be before `self.base`. `base_chain` is the chained hash of the entry at `self.base`. Returns
+    /// `None` if `base_chain` is `None`.
+    pub(super) fn chain(&self, base_chain: Option<u64>, index: Index) -> Option<u64> {
         let entries = self.log.iter().take((index - self.base.index) as usize);
-        base.map(|base| entries.fold(base, |before, entry| entry.chain(before)))
+        Some(entries.fold(base_chain?, |before, entry| entry.chain(before)))
     }
 }
 

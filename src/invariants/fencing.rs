@@ -2,6 +2,9 @@
 //! it, or make a change that is fenced by it. Second, each fencing token is higher than all earlier
 //! tokens. So the changes of two holders never interleave, regardless of clock errors and of how
 //! long a holder is paused.
+//!
+//! A change is *fenced* if it carries the token that the client received when it took the lock. The
+//! module `locks` tracks which tokens hold a lock, and calls these checks for each applied entry.
 
 use jangada_raft::Index;
 
@@ -14,9 +17,11 @@ pub(super) fn grows(index: Index, token: u64, latest: u64) -> Check {
     })
 }
 
-/// Checks that the token used by the entry at `index` holds its lock, as the caller has determined
-/// in `held`. `does` describes the entry's action for the error message.
-pub(super) fn is_held(index: Index, does: &str, token: u64, held: bool) -> Check {
-    Property::Fencing
-        .holds(held, || format!("entry {index} {does} with the token {token}, which holds no lock"))
+/// Checks an entry that has used a token. `held` says whether that token holds a lock, and the
+/// check fails if it does not. `action` describes what the entry did, such as "makes a change", for
+/// the error message.
+pub(super) fn is_held(index: Index, action: &str, token: u64, held: bool) -> Check {
+    Property::Fencing.holds(held, || {
+        format!("entry {index} {action} with the token {token}, which holds no lock")
+    })
 }

@@ -1,5 +1,5 @@
 //! The monitor checks that a linearizable read includes everything that was committed when it began
-//! (thesis 6.4).
+//! (section 6.4 of Ongaro's thesis).
 //!
 //! The linearizability check of the clients' history detects a stale read only if the file that was
 //! read has just changed. This check is stricter: it detects any missing entry, even the no-op of
@@ -14,6 +14,7 @@ use super::violation::{Check, Property};
 /// The cluster's commit index at the beginning of each read that has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct FreshReads {
+    /// A read is identified by its server and by the ticket that it has on that server.
     open: BTreeMap<(ServerId, Ticket), Index>,
 }
 
@@ -38,7 +39,7 @@ impl FreshReads {
         })
     }
 
-    /// Forgets the reads of a server that has ended.
+    /// Forgets the reads of a server that has crashed or shut down.
     pub(super) fn forget(&mut self, server: ServerId) {
         self.open.retain(|(reader, _), _| *reader != server);
     }

@@ -7,7 +7,8 @@ use super::fact::EntryDigest;
 use super::server::Server;
 use super::violation::{Check, Property};
 
-/// Checks the entries that a server is about to write.
+/// Checks the entries that a server is about to write from the index `first` on. A leader may write
+/// only after its last entry, and only entries of its own term.
 pub(super) fn check(server: &Server, first: Index, entries: &[EntryDigest]) -> Check {
     if server.role != RoleKind::Leader {
         return Ok(());
@@ -24,7 +25,7 @@ pub(super) fn check(server: &Server, first: Index, entries: &[EntryDigest]) -> C
     })
 }
 
-/// Checks a server that is about to replace its log with a snapshot.
+/// Checks that a server that is about to replace its log with a snapshot is not a leader.
 pub(super) fn installs(server: &Server) -> Check {
     let id = server.id;
     let term = server.vote.term;

@@ -1,6 +1,10 @@
 //! *Leader Completeness* (figure 3 of the Raft paper) says that if a log entry is committed in a
 //! given term, then that entry will be present in the logs of the leaders for all higher-numbered
 //! terms (section 5.4).
+//!
+//! The monitor checks this in both directions. When a leader is elected, it must have the entries
+//! that are committed. When an entry is committed, all present and future leaders of later terms
+//! must be certain to have it.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +19,16 @@ use super::violation::{Check, Property};
 /// moved past, only the latest is kept.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LeaderCompleteness {
+    /// The highest index that was committed in each term.
     commits: BTreeMap<Term, Index>,
 }
 
 impl LeaderCompleteness {
     /// Checks that a new leader has the entries that were committed in earlier terms.
     pub(super) fn elected(&self, cluster: &Cluster, leader: &Server) -> Check {
+        // The latest earlier commit is enough, because it includes all entries before it.
         match self.commits.range(..leader.vote.term).next_back() {
-            Some((term, index)) => has(cluster, leader, *index, *term),
+            Some((term, index)) => check_leader_has(cluster, leader, *index, *term),
             None => Ok(()),
         }
     }
@@ -37,8 +43,9 @@ impl LeaderCompleteness {
         let Some(link) = server.link(index) else { return Ok(()) };
 
         if !cluster.has_full_view() {
-            // Another server may have committed the entries in this term or earlier, based on
-            // writes that the monitor has not seen. Leaders of later terms must still have the
+            // The monitor has missed facts, so it cannot verify this commit: another server may
+            // have committed the entries in this term or earlier, based on writes that the monitor
+            // has not seen. Just record the commit, because later leaders must still have the
             // entries.
             self.commits.insert(term, index);
             return Ok(());
@@ -52,9 +59,10 @@ impl LeaderCompleteness {
             )
         })?;
 
+        // The entry must be on the disks of a majority of each set of voters.
         let (_, configuration) = &server.configuration;
-        let short = cluster.shortfall(voter_sets(configuration), index, Some(link.chain));
-        if let Some(Shortfall { keepers, voters }) = short {
+        let shortfall = cluster.shortfall(voter_sets(configuration), index, Some(link.chain));
+        if let Some(Shortfall { keepers, voters }) = shortfall {
             return property.holds(false, || {
                 format!(
                     "{id} commits {index}, which is on {keepers} of {voters} disks, not on {}: a \
@@ -66,22 +74,24 @@ impl LeaderCompleteness {
 
         // Leaders of later terms that are already in office must have the entries too.
         self.commits.insert(term, index);
-        let later = |it: &&Server| it.role == RoleKind::Leader && it.vote.term > term;
-        for leader in cluster.servers.iter().filter(later) {
-            has(cluster, leader, index, term)?;
+        for other in &cluster.servers {
+            if other.role == RoleKind::Leader && other.vote.term > term {
+                check_leader_has(cluster, other, index, term)?;
+            }
         }
 
-        // Of the terms that all servers have moved past, only the last matters to a future leader.
-        let last_left = self.commits.range(..cluster.lowest_term()).next_back();
-        if let Some(last_left) = last_left.map(|(term, _)| *term) {
-            self.commits.retain(|term, _| *term >= last_left);
+        // Prune `commits`. Of the terms that all servers have moved past, only the latest is needed
+        // to check a future leader, because its commit includes those of the earlier terms.
+        let past_commit = self.commits.range(..cluster.lowest_term()).next_back();
+        if let Some((&latest_past_term, _)) = past_commit {
+            self.commits.retain(|commit_term, _| *commit_term >= latest_past_term);
         }
         Ok(())
     }
 }
 
 /// Checks that `leader` has the entries up to `index`, which were committed in `term`.
-fn has(cluster: &Cluster, leader: &Server, index: Index, term: Term) -> Check {
+fn check_leader_has(cluster: &Cluster, leader: &Server, index: Index, term: Term) -> Check {
     Property::LeaderCompleteness.holds(leader.has(index, cluster.committed(index)), || {
         format!(
             "{} leads term {} without entry {index}, which was committed in term {term}",

@@ -1,6 +1,6 @@
-//! This crate checks that a cluster behaves correctly. It has the properties that must always hold,
-//! one in each file, a checker of linearizability, and the [`blackbox`], which records the inputs
-//! of a Raft core so that it can be run again.
+//! This crate checks that a cluster behaves correctly. It has three parts: a monitor of the safety
+//! properties, with one module for each property; a linearizability checker; and the [`blackbox`],
+//! which records the inputs of a Raft core so that they can be replayed.
 //!
 //! A `Monitor` checks the servers. It observes every event, or `Fact`, that they report: what was
 //! written, sent, committed, applied and answered. It reports a [`Violation`] as soon as a fact
@@ -10,13 +10,13 @@
 //!
 //! The monitor judges a server by what it has sent and written, not by its in-memory state. A
 //! violation fails the scenario, and so does the panic of an actor. The monitor remembers every
-//! entry, so its memory grows without bound, and sessions in real time run without it.
+//! entry, so its memory grows without bound. Interactive sessions in real time therefore run
+//! without it.
 //!
-//! The clients' view is checked separately:
-//!
-//! * [`linearizable`](check_linearizable): to its clients, the replicated file store behaves like a
-//!   single copy on which every call takes effect at one instant between its invocation and its
-//!   response (section 8 of the Raft paper; Herlihy and Wing 1990).
+//! The clients' view is checked separately. The replicated file store must be
+//! [`linearizable`](check_linearizable): to its clients, it behaves like a single copy on which
+//! every call takes effect at one instant between its invocation and its response (section 8 of the
+//! Raft paper; Herlihy and Wing 1990).
 //!
 //! A driver (a script, a seed, a user at the prompt) records all file commands in a [`History`],
 //! which is checked at the end. This check does not depend on how the cluster works, only on the
@@ -61,5 +61,3 @@ pub use linearizable::{
     LinearizabilityError, NotLinearizable, Summary, Undecided, check_linearizable,
 };
 pub use violation::{Property, Violation};
-
-// The items below serve the other crates of the workspace, and are not part of the public API.

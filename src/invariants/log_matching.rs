@@ -1,6 +1,10 @@
 //! *Log Matching* (figure 3 of the Raft paper) says that if two logs contain an entry with the same
 //! index and term, then the logs are identical in all entries up through the given index (section
 //! 5.3).
+//!
+//! The monitor represents an entry by a `Link`: its term, and a *chained hash* that covers the
+//! entry and all entries before it. So the property holds if all entries with the same index and
+//! term have the same chained hash.
 
 use jangada_raft::{Index, Term};
 use smallvec::{SmallVec, smallvec};
@@ -17,7 +21,7 @@ pub(super) struct LogMatching {
     seen: Vec<SmallVec<[Link; 1]>>,
 }
 
-/// Checks a server that is about to replace its log from `first` on.
+/// Checks that a server that is about to replace its log from `first` on leaves no gap in the log.
 pub(super) fn replaced(server: &Server, first: Index) -> Check {
     let id = server.id;
     let last = server.last();
@@ -27,17 +31,23 @@ pub(super) fn replaced(server: &Server, first: Index) -> Check {
 }
 
 impl LogMatching {
-    /// Checks a server that has written its log from `first` on.
+    /// Checks the entries that a server has written, from `first` to the end of its log. Their
+    /// terms must not decrease, and each entry must match the first one seen with its index and
+    /// term.
     pub(super) fn written(&mut self, server: &Server, first: Index) -> Check {
-        let mut before = server.link(first.previous()).map_or(Term(0), |link| link.term);
+        let mut previous_term = server.link(first.previous()).map_or(Term(0), |link| link.term);
         for index in (first.0..=server.last().0).map(Index) {
             let Some(link) = server.link(index) else { break };
             let id = server.id;
             let term = link.term;
-            Property::LogMatching.holds(term >= before, || {
-                format!("{id} has an entry of term {term} at {index}, behind one of term {before}")
+            Property::LogMatching.holds(term >= previous_term, || {
+                format!(
+                    "{id} has an entry of term {term} at {index}, behind one of term \
+                     {previous_term}"
+                )
             })?;
-            before = term;
+            previous_term = term;
+
             Property::LogMatching.holds(self.record_and_compare(index, link), || {
                 format!(
                     "{id} has another entry {index} of term {term}, or others before it, than \
@@ -48,7 +58,9 @@ impl LogMatching {
         Ok(())
     }
 
-    /// Forgets the entries after this index, which no other server can have received.
+    /// Forgets the entries after `index`. The monitor calls this when the only voter of a cluster
+    /// restarts. That server may lead the same term again, and write new entries in place of those
+    /// that its crash undid. No other server can have received the undone entries.
     pub(super) fn forget_after(&mut self, index: Index) {
         self.seen.truncate(index.0 as usize);
     }
@@ -62,7 +74,8 @@ impl LogMatching {
             return true;
         }
         if place > self.seen.len() {
-            // The entries before this one were forgotten, but are still in another log.
+            // `forget_after` has dropped indices before this one, although another log still has
+            // entries there. Leave those indices empty.
             self.seen.resize(place + 1, SmallVec::new());
         }
         let seen = &mut self.seen[place];

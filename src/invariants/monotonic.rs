@@ -1,6 +1,6 @@
 //! The monitor checks that a server's `current_term` never decreases, and that its `commit_index`
-//! and `last_applied` do not decrease while it runs (figure 2). After a restart, these two indices
-//! begin again at the end of the server's snapshot, or at 0.
+//! and `last_applied` do not decrease while it runs (figure 2 of the Raft paper). After a restart,
+//! these two indices begin again at the end of the server's snapshot, or at 0.
 
 use jangada_raft::{Index, Term};
 
@@ -24,7 +24,8 @@ pub(super) fn commit_index(server: &Server, index: Index) -> Check {
     })
 }
 
-/// Checks a server that is about to replace its log with a snapshot up to `index`.
+/// Checks a server that is about to replace its log with a snapshot up to `index`. The snapshot
+/// must cover all entries that the server has committed.
 pub(super) fn installs(server: &Server, index: Index) -> Check {
     let id = server.id;
     let commit = server.commit_index;
@@ -33,7 +34,8 @@ pub(super) fn installs(server: &Server, index: Index) -> Check {
     })
 }
 
-/// Checks a server that is about to restore the state after this entry.
+/// Checks a server whose state machine is about to restore a snapshot up to `index`. The snapshot
+/// must cover all entries that the server has applied.
 pub(super) fn last_applied(server: &Server, index: Index) -> Check {
     let id = server.id;
     let before = server.last_applied;

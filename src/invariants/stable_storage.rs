@@ -1,5 +1,11 @@
 //! The monitor checks that term, vote and log are on stable storage before any message that relies
-//! on them is sent (figure 2), and that they stay there.
+//! on them is sent (figure 2 of the Raft paper), and that they stay there.
+//!
+//! Two kinds of server get special treatment:
+//!
+//! * A *recovering* server has lost its whole disk, and is restoring its state from its peers.
+//! * An *unobserved* server has run without reporting its events, so the monitor's model of its
+//!   disk may be out of date.
 
 use jangada_raft::{AppendOutcome, Message, ServerId};
 
@@ -9,21 +15,21 @@ use super::one_vote_a_term::vote_in;
 use super::server::Server;
 use super::violation::{Check, Property};
 
-/// Checks a message that a server sends.
+/// Checks that everything that a server's message relies on is on the server's disk.
 pub(super) fn sent(server: &Server, to: ServerId, message: &Message) -> Check {
     if server.recovering {
-        recovering(server, to, message)?;
+        sent_while_recovering(server, to, message)?;
     }
 
     let property = Property::StableStorage;
     let id = server.id;
-    let kept = server.durable_vote;
+    let durable = server.durable_vote;
 
-    // A follower may acknowledge only entries that are on its disk.
     match message {
         // Pre-votes concern a term that the sender need not have entered.
         Message::RequestVote(request) if request.pre_vote => return Ok(()),
         Message::RequestVoteReply(reply) if reply.pre_vote => return Ok(()),
+        // A follower may acknowledge only entries that are on its disk.
         Message::AppendEntriesReply(reply) => {
             if let AppendOutcome::Matched(index) = reply.outcome {
                 let last = server.durable_index();
@@ -37,19 +43,20 @@ pub(super) fn sent(server: &Server, to: ServerId, message: &Message) -> Check {
 
     // The term of the message, and any vote in it, must be on the disk.
     let term = message.term();
-    property.holds(term <= kept.term, || {
-        format!("{id} speaks to {to} in term {term}, but its disk has term {}", kept.term)
+    property.holds(term <= durable.term, || {
+        format!("{id} speaks to {to} in term {term}, but its disk has term {}", durable.term)
     })?;
     let Some(candidate) = vote_in(message, id, to) else { return Ok(()) };
-    // For an earlier term, the vote was already durable before the disk moved to a later term.
-    property.holds(term < kept.term || kept.voted_for == Some(candidate), || {
+    // The disk stores only the vote of its latest term. If the message is of an earlier term, its
+    // vote became durable before the disk moved on, and has been overwritten since.
+    property.holds(term < durable.term || durable.voted_for == Some(candidate), || {
         format!("{id} votes for {candidate} in term {term}, but the vote is not on its disk")
     })
 }
 
 /// Checks a message from a recovering server. That server does not know what it voted for or
 /// acknowledged, so it must not vote, and its replies must say that it is recovering.
-fn recovering(server: &Server, to: ServerId, message: &Message) -> Check {
+fn sent_while_recovering(server: &Server, to: ServerId, message: &Message) -> Check {
     let counts_towards_quorum = match message {
         Message::AppendEntriesReply(reply) => !reply.recovering,
         Message::InstallSnapshotReply(reply) => !reply.recovering,
@@ -71,38 +78,47 @@ pub(super) fn lost(server: &Server, how: &str) -> Check {
 /// Checks that the disk from which a server is about to start has lost nothing. The only exception
 /// is a disk that has lost everything, after which the server recovers from a quorum.
 pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) -> Check {
-    // The server may have lost everything, and written more since, without being observed.
+    // After a total loss, there is nothing to compare. The disk is then normally empty, but an
+    // unobserved server may have written to it again since the loss.
     if disk.recovering && (disk.is_formatted() || server.unobserved) {
         return Ok(());
     }
 
     let property = Property::StableStorage;
     let id = server.id;
-    let kept = server.durable_vote;
+    let durable = server.durable_vote;
+    // The log must have survived up to `last`. For an unobserved server, only committed entries
+    // count, because a leader may have replaced the uncommitted ones in the meantime.
     let last = server.durable_index();
-    // Uncommitted entries may have been replaced while the server was not observed.
     let last = if server.unobserved { last.min(cluster.commit_index()) } else { last };
     let vote = disk.vote();
     let snapshot = disk.snapshot;
     let base = disk.base;
 
-    // The term and the vote must have survived. The last log entry may supply the term.
-    let logged = disk.log.last().is_some_and(|entry| entry.term >= kept.term);
-    property.holds(vote.term >= kept.term || logged, || {
-        format!("{id} starts in term {}, but its disk had term {}", vote.term, kept.term)
+    // The term and the vote must have survived. A server starts in the term of its last log entry
+    // if that is later than the stored term, so it is enough if that entry has the term.
+    let log_has_term = disk.log.last().is_some_and(|entry| entry.term >= durable.term);
+    property.holds(vote.term >= durable.term || log_has_term, || {
+        format!("{id} starts in term {}, but its disk had term {}", vote.term, durable.term)
     })?;
-    let forgotten =
-        vote.term == kept.term && kept.voted_for.is_some() && vote.voted_for != kept.voted_for;
-    property.holds(!forgotten, || format!("{id} starts without its vote of term {}", kept.term))?;
+    let had_voted_in_term = vote.term == durable.term && durable.voted_for.is_some();
+    let is_vote_lost = had_voted_in_term && vote.voted_for != durable.voted_for;
+    property.holds(!is_vote_lost, || {
+        format!("{id} starts without its vote of term {}", durable.term)
+    })?;
 
-    // The snapshot and the durable part of the log must have survived.
+    // The snapshot must have survived.
     let durable_snapshot = server.durable_snapshot;
     property.holds(snapshot >= durable_snapshot, || {
         format!(
             "{id} starts with a snapshot up to {snapshot}; its disk had one to {durable_snapshot}"
         )
     })?;
-    // The entries before the log's base are committed, so they need no comparison.
+
+    // The durable part of the log must have survived. Compare the disk with the model by the hash
+    // `chain`, which covers all entries up to `last`. The entries up to `base` are compacted and
+    // therefore committed, so they need no comparison. An unobserved server is excused if the model
+    // differs from the committed entries, because a leader may have replaced the server's entries.
     let chain = disk.chain(cluster.committed(base.index), last);
     let was_replaced_unobserved = server.unobserved && !server.has(last, cluster.committed(last));
     let has_durable_entries =
@@ -113,8 +129,10 @@ pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) 
     })?;
 
     // The disk must tell correctly whether the server is still recovering.
-    let recovered = disk.recovering || server.may_have_recovered() || server.unobserved;
-    property.holds(recovered, || format!("{id} starts as if it had recovered, and has not"))?;
+    let may_have_recovered = server.may_have_recovered() || server.unobserved;
+    property.holds(disk.recovering || may_have_recovered, || {
+        format!("{id} starts as if it had recovered, and has not")
+    })?;
     property.holds(!disk.recovering || server.recovering, || {
         format!("{id} starts as if it had lost its disk, and has not")
     })

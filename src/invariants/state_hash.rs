@@ -1,5 +1,9 @@
 //! The monitor checks that the same entries lead to the same responses and the same state on all
-//! servers (section 2: replicated state machines are deterministic).
+//! servers (section 2 of the Raft paper: replicated state machines are deterministic).
+//!
+//! The first server to apply an index sets the expected result, and all other servers must match
+//! it. Responses are compared by a *rolling hash*, which covers the response to an entry and all
+//! earlier responses. States are compared by the *digests* that servers report at some indices.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +16,11 @@ use super::violation::{Check, Property};
 /// per index), and the digests of some states.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct StateHash {
+    /// The expected rolling hash after each index, from index 1 on.
     answers: Vec<u64>,
+    /// The expected digest of the state after an index.
     digests: BTreeMap<Index, [u8; 32]>,
-    /// The rolling hash of each server.
+    /// The rolling hash of each server, after the last entry that it has applied.
     rolling: BTreeMap<ServerId, u64>,
 }
 
@@ -25,12 +31,15 @@ impl StateHash {
     /// Sets the rolling hash of a server that starts from the state after `index`, which is 0 for
     /// an empty state.
     pub(super) fn begins(&mut self, server: ServerId, index: Index) {
-        let place = index.0.checked_sub(1);
-        let rolling = place.and_then(|place| self.answers.get(place as usize));
-        self.rolling.insert(server, rolling.copied().unwrap_or_default());
+        let rolling = match index.0.checked_sub(1) {
+            Some(place) => self.answers.get(place as usize).copied().unwrap_or_default(),
+            None => 0,
+        };
+        self.rolling.insert(server, rolling);
     }
 
-    /// Checks a server that restores the state after this entry from a snapshot.
+    /// Checks a server that restores a snapshot of the state after `index`. Some server must have
+    /// applied that index before. `digest` is the hash of the restored state, if it is known.
     pub(super) fn restored(
         &mut self,
         server: ServerId,
@@ -45,7 +54,10 @@ impl StateHash {
             )
         })?;
         self.begins(server, index);
-        digest.map_or(Ok(()), |digest| self.digest(server, index, digest))
+        match digest {
+            Some(digest) => self.digest(server, index, digest),
+            None => Ok(()),
+        }
     }
 
     /// Fills in placeholders for the responses up to `index` that were not observed, on the
@@ -63,10 +75,11 @@ impl StateHash {
         let rolling = self.rolling.entry(server).or_default();
         *rolling = xxh3_64_with_seed(answer, *rolling);
         match self.answers.get(index.previous().0 as usize) {
-            Some(first) => Property::StateHash.holds(first == rolling, || {
+            Some(expected) => Property::StateHash.holds(expected == rolling, || {
                 format!("{server} answers {index} otherwise than the first server did")
             }),
             None => {
+                // This server is the first to apply the entry.
                 self.answers.push(*rolling);
                 Ok(())
             }
@@ -75,11 +88,11 @@ impl StateHash {
 
     /// Checks the digest of a server's state after the entry at `index`.
     pub(super) fn digest(&mut self, server: ServerId, index: Index, digest: [u8; 32]) -> Check {
-        let first = *self.digests.entry(index).or_insert(digest);
+        let expected = *self.digests.entry(index).or_insert(digest);
         if self.digests.len() > DIGESTS {
             self.digests.pop_first();
         }
-        Property::StateHash.holds(first == digest, || {
+        Property::StateHash.holds(expected == digest, || {
             format!("{server} has another state at {index} than the first server had there")
         })
     }

@@ -9,7 +9,8 @@ use super::fact::EntryDigest;
 use super::server::Server;
 use super::violation::{Check, Property};
 
-/// Checks that a server applies the next entry, and the one that is committed at its index.
+/// Checks an entry that a server applies. The server must not skip an index, it must know that the
+/// index is committed, and the entry must be the one that was committed at that index.
 pub(super) fn check(cluster: &Cluster, server: &Server, index: Index, entry: EntryDigest) -> Check {
     let property = Property::StateMachineSafety;
     let id = server.id;
@@ -19,6 +20,9 @@ pub(super) fn check(cluster: &Cluster, server: &Server, index: Index, entry: Ent
     property.holds(index <= commit, || {
         format!("{id} applies {index}, but knows of commits up to {commit} only")
     })?;
+
+    // For each committed entry, the monitor stores only a hash that is chained to the hash of the
+    // previous entry. Compute that hash for the applied entry, and compare the two.
     let chain = cluster.committed(index.previous()).map(|before| entry.chain(before));
     property.holds(chain == cluster.committed(index), || {
         format!("{id} applies another entry {index}, of term {}, than is committed", entry.term)

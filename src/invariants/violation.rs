@@ -6,7 +6,8 @@ use std::fmt;
 
 use easy_ext::ext;
 
-/// A property that must always hold, named as in figure 3 of the paper where it appears there.
+/// A property that must always hold, named as in figure 3 of the Raft paper if it appears there.
+/// Sections and figures refer to that paper, and "thesis" to Ongaro's thesis.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 pub enum Property {
@@ -47,10 +48,10 @@ pub enum Property {
     Assertion,
     /// Only the holder of a lock makes changes that depend on it, and tokens only grow.
     Fencing,
-    /// No lock expires before its time to live has passed on the fastest clock, nor while the
-    /// client's guard believes that it holds the lock.
+    /// No lock expires before its time to live has passed on the fastest server's clock, nor while
+    /// the client's lock guard still reports that it holds the lock.
     NeverEarly,
-    /// Each step of a server of `jangada exercise` follows the rules of figure 2.
+    /// Each step of a student's Raft, as run by `jangada exercise`, follows the rules of figure 2.
     Figure2,
 }
 
@@ -68,7 +69,7 @@ pub struct Violation {
 pub(super) type Check = Result<(), Violation>;
 
 impl Property {
-    /// The name of the property, which is also the name of its file.
+    /// Returns the name of the property, which is also the name of the source file that checks it.
     pub fn name(self) -> &'static str {
         match self {
             Self::ElectionSafety => "election_safety",
@@ -93,13 +94,14 @@ impl Property {
         }
     }
 
-    /// Succeeds if the property holds; otherwise `text` describes the violation.
-    pub(super) fn holds(self, holds: bool, text: impl FnOnce() -> String) -> Check {
-        if holds { Ok(()) } else { Err(Violation { property: self, text: text() }) }
+    /// Returns `Ok` if `condition` is true. Otherwise returns a violation of this property, with
+    /// the text that `describe` produces.
+    pub(super) fn holds(self, condition: bool, describe: impl FnOnce() -> String) -> Check {
+        if condition { Ok(()) } else { Err(Violation { property: self, text: describe() }) }
     }
 }
 
-/// The methods of [`Property`] that are for the other crates, and not for programs.
+/// The methods of [`Property`] that are internal to the workspace, and not part of the public API.
 #[ext(PropertyExt)]
 pub impl Property {
     /// Every property.
@@ -126,7 +128,8 @@ pub impl Property {
     ];
 }
 
-/// Returns the message of a panic, which tells how [`Property::Assertion`] is violated.
+/// Returns the message of a panic, or `None` if its payload is not a string. The message serves as
+/// the text of a violation of [`Property::Assertion`].
 pub fn panic_message(payload: &(dyn Any + Send)) -> Option<&str> {
     let text = payload.downcast_ref::<&str>().copied();
     text.or_else(|| payload.downcast_ref::<String>().map(String::as_str))

@@ -1,6 +1,10 @@
 //! A [`Report`] is the outcome of replaying black box recordings, which feeds each server's
 //! recorded inputs to a new Raft core. The report says how much of each recording was checked,
 //! where the replay differed from the recording, and which invariant was violated, if any.
+//!
+//! A server's recording is a sequence of numbered files. Besides the inputs, it contains two kinds
+//! of record against which the replayed core is compared: *checkpoints*, which hold the complete
+//! state of the core, and short *state summaries* between the checkpoints.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -25,12 +29,13 @@ pub struct Report {
     pub(super) violation: Option<Difference>,
     /// The time that the recordings span.
     pub(super) elapsed: Time,
+    /// The number of messages that the servers sent during the replay.
     pub(super) messages: u64,
     /// Remarks that a reader needs to interpret the rest of the report.
     pub(super) notes: Vec<String>,
 }
 
-/// One server's recording, as far as it was replayed.
+/// The statistics and the problems of one server's recording, as far as it was replayed.
 #[derive(Debug)]
 pub(super) struct ServerReport {
     pub(super) server: ServerId,
@@ -50,27 +55,34 @@ pub(super) struct ServerReport {
     pub(super) missing: Vec<String>,
     /// Descriptions of the corruption in the recording.
     pub(super) damage: Vec<String>,
+    /// The state of the replayed core at the end of the replay, if a core is left by then.
     pub(super) state: Option<StateSummary>,
+    /// Whether the replay has reached a recorded shutdown of the server. The flag is cleared when
+    /// the replay of the server resumes.
     pub(super) ended_well: bool,
     /// Identifies the process that wrote the latest replayed file.
     life: Option<u64>,
-    /// The latest version mismatch that was noted, so that it is not repeated for each file.
+    /// The jangada version in the latest note about a version mismatch. It is kept so that the note
+    /// is not repeated for each file.
     version: Option<String>,
 }
 
-/// A difference from a recording, or a violation.
+/// A record at which the replay differed from the recording, or violated an invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Difference {
     pub(super) server: ServerId,
     /// The time of the record, counted from the first record of all recordings.
     pub(super) at: Time,
+    /// The number of the file that contains the record.
     pub(super) file: u64,
+    /// The number of the record within that file.
     pub(super) record: u64,
     pub(super) text: String,
 }
 
 impl Report {
-    /// Whether everything that was recorded happened again, without violation or corruption.
+    /// Returns whether the replay matched the recordings, violated no invariant, and found no
+    /// corruption.
     pub fn is_equal(&self) -> bool {
         let damaged =
             self.server_reports.iter().any(|server_report| !server_report.damage.is_empty());
@@ -78,12 +90,12 @@ impl Report {
     }
 }
 
-/// The methods of [`Report`] that are for the other crates, and not for programs.
+/// The methods of [`Report`] that are internal to the workspace, and not part of the public API.
 #[ext(ReportExt)]
 pub impl Report {
     /// Returns when an invariant was first violated, and how.
     fn violation(&self) -> Option<(Time, &str)> {
-        self.violation.as_ref().map(|it| (it.at, it.text.as_str()))
+        self.violation.as_ref().map(|violation| (violation.at, violation.text.as_str()))
     }
 }
 
@@ -113,8 +125,10 @@ impl ServerReport {
         self.life = Some(header.life);
         self.lives += u64::from(is_new_process);
 
+        // Note a version mismatch, unless the previous note was about the same version.
         let own = env!("CARGO_PKG_VERSION");
-        if header.version != own && self.version.as_ref() != Some(&header.version) {
+        let is_already_noted = self.version.as_ref() == Some(&header.version);
+        if header.version != own && !is_already_noted {
             let version = &header.version;
             self.missing.push(format!(
                 "recorded by version {version}, replayed by {own}: differences may come from the \
@@ -125,8 +139,9 @@ impl ServerReport {
         is_new_process
     }
 
-    pub(super) fn add_gap(&mut self, why: &Gap) {
-        match why {
+    /// Notes why the recording is interrupted. An orderly shutdown (`Gap::Ended`) needs no note.
+    pub(super) fn add_gap(&mut self, gap: &Gap) {
+        match gap {
             Gap::Ended => {}
             Gap::Killed => {
                 let life = self.lives;
@@ -174,15 +189,23 @@ impl fmt::Display for ServerReport {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.server_reports.iter().try_for_each(|server_report| server_report.fmt(f))?;
-        self.notes.iter().try_for_each(|note| writeln!(f, "note: {note}"))?;
-        self.differences.iter().try_for_each(|it| writeln!(f, "differs: {it}"))?;
+        for server_report in &self.server_reports {
+            server_report.fmt(f)?;
+        }
+        for note in &self.notes {
+            writeln!(f, "note: {note}")?;
+        }
+        for difference in &self.differences {
+            writeln!(f, "differs: {difference}")?;
+        }
         if self.more > 0 {
             writeln!(f, "and {} more differences", self.more)?;
         }
         if let Some(violation) = &self.violation {
             writeln!(f, "violated: {violation}")?;
         }
+
+        // The last line sums up the replay by its most serious finding.
         let seconds = Seconds(self.elapsed);
         let messages = self.messages;
         let verdict = if self.violation.is_some() {
@@ -190,6 +213,7 @@ impl fmt::Display for Report {
         } else if !self.differences.is_empty() {
             "different from the recording"
         } else if !self.is_equal() {
+            // The only remaining cause is corruption in a recording.
             "equal, as far as the recordings can be used"
         } else {
             "equal"

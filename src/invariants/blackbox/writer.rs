@@ -23,7 +23,7 @@ use super::folder::{RingFile, RingFolder};
 use super::record::{Checkpoint, Record};
 use super::{RecordingMetrics, encode};
 
-/// The beginning of a file.
+/// The data with which each file begins: a header, and the complete state of the Raft core.
 pub(super) struct Start {
     pub(super) header: Header,
     pub(super) checkpoint: Box<Checkpoint>,
@@ -31,30 +31,35 @@ pub(super) struct Start {
 
 /// A message from the recorder to the writer.
 enum Item {
+    /// Begins a new file.
     Start(Start),
+    /// Appends records to the current file.
     Records(Block),
-    /// The end of the recording. The sender is dropped when everything is written.
-    End {
-        _written: Sender<()>,
-    },
+    /// Ends the recording. The writer drops this item, and with it `_written`, after it has handled
+    /// all earlier items. That wakes up the recorder, which waits on the other end of the channel.
+    End { _written: Sender<()> },
 }
 
 /// The recorder's side of the queue to the writer. It does not wait for the writer until the
 /// recording ends.
 pub(super) struct WriterHandle {
     queue: Queue,
-    /// A block that was written and can be reused.
+    /// Receives an emptied block back from the writer, so that its memory can be reused.
     spare: Receiver<Block>,
     shared: Arc<Shared>,
     /// After a write error, the time at which the disk may be tried again.
     retry: Option<Time>,
 }
 
+/// The way in which items reach the writer.
 enum Queue {
+    /// The writer runs on a thread of its own, and receives the items through a channel.
     Thread(Sender<Item>),
-    /// A simulation has no threads, so each item is written at once. Only simulations keep this
-    /// variant. `AssertUnwindSafe` prevents it from removing the trait `UnwindSafe` from the public
-    /// black box type.
+    /// The writer handles each item at once, on the recorder's thread. Every handle starts like
+    /// this, but only simulations, which have no threads, never switch to `Thread`.
+    ///
+    /// `Writer` is not `UnwindSafe`. Without the wrapper, the public `BlackBox`, which contains
+    /// this queue, would not be `UnwindSafe` either.
     Inline(AssertUnwindSafe<Box<Writer>>),
 }
 
@@ -70,6 +75,7 @@ struct Shared {
 /// The receiving side of the queue, which does the disk I/O.
 struct Writer {
     ring: Ring,
+    /// Returns emptied blocks to the recorder for reuse.
     spare: SyncSender<Block>,
     shared: Arc<Shared>,
 }
@@ -83,8 +89,9 @@ pub(super) struct Ring {
     limit: u64,
     /// The number and the size of each file, oldest first.
     files: VecDeque<(u64, u64)>,
+    /// `None` before the first file begins, and after a write error.
     current: Option<Current>,
-    /// Whether a pause of the recording has been logged, and its end has not.
+    /// Whether a write error has paused the recording. Only the first error of a pause is logged.
     is_paused: bool,
     /// The number of records that were dropped since the latest file began.
     lost: u64,
@@ -93,6 +100,7 @@ pub(super) struct Ring {
 /// The file that is being written.
 struct Current {
     file: Box<dyn RingFile>,
+    /// Computes the checksums of this file's blocks.
     seal: Seal,
     /// The number of the next block.
     block: u64,
@@ -102,8 +110,8 @@ struct Current {
 const QUEUE_BYTES: usize = 8 << 20;
 /// How long to wait before a disk that has failed is tried again.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long the end of a recording waits for the disk. Tests must not depend on how busy the
-/// machine is.
+/// How long the end of a recording waits for the disk. Tests wait much longer, so that they do not
+/// lose the last records on a busy machine.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
 
 impl WriterHandle {
@@ -116,8 +124,8 @@ impl WriterHandle {
             failed: AtomicBool::new(false),
             metrics,
         });
-        let (written, spare) = sync_channel(1);
-        let writer = Writer { ring, spare: written, shared: shared.clone() };
+        let (spare_sender, spare) = sync_channel(1);
+        let writer = Writer { ring, spare: spare_sender, shared: shared.clone() };
         let queue = Queue::Inline(AssertUnwindSafe(Box::new(writer)));
         Self { queue, spare, shared, retry: None }
     }
@@ -166,7 +174,8 @@ impl WriterHandle {
         self.send(Item::Start(start));
     }
 
-    /// Whether the recording can continue after records were left out.
+    /// Returns whether the recording can resume after records were dropped. The queue must be
+    /// empty, and the delay after a write error must have passed.
     pub(super) fn has_room(&self, now: Time) -> bool {
         self.retry.is_none_or(|retry| now >= retry) && self.unwritten() == 0
     }
@@ -174,16 +183,17 @@ impl WriterHandle {
     /// Queues the last records, and waits up to `FINAL_WRITE_TIMEOUT` until they are written.
     pub(super) fn end(&mut self, mut records: Block) {
         self.put(&mut records);
-        let (end, written) = channel();
-        self.send(Item::End { _written: end });
+        let (sender, receiver) = channel();
+        self.send(Item::End { _written: sender });
         // Nothing is ever sent: the wait ends when the sender is dropped, or at the timeout.
-        let _ = written.recv_timeout(FINAL_WRITE_TIMEOUT);
+        let _ = receiver.recv_timeout(FINAL_WRITE_TIMEOUT);
     }
 
     fn unwritten(&self) -> usize {
         self.shared.unwritten.load(Ordering::Relaxed)
     }
 
+    /// Queues the records even if the queue is full, and leaves an empty block in their place.
     fn put(&mut self, records: &mut Block) {
         if !records.is_empty() {
             self.shared.unwritten.fetch_add(records.len(), Ordering::Relaxed);
@@ -194,7 +204,8 @@ impl WriterHandle {
 
     fn send(&mut self, item: Item) {
         match &mut self.queue {
-            // If the thread has panicked, records count as unwritten until no more are accepted.
+            // Sending fails only if the writer's thread has panicked. The records then stay counted
+            // in `unwritten`, so the queue eventually looks full and `take` refuses further ones.
             Queue::Thread(queue) => _ = queue.send(item),
             Queue::Inline(writer) => writer.handle(item),
         }
@@ -219,11 +230,13 @@ impl Writer {
     fn write(&mut self, mut block: Block) -> io::Result<()> {
         let written = self.ring.write(&mut block);
         self.shared.unwritten.fetch_sub(block.len(), Ordering::Relaxed);
-        let records = block.clear();
+        let record_count = block.clear();
+        // The records are lost if the write failed, or if there was no file to write to.
         if !matches!(written, Ok(true)) {
-            self.shared.metrics.lost_records.inc_by(records);
-            self.ring.lost += records;
+            self.shared.metrics.lost_records.inc_by(record_count);
+            self.ring.lost += record_count;
         }
+
         // Offer the block for reuse. The recorder needs only one spare block at a time.
         let _ = self.spare.try_send(block);
         written.map(drop)
@@ -231,7 +244,7 @@ impl Writer {
 }
 
 impl Ring {
-    /// Opens the ring in this folder, with the files that it has.
+    /// Opens the ring in this folder. Files that already exist there become its oldest files.
     pub(super) fn open(folder: Box<dyn RingFolder>, path: &Path, limit: u64) -> io::Result<Self> {
         let files = folder.open()?.into();
         let path = path.to_owned();
@@ -242,16 +255,19 @@ impl Ring {
         self.files.iter().map(|(_, bytes)| bytes).sum()
     }
 
+    /// Returns the number for the next file. Files are numbered from 1.
     pub(super) fn next_number(&self) -> u64 {
         self.files.back().map_or(1, |(number, _)| number.saturating_add(1))
     }
 
-    /// Continues with another file, whose header has the number of records that were left out
-    /// before it.
+    /// Begins a new file, which also ends a pause after a write error.
     fn begin_file(&mut self, mut start: Start) -> io::Result<()> {
+        // The header says how many records are missing before this file. The recorder has filled in
+        // the number that it dropped, so add the number that the writer dropped.
         self.lost += start.header.lost;
         start.header.lost = self.lost;
-        self.start(start)?;
+        self.create_file(start)?;
+
         if self.lost > 0 {
             let folder = self.path.display();
             let lost = self.lost;
@@ -276,14 +292,17 @@ impl Ring {
     }
 
     /// Creates the next file, and writes its header and its checkpoint.
-    fn start(&mut self, start: Start) -> io::Result<()> {
+    fn create_file(&mut self, start: Start) -> io::Result<()> {
         let Start { header, checkpoint } = start;
         let number = header.number;
+
+        // Encode the header, followed by the checkpoint as block 0.
         let (mut bytes, seal) = header.encode();
         let mut block = Block::default();
         encode::record(block.records(), &Record::Checkpoint(checkpoint));
         bytes.extend(seal.seal(0, &mut block));
-        // The previous file is complete.
+
+        // Close the previous file. It is complete, so `make_room` may remove even that file.
         self.current = None;
         self.make_room(bytes.len() as u64, 0)?;
         let file = self.folder.create(number)?;
@@ -292,6 +311,7 @@ impl Ring {
         self.append(&bytes).inspect_err(|_| self.remove_unfinished(number))
     }
 
+    /// Removes the newest file after its header and checkpoint could not be written.
     fn remove_unfinished(&mut self, number: u64) {
         self.current = None;
         self.files.pop_back();
@@ -304,6 +324,7 @@ impl Ring {
         let Some(current) = &mut self.current else { return Ok(false) };
         let bytes = current.seal.seal(current.block, block);
         current.block += 1;
+        // Keep at least one file, because the newest file is the one that is being written.
         self.make_room(bytes.len() as u64, 1)?;
         self.append(bytes)?;
         Ok(true)
@@ -328,6 +349,7 @@ impl Ring {
         Ok(())
     }
 
+    /// Appends bytes to the current file, and updates its size in `files`.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(current) = &mut self.current else { return Ok(()) };
         let Some((_, size)) = self.files.back_mut() else { return Ok(()) };

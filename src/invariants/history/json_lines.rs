@@ -7,15 +7,23 @@
 //! {"client":1,"operation":{"rename":{"from":"a","to":"b"}},"invoked":11,"answer":null}
 //! ```
 //!
-//! The operations are `create` (`name`, `content`, `replace`), `append` (`name`, `content`),
-//! `append_if` (`name`, `holds`, `content`), `append_both` (`names`, `content`), `read` and
-//! `delete` (`name`) and `rename` (`from`, `to`); the outcomes are `done`, `{"observed":CONTENT}`,
-//! `no_such_file`, `name_exists`, `not_done` and `unknown`. Times are in nanoseconds, all by the
-//! same clock. A content is a string with one character, U+0000 to U+00FF, for each byte.
+//! These are the operations on files, with their fields:
+//!
+//! * `create`: `name`, `content`, `replace`
+//! * `append`: `name`, `content`
+//! * `append_if`: `name`, `holds` (the expected content), `content`
+//! * `append_both`: `names`, `content`
+//! * `read` and `delete`: `name`
+//! * `rename`: `from`, `to`
+//!
+//! The outcomes are `done`, `{"observed":CONTENT}`, `no_such_file`, `name_exists`, `not_done` and
+//! `unknown`. Times are in nanoseconds, all by the same clock. A content is a string with one
+//! character, U+0000 to U+00FF, for each byte.
 //!
 //! The operations on locks are `take` (`lock`), `renew` and `release` (`lock`, `token`), and
 //! `fenced` (`lock`, `token`, and one of the operations above as `change`). A take has the outcome
-//! `{"token":NUMBER}`, or `name_exists` if the lock is held; the others may have `lock_lost`.
+//! `{"token":NUMBER}`, or `name_exists` if the lock is held. The other lock operations may have the
+//! outcome `lock_lost`.
 //!
 //! ```json
 //! {"client":3,"operation":{"take":{"lock":"l"}},"invoked":1,"answer":{"at":2,"outcome":{"token":7}}}
@@ -31,13 +39,14 @@ use jangada_text::{Limits, Line, Lines};
 use super::{Call, Content, History, HistoryExt, Operation, Outcome};
 use crate::history::lock_calls::{LockCall, LockOperation, LockOutcome};
 
-/// A line has room for a megabyte of content in which every byte is escaped.
+/// The maximum sizes of the whole input and of one line, in bytes. A line has room for a megabyte
+/// of content even if JSON escapes every byte as six characters, such as `\u0000`.
 const LIMITS: Limits = Limits { bytes: 1 << 30, line: 8 << 20 };
 const MAX_CALLS: usize = 1_000_000;
 /// The maximum size of all contents in a history, in bytes.
 const MAX_CONTENT: usize = 256 << 20;
 
-/// What a line looks like.
+/// A valid line, which error messages show as an example.
 const EXAMPLE: &str = concat!(
     r#"{"client":1,"operation":{"read":{"name":"a"}},"invoked":5,"#,
     r#""answer":{"at":9,"outcome":"no_such_file"}}"#
@@ -50,7 +59,7 @@ enum AnyCall {
 }
 
 impl History {
-    /// Writes the calls as JSON lines, in the order of recording; those on locks come last.
+    /// Writes the calls as JSON lines, in the order of recording. The calls on locks come last.
     ///
     /// # Errors
     /// If writing to `out` fails.
@@ -75,20 +84,24 @@ impl History {
         Self::read_within(Lines::new(input, LIMITS), MAX_CALLS)
     }
 
+    /// Reads a history of at most `max_calls` calls. Only tests pass a limit other than
+    /// `MAX_CALLS`.
     fn read_within(lines: Lines<impl Read>, max_calls: usize) -> io::Result<Self> {
         let mut history = Self::new();
-        let mut bytes = 0;
+        let mut content_bytes = 0;
         for line in lines {
             let line = line?;
             let failed = |why: String| io::Error::other(format!("line {}: {why}", line.number));
             let Some(call) = parse(&line).map_err(failed)? else { continue };
-            bytes += call.content_bytes();
-            if history.count() == max_calls || bytes > MAX_CONTENT {
+
+            content_bytes += call.content_bytes();
+            if history.count() == max_calls || content_bytes > MAX_CONTENT {
                 return Err(failed(format!(
                     "{MAX_CALLS} calls and {MAX_CONTENT} bytes of contents are the limit of a \
                      history"
                 )));
             }
+
             let added = match call {
                 AnyCall::File(call) => history.add(call),
                 AnyCall::Lock(call) => history.add_lock_call(call),
@@ -99,27 +112,29 @@ impl History {
     }
 }
 
-/// The methods of [`History`] that are for the other crates, and not for programs.
+/// The methods of [`History`] that are internal to the workspace, and not part of the public API.
 #[ext(HistoryJsonLinesExt)]
 pub impl History {
-    /// Reads a history like [`read_lines`](History::read_lines), from a file, or from standard input
-    /// for `-`.
+    /// Reads a history like [`read_lines`](History::read_lines), from a file, or from standard
+    /// input for `-`.
     fn read_file(path: &Path) -> io::Result<History> {
         Self::read_within(Lines::open(path, LIMITS)?, MAX_CALLS)
     }
 }
 
-/// Returns the call in a line, unless it is blank.
+/// Parses the call in a line. Returns `None` if the line is blank.
 fn parse(line: &Line) -> Result<Option<AnyCall>, String> {
     let text = jangada_text::trim(&line.text);
     if text.is_empty() {
         return Ok(None);
     }
+    // A line that is not UTF-8 was decoded with a guessed encoding, which could alter the contents.
     if line.guessed {
         return Err("cannot be read: it is not UTF-8; save the history as UTF-8".to_owned());
     }
 
-    // Try a call on a file first. A call on a lock has another type.
+    // Parse the line as a `Call` on a file. If that fails and the line names a lock operation,
+    // parse it as a `LockCall` instead.
     let call = match serde_json::from_str(text) {
         Err(_) if is_about_a_lock(text) => serde_json::from_str(text).map(AnyCall::Lock),
         call => call.map(AnyCall::File),
@@ -128,18 +143,19 @@ fn parse(line: &Line) -> Result<Option<AnyCall>, String> {
         // Point out non-ASCII whitespace, which is hard to see. It cannot simply be replaced by
         // spaces, because inside a string it is content.
         let rest = text.get(error.column().saturating_sub(1)..).unwrap_or_default();
-        match rest.chars().next().filter(|it| !it.is_ascii() && jangada_text::is_blank(*it)) {
-            Some(blank) => format!(
+        match rest.chars().next() {
+            Some(blank) if !blank.is_ascii() && jangada_text::is_blank(blank) => format!(
                 "column {} has the whitespace character U+{:04X}, which JSON does not allow; use \
                  a plain space",
                 error.column(),
                 u32::from(blank)
             ),
-            None => format!("this is not a call: {error}. A line looks like {EXAMPLE}"),
+            _ => format!("this is not a call: {error}. A line looks like {EXAMPLE}"),
         }
     })
 }
 
+/// Returns whether the text is a JSON object whose `operation` is one of the operations on locks.
 fn is_about_a_lock(text: &str) -> bool {
     serde_json::from_str::<serde_json::Value>(text).is_ok_and(|call| {
         LockOperation::NAMES.iter().any(|name| call["operation"].get(name).is_some())
@@ -147,7 +163,7 @@ fn is_about_a_lock(text: &str) -> bool {
 }
 
 impl AnyCall {
-    /// The total size of the contents that the call writes, expects or observes.
+    /// Returns the total size of the contents that the call writes, expects or observes.
     fn content_bytes(&self) -> usize {
         let (operation, outcome) = match self {
             Self::File(call) => (Some(&call.operation), Some(call.outcome())),
@@ -163,11 +179,12 @@ impl AnyCall {
             Some(Outcome::Observed(content)) => Some(content),
             _ => None,
         };
-        operation.into_iter().flat_map(contents).chain(observed).map(|it| it.0.len()).sum()
+        let written_or_expected = operation.into_iter().flat_map(contents);
+        written_or_expected.chain(observed).map(|content| content.0.len()).sum()
     }
 }
 
-/// The contents that an operation writes or expects.
+/// Returns the contents that an operation writes or expects.
 fn contents(operation: &Operation) -> impl Iterator<Item = &Content> {
     let (written, expected) = match operation {
         Operation::Create { content, .. }

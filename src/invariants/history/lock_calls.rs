@@ -1,8 +1,10 @@
-//! A history may contain calls on locks beside those on files. A [`LockCall`] records one of them,
-//! with the response that the client received.
+//! A history of client calls, which is the input of the linearizability check, may contain calls on
+//! locks as well as calls on files. A [`LockCall`] records one call on a lock, with the response
+//! that the client received.
 //!
-//! An expiry is not a call: a lock may expire at any moment after it was taken. Whether it did so
-//! too early is a matter of clocks, not of order ([`Property::NeverEarly`](crate::Property)).
+//! A history does not record when locks expire. The check only looks at the order of calls, and
+//! assumes that a lock may expire at any moment after it was taken. The monitor checks separately
+//! that no lock expires too early ([`Property::NeverEarly`](crate::Property)).
 
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +66,7 @@ pub enum LockOutcome {
 pub struct LockAnswer {
     /// When the client received it, in nanoseconds since the beginning of the history.
     pub at: u64,
-    /// The result that the client was told.
+    /// The result that the client received.
     pub outcome: LockOutcome,
 }
 
@@ -86,7 +88,7 @@ impl LockOperation {
     /// The names of the operations in JSON.
     pub(super) const NAMES: [&str; 4] = ["take", "renew", "release", "fenced"];
 
-    /// The change that the operation fences, if any.
+    /// Returns the operation on files inside a `Fenced` operation, or `None` for other operations.
     pub fn change(&self) -> Option<&Operation> {
         match self {
             Self::Fenced { change, .. } => Some(change),
@@ -105,14 +107,14 @@ impl LockOperation {
 }
 
 impl LockCall {
-    /// The outcome, as far as the client knows.
+    /// Returns the outcome, which is `Unknown` if the client received no response.
     pub fn outcome(&self) -> &LockOutcome {
         let unknown = &LockOutcome::Other(Outcome::Unknown);
         self.answer.as_ref().map_or(unknown, |answer| &answer.outcome)
     }
 
-    /// Expresses this call as a call on the file `NAME (lock)`, whose content is the token. The
-    /// checker's errors can show only calls on files.
+    /// Expresses this call as a call on the file `NAME (lock)`, whose content is the token. This is
+    /// needed because the errors of the linearizability checker can show only calls on files.
     pub(crate) fn on_lock_file(&self) -> Call {
         use LockOperation::{Fenced, Release, Renew, Take};
         let name = format!("{} (lock)", self.operation.lock());
@@ -120,9 +122,14 @@ impl LockCall {
         let (operation, outcome) = match (&self.operation, self.outcome()) {
             // Taking the lock creates the file, and releasing the lock deletes it.
             (_, LockOutcome::Token(token)) => (create(name, token_text(*token)), Outcome::Done),
-            (Take { .. }, LockOutcome::Other(it)) => (create(name, Content::default()), it.clone()),
+            (Take { .. }, LockOutcome::Other(outcome)) => {
+                (create(name, Content::default()), outcome.clone())
+            }
+            // `LockLost` is impossible for a take, just as `NoSuchFile` is impossible for a create.
             (Take { .. }, _) => (create(name, Content::default()), Outcome::NoSuchFile),
-            (Release { .. }, LockOutcome::Other(it)) => (Operation::Delete { name }, it.clone()),
+            (Release { .. }, LockOutcome::Other(outcome)) => {
+                (Operation::Delete { name }, outcome.clone())
+            }
             // A renewal or a fenced change reads the token.
             (_, LockOutcome::Other(Outcome::Unknown)) => {
                 (Operation::Read { name }, Outcome::Unknown)
@@ -130,7 +137,7 @@ impl LockCall {
             (Renew { token, .. } | Fenced { token, .. }, LockOutcome::Other(_)) => {
                 (Operation::Read { name }, Outcome::Observed(token_text(*token)))
             }
-            // A lost lock appears as a failed condition on the token.
+            // `LockLost` appears as a conditional append that expected the token and was refused.
             (Renew { token, .. } | Release { token, .. } | Fenced { token, .. }, _) => {
                 let holds = token_text(*token);
                 let content = Content::default();
@@ -142,12 +149,12 @@ impl LockCall {
 
     /// Returns a call on files with this call's client and times.
     pub(crate) fn as_call(&self, operation: Operation, outcome: Outcome) -> Call {
-        let answer = self.answer.as_ref().map(|it| Answer { at: it.at, outcome });
+        let answer = self.answer.as_ref().map(|answer| Answer { at: answer.at, outcome });
         Call { client: self.client, operation, invoked: self.invoked, answer }
     }
 }
 
-/// The content of the file `NAME (lock)`, which represents a lock in the checker's errors.
+/// Returns the content of the file `NAME (lock)`, which represents a lock in the checker's errors.
 pub(crate) fn token_text(token: u64) -> Content {
     Content::from(format!("token {token}").as_str())
 }

@@ -16,8 +16,10 @@ use lock_calls::LockCall;
 /// The content of a file, or a part of it.
 ///
 /// Serialized as a string with one character per byte (U+0000 to U+00FF), so that text remains
-/// readable and all bytes are preserved. The content of a file that is never appended to may be
-/// replaced by a digest, the same for its writer and its readers.
+/// readable and all bytes are preserved.
+///
+/// For a file that is never appended to, a history may record a digest instead of the content. The
+/// call that writes the file and the calls that read it must then all record the same digest.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Content(pub Bytes);
@@ -42,7 +44,7 @@ pub enum Operation {
         /// The bytes to append. The check is most effective if no two calls append the same bytes.
         content: Content,
     },
-    /// Appends bytes to a file if its content has not changed.
+    /// Appends bytes to a file only if its current content equals `holds`.
     AppendIf {
         /// The name of the file.
         name: String,
@@ -58,7 +60,8 @@ pub enum Operation {
         /// The bytes to append.
         content: Content,
     },
-    /// Reads an entire file, linearizably: stale reads do not belong into a history.
+    /// Reads an entire file with a linearizable read. Reads that are allowed to be stale must not
+    /// be recorded in a history.
     Read {
         /// The name of the file.
         name: String,
@@ -91,7 +94,8 @@ pub enum Outcome {
     NameExists,
     /// Refused before anything entered the log: the call had no effect and never will.
     NotDone,
-    /// Unknown: the call may have taken effect, may still do so, or never.
+    /// The client does not know the result. The call may have taken effect, may take effect later,
+    /// or may never take effect.
     Unknown,
 }
 
@@ -119,8 +123,8 @@ pub struct Call {
     pub answer: Option<Answer>,
 }
 
-/// All calls of all clients, timed by one clock. It grows with every call, including the contents;
-/// the recorder has to limit the number of calls.
+/// All calls of all clients, timed by one clock. A history keeps every call with its contents, so
+/// the code that records it has to limit the number of calls.
 ///
 /// A history that is [read from JSON lines](Self::read_lines) may have calls on locks, too.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -131,11 +135,12 @@ pub struct History {
     latest: u64,
 }
 
-/// A call that waits for its response; it can be answered once.
+/// A handle to a call that has no response yet. `History::invoke` returns it, and `History::answer`
+/// consumes it.
 #[derive(PartialEq, Eq, Debug)]
 pub struct PendingCall(usize);
 
-/// A call that is answered before it is invoked.
+/// The error for a call whose response has an earlier timestamp than its invocation.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}: answered before it was invoked; all timestamps must come from the same clock")]
 pub struct AnsweredBeforeInvoked(pub Box<Call>);
@@ -169,9 +174,9 @@ impl History {
     }
 
     /// Records an invocation, `now` nanoseconds after the beginning of the history. Events with the
-    /// same time are recorded a nanosecond apart, in the order of the calls.
+    /// same time get timestamps a nanosecond apart, in the order in which they are recorded.
     pub fn invoke(&mut self, client: u64, operation: Operation, now: u64) -> PendingCall {
-        let invoked = self.moment(now);
+        let invoked = self.next_timestamp(now);
         self.calls.push(Call { client, operation, invoked, answer: None });
         PendingCall(self.calls.len() - 1)
     }
@@ -182,12 +187,12 @@ impl History {
         reason = "taking the pending call away is what keeps it from being answered twice"
     )]
     pub fn answer(&mut self, call: PendingCall, outcome: Outcome, now: u64) {
-        let at = self.moment(now);
+        let at = self.next_timestamp(now);
         let PendingCall(place) = call;
         self.calls[place].answer = Some(Answer { at, outcome });
     }
 
-    /// All calls that involve no lock, in the order of recording.
+    /// Returns all calls that involve no lock, in the order of recording.
     pub fn calls(&self) -> &[Call] {
         &self.calls
     }
@@ -198,13 +203,13 @@ impl History {
 
     /// Returns the timestamp for a new event: `now`, or later if needed to keep the timestamps
     /// strictly increasing.
-    fn moment(&mut self, now: u64) -> u64 {
+    fn next_timestamp(&mut self, now: u64) -> u64 {
         self.latest = now.max(self.latest.saturating_add(1));
         self.latest
     }
 }
 
-/// The methods of [`History`] that are for the other crates, and not for programs.
+/// The methods of [`History`] that are internal to the workspace, and not part of the public API.
 #[ext(HistoryExt)]
 pub impl History {
     /// Adds a recorded call on a lock.
@@ -221,15 +226,15 @@ pub impl History {
         Ok(())
     }
 
-    /// The number of all calls.
+    /// Returns the total number of calls, on files and on locks.
     fn count(&self) -> usize {
         self.calls.len() + self.lock_calls.len()
     }
 }
 
 impl Operation {
-    /// The file that the operation is about: for a rename, the current name; for two files, the
-    /// first.
+    /// Returns the name of the file that the operation is about. That is the current name for a
+    /// rename, and the first name for an append to two files.
     pub fn name(&self) -> &str {
         match self {
             Self::Create { name, .. }
@@ -242,8 +247,8 @@ impl Operation {
         }
     }
 
-    /// Performs the operation on a single copy of the files. To its clients, a cluster must behave
-    /// like such a copy.
+    /// Performs the operation on `files`, which maps names to contents. This is the sequential
+    /// specification of the file store: to its clients, a cluster must behave like one such map.
     pub(super) fn perform(&self, files: &mut BTreeMap<String, Vec<u8>>) -> Outcome {
         let exists = files.contains_key(self.name());
         match self {
@@ -283,7 +288,7 @@ impl Operation {
 }
 
 impl Call {
-    /// The outcome, as far as the client knows.
+    /// Returns the outcome, which is `Unknown` if the client received no response.
     pub fn outcome(&self) -> &Outcome {
         self.answer.as_ref().map_or(&Outcome::Unknown, |answer| &answer.outcome)
     }

@@ -3,7 +3,8 @@
 //!
 //! A lock may expire at any moment. The model can therefore delay an expiry until a call needs it:
 //! just before the lock is taken again, or before a call that finds the lock lost. So the search
-//! does not have to order expiries, nor releases with unknown outcome.
+//! does not have to find a place for expiries in the order of calls. Nor does it have to for a
+//! release with unknown outcome, because an expiry would have the same effect.
 
 use crate::history::lock_calls::{LockCall, LockOperation, LockOutcome, token_text};
 use crate::history::{Call, Content, Outcome};
@@ -16,13 +17,14 @@ pub(super) struct Lock {
     holder: Holder,
 }
 
+/// Who holds a lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 enum Holder {
     #[default]
     Nobody,
     /// The client with the latest token.
     Latest,
-    /// A client that tried to take the lock but never learned the outcome, or its token.
+    /// A client that took the lock but never learned the outcome, and so does not know its token.
     Unaware,
 }
 
@@ -39,7 +41,8 @@ pub(super) enum LockEffect {
     Lost(u64),
     /// Releases the lock, which must have this token.
     Release(u64),
-    /// Does nothing that an expiry could not do as well.
+    /// A renewal or a release with unknown outcome. It can be ignored, because the lock may expire,
+    /// or not, at any moment anyway.
     Nothing,
     /// A response that is impossible in any state.
     Impossible,
@@ -51,7 +54,8 @@ pub(super) struct LockUse {
     pub(super) effect: LockEffect,
     /// The same call, expressed as a call on the file `NAME (lock)` for error messages.
     pub(super) on_lock: Call,
-    /// The change to files that the call fences, unless the lock was lost.
+    /// For a fenced call, the operation on files that depends on the lock. `None` for other calls,
+    /// and if the change was refused because the lock was lost.
     pub(super) change: Option<Call>,
 }
 
@@ -86,19 +90,20 @@ impl LockEffect {
     /// Returns the lock's state after this effect; `None` if the call cannot have had its outcome
     /// in the state `lock`.
     pub(super) fn apply(self, lock: Lock) -> Option<Lock> {
-        let holds = |token| lock == Lock { latest: Some(token), holder: Holder::Latest };
+        let is_held_with = |token| lock == Lock { latest: Some(token), holder: Holder::Latest };
         let free = Lock { holder: Holder::Nobody, ..lock };
         match self {
+            // A take does not need a free lock, because the lock can have expired just before.
             Self::Take(None) => Some(Lock { holder: Holder::Unaware, ..lock }),
             Self::Take(latest) => {
                 // A new token must be higher than all earlier ones.
                 (latest > lock.latest).then_some(Lock { latest, holder: Holder::Latest })
             }
             Self::Busy => (lock.holder != Holder::Nobody).then_some(lock),
-            Self::Holds(token) => holds(token).then_some(lock),
-            // If the token still holds the lock, the lock expires now.
-            Self::Lost(token) => Some(if holds(token) { free } else { lock }),
-            Self::Release(token) => holds(token).then_some(free),
+            Self::Holds(token) => is_held_with(token).then_some(lock),
+            // If the token still holds the lock in the model, the lock must have expired just now.
+            Self::Lost(token) => Some(if is_held_with(token) { free } else { lock }),
+            Self::Release(token) => is_held_with(token).then_some(free),
             Self::Nothing => Some(lock),
             Self::Impossible => None,
         }
@@ -110,7 +115,8 @@ impl LockEffect {
 }
 
 impl Lock {
-    /// The content of the file that stands for the lock in an error, if the lock is held.
+    /// Returns the content of the file `NAME (lock)`, which represents the lock in error messages.
+    /// Returns `None` if the lock is free.
     pub(super) fn content(self) -> Option<Content> {
         match self.holder {
             Holder::Nobody => None,
@@ -122,6 +128,7 @@ impl Lock {
     /// Encodes the state as three numbers for hashing. Different states have different numbers.
     pub(super) fn numbers(self) -> [usize; 3] {
         let latest = self.latest.unwrap_or_default();
+        // Pack the holder and whether there is a token into one number.
         let kind = 2 * self.holder as usize + usize::from(self.latest.is_some());
         // The token is split into halves, because a `usize` of WebAssembly has 32 bits.
         [kind, (latest >> 32) as usize, latest as u32 as usize]

@@ -8,9 +8,15 @@
 //! state of the files; it has nothing to do with Raft's membership. The search never enters the
 //! same configuration twice.
 //!
-//! The history is partitioned first, because files are independent unless a call involves two of
-//! them (the locality of Herlihy and Wing). Pruning rules for files keep the search short (see
-//! `search`). If it takes too long anyway, it ends with the verdict "undecided".
+//! A check has three phases:
+//!
+//! 1. Partition the calls into groups that have no file in common. Each group can be checked by
+//!    itself (the locality property of Herlihy and Wing).
+//! 2. Reduce each group to a `Model`, which has only what the search needs to compare.
+//! 3. Search each model for an order. Pruning rules keep the search short (see `search`).
+//!
+//! The searches share a *budget*, which is the number of configurations that they may enter. If the
+//! budget runs out, the result is "undecided".
 
 mod locks;
 mod model;
@@ -41,12 +47,12 @@ pub struct Summary {
 
 /// Evidence that a history is not linearizable.
 ///
-/// A lock appears as the file `NAME (lock)`, whose content is its token, and a fenced change as two
-/// calls at the same times: a read of that file, and the change.
+/// A lock appears as the file `NAME (lock)`, whose content is its token. A fenced change appears as
+/// two calls with the same timestamps: a read of that file, and the change itself.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub struct NotLinearizable {
     /// The longest order found for the calls on a file, or on several files that are linked by
-    /// calls: each call is consistent with those before it, and none of the others could be added.
+    /// calls. Each call is consistent with the calls before it, and no further call could be added.
     pub placed: Vec<Call>,
     /// One of these calls had to come next, but none is consistent.
     pub unplaced: Vec<Call>,
@@ -56,17 +62,17 @@ pub struct NotLinearizable {
     pub answered: usize,
 }
 
-/// The search ended without a verdict, because it reached its maximum number of configurations.
+/// The search ended without a result, because it reached its maximum number of configurations.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub struct Undecided {
-    /// The files for whose calls there is neither an explanation nor a violation. All other files
+    /// The files for which the search found neither a valid order nor a violation. All other files
     /// are linearizable.
     pub files: Vec<String>,
     /// The number of calls on these files.
     pub calls: usize,
-    /// The number of those with unknown outcome.
+    /// How many of those calls have an unknown outcome.
     pub unknown: usize,
-    /// The number of configurations entered.
+    /// The number of configurations (states of the search) that were entered.
     pub configurations: usize,
 }
 
@@ -81,11 +87,10 @@ pub enum LinearizabilityError {
     Undecided(#[from] Undecided),
 }
 
-/// The maximum number of configurations in one check, in addition to eight per call. This takes
-/// some seconds. It is not a time limit, so that the verdict on a history is always the same.
+/// A check may enter this many configurations, plus eight for each call, which takes a few seconds.
+/// The limit is a count instead of a time, so that a history always gets the same result.
 const MAX_CONFIGURATIONS: usize = 1 << 20;
-/// The maximum number of configurations in the first search for each group of files, in addition to
-/// two per call.
+/// The first search of a group of files may enter this many configurations, plus two for each call.
 const FIRST_SEARCH_BUDGET: usize = 1 << 13;
 
 /// Checks that every call on a file behaved as if it took effect at one instant between its
@@ -93,18 +98,20 @@ const FIRST_SEARCH_BUDGET: usize = 1 << 13;
 /// taken effect at any time since its invocation, or never. A lock may expire at any time; each
 /// holder has a higher token than the one before, and no call with an earlier token succeeds.
 ///
-/// A verdict is definite. It takes a fraction of a second for ten thousand calls by twenty clients
-/// with one in ten outcomes unknown. The problem is NP-complete, however. Hard cases are files
-/// about which many calls reveal little, such as appends of equal bytes, and many renames with
-/// unknown outcomes among the same few names. So the search gives up after about a million
-/// configurations, which takes a few seconds, and reports the history as undecided. For the same
-/// history, the result is always the same. Memory usage is bounded by a small multiple of the
-/// history's size and about 150 MB for the visited configurations.
+/// The results "linearizable" and "violated" are certain. The check takes a fraction of a second
+/// for ten thousand calls by twenty clients with one in ten outcomes unknown. The problem is
+/// NP-complete, however. Hard cases are files about which many calls reveal little, such as appends
+/// of equal bytes, and many renames with unknown outcomes among the same few names. So the search
+/// gives up after about a million configurations, which takes a few seconds, and reports the
+/// history as undecided. For the same history, the result is always the same. Memory usage is
+/// bounded by a small multiple of the history's size and about 150 MB for the visited
+/// configurations.
 ///
 /// # Errors
 ///
-/// [`LinearizabilityError::Violated`] if no order of the calls explains the responses: for which
-/// files, the longest order found, and the calls that do not fit.
+/// [`LinearizabilityError::Violated`] if no order of the calls explains the responses. The error
+/// names the files, and has the longest order found and the calls that do not fit after it.
+///
 /// [`LinearizabilityError::Undecided`] if the search gave up, with the files concerned.
 pub fn check_linearizable(history: &History) -> Result<Summary, LinearizabilityError> {
     let budget = MAX_CONFIGURATIONS.saturating_add(history.count().saturating_mul(8));
@@ -120,38 +127,40 @@ fn check_within(
     // Each group of files is checked by itself.
     let locks: Vec<_> = history.lock_calls().iter().filter_map(LockUse::of).collect();
     let groups = partition_by_files(history.calls(), &locks);
-    let mut left = budget;
-    let mut open: Vec<_> = groups.iter().map(|calls| Model::new(calls)).collect();
-    let files = open.iter().map(|model| model.names.len()).sum();
+    let mut pending: Vec<_> = groups.iter().map(|calls| Model::new(calls)).collect();
+    let files = pending.iter().map(|model| model.names.len()).sum();
 
-    // Search the undecided groups in rounds, with a growing limit. Short searches come first, so
-    // that a violation is found even if other files remain undecided.
+    // Search all undecided groups repeatedly, with four times the limit in each pass. Starting with
+    // short searches keeps one hard group from using up the whole budget, which could hide a
+    // violation in another group.
+    let mut budget_left = budget;
     let mut factor = 1_usize;
-    while left > 0 && !open.is_empty() {
+    while budget_left > 0 && !pending.is_empty() {
         let mut undecided = Vec::new();
-        for model in open {
+        for model in pending {
             let first_limit =
                 FIRST_SEARCH_BUDGET + 2 * (model.answered.len() + model.unknown.len());
-            match explain(&model, first_limit.saturating_mul(factor), &mut left) {
+            match find_order(&model, first_limit.saturating_mul(factor), &mut budget_left) {
                 Ok(true) => {}
                 Ok(false) => undecided.push(model),
-                Err(violation) => return (Err(violation.into()), budget - left),
+                Err(violation) => return (Err(violation.into()), budget - budget_left),
             }
         }
-        open = undecided;
+        pending = undecided;
         factor = factor.saturating_mul(4);
     }
-    let entered = budget - left;
+    let entered = budget - budget_left;
 
-    if open.is_empty() {
-        let (_, unknown) = count_calls(groups.iter().flatten().map(|it| it.call));
+    if pending.is_empty() {
+        let (_, unknown) = count_calls(groups.iter().flatten().map(|recorded| recorded.call));
         return (Ok(Summary { calls: history.count(), unknown, files }), entered);
     }
 
     // The budget is spent. Report the files that remain undecided.
-    let names: BTreeSet<_> = open.iter().flat_map(|model| &model.names).copied().collect();
-    let concerned = |call: &&Recorded<'_>| call.touched().any(|name| names.contains(name));
-    let (calls, unknown) = count_calls(groups.iter().flatten().filter(concerned).map(|it| it.call));
+    let names: BTreeSet<_> = pending.iter().flat_map(|model| &model.names).copied().collect();
+    let is_undecided = |call: &&Recorded<'_>| call.touched().any(|name| names.contains(name));
+    let undecided_calls = groups.iter().flatten().filter(is_undecided);
+    let (calls, unknown) = count_calls(undecided_calls.map(|recorded| recorded.call));
     let files = names.iter().map(|name| (*name).to_owned()).collect();
     let undecided = Undecided { files, calls, unknown, configurations: entered };
     (Err(undecided.into()), entered)
@@ -171,19 +180,23 @@ fn count_calls<'h>(calls: impl Iterator<Item = &'h Call>) -> (usize, usize) {
 }
 
 /// Searches for an order that explains the responses. Each of the two searches enters at most
-/// `limit` configurations, and no more than are `left` in total. Returns whether an order was
-/// found.
+/// `limit` configurations, which are deducted from `budget_left`. Returns `Ok(true)` if an order
+/// was found, `Ok(false)` if the searches were inconclusive, and an error if no order exists.
 ///
 /// The first search is exact: each call takes effect at most once. The second is relaxed: calls
 /// with unknown outcome may take effect repeatedly, so far fewer configurations are distinct. If
 /// even the relaxed search fails, the history is not linearizable. If it succeeds, its order counts
 /// only if it repeats no call. Which search is faster depends on the history, so they take turns.
-fn explain(model: &Model<'_>, limit: usize, left: &mut usize) -> Result<bool, NotLinearizable> {
+fn find_order(
+    model: &Model<'_>,
+    limit: usize,
+    budget_left: &mut usize,
+) -> Result<bool, NotLinearizable> {
     for multiplicity in [Multiplicity::Once, Multiplicity::Unlimited] {
-        let (verdict, entered) = Search::new(model, multiplicity).run(limit.min(*left));
-        *left -= entered;
-        match verdict {
-            Some(Ok(explained)) if explained.each_once => return Ok(true),
+        let (result, entered) = Search::new(model, multiplicity).run(limit.min(*budget_left));
+        *budget_left -= entered;
+        match result {
+            Some(Ok(order)) if order.each_once => return Ok(true),
             Some(Err(violation)) => return Err(violation),
             _ => {}
         }
@@ -208,20 +221,23 @@ fn partition_by_files<'h>(calls: &'h [Call], locks: &'h [LockUse]) -> Vec<Vec<Re
     }
 
     // All names of a call are now in one group, so its first name determines the group.
-    let mut found: BTreeMap<usize, Vec<Recorded<'h>>> = BTreeMap::new();
+    let mut calls_by_group: BTreeMap<usize, Vec<Recorded<'h>>> = BTreeMap::new();
     for call in calls {
         let first_name = call.touched().next();
         if let Some(name) = first_name {
-            found.entry(groups.of(name)).or_default().push(call);
+            calls_by_group.entry(groups.of(name)).or_default().push(call);
         }
     }
-    found.into_values().collect()
+    calls_by_group.into_values().collect()
 }
 
 /// Disjoint sets of names (union-find with path halving).
 #[derive(Default)]
 struct Groups<'h> {
+    /// The node of each name, as a position in `parents`.
     places: BTreeMap<&'h str, usize>,
+    /// The parent of each node. A root is its own parent, and its position is the number of its
+    /// set.
     parents: Vec<usize>,
 }
 
@@ -240,10 +256,11 @@ impl<'h> Groups<'h> {
         place
     }
 
-    fn join(&mut self, one: &'h str, other: &'h str) {
-        let one = self.of(one);
-        let other = self.of(other);
-        self.parents[one.max(other)] = one.min(other);
+    /// Merges the sets of the two names. The merged set keeps the lower number.
+    fn join(&mut self, name: &'h str, other_name: &'h str) {
+        let root = self.of(name);
+        let other_root = self.of(other_name);
+        self.parents[root.max(other_root)] = root.min(other_root);
     }
 }
 

@@ -11,7 +11,12 @@
 //! they are all simply "unobserved". This makes states small and exact, and a comparison of numbers
 //! tells whether a content can still grow into an observed one.
 //!
-//! A `name` of type `usize` is the position of a file's or lock's name in `Model::names`.
+//! A call is reduced in two stages. `Recorded` gives calls on files and calls on locks one type.
+//! `Model::new` then turns each of them into a `Step`, whose `Effect` says what the call changes
+//! and what its response reveals about the state.
+//!
+//! A `name` of type `usize` is the position of a file's or lock's name in `Model::names`. A `piece`
+//! is the bytes that one call appends. The lifetime `'h` is that of the history.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -24,11 +29,13 @@ use crate::history::{Call, Content, Operation, Outcome};
 pub(super) enum Slot {
     /// There is no such file.
     Absent,
-    /// Its content is no prefix of any observed content.
+    /// The file exists, but no observed content begins with the file's content.
     Unobserved,
-    /// Its content is the first `len` bytes of the observed contents `first..end`.
+    /// The file's content is the first `len` bytes of each observed content with a rank in
+    /// `first..end`.
     Prefix { first: usize, end: usize, len: usize },
-    /// The name is that of a lock that some call has involved.
+    /// The name belongs to a lock, which is in this state. The slot of a lock is `Absent` until a
+    /// call first changes the lock.
     Lock(Lock),
 }
 
@@ -39,9 +46,9 @@ pub(super) enum Effect<'h> {
     Exists { name: usize, exists: bool },
     /// Reveals that the file has the observed content of this rank.
     Read { name: usize, rank: usize },
-    /// Sets the content.
+    /// Creates the file with the content that `slot` represents.
     Create { name: usize, slot: Slot, replace: bool },
-    /// Appends these bytes; `None` if they do not occur in any observed content.
+    /// Appends the bytes `piece`, which is `None` if they do not occur in any observed content.
     Append { name: usize, piece: Option<&'h [u8]> },
     /// Appends these bytes to a file that has the observed content of this rank.
     AppendIf { name: usize, rank: usize, piece: Option<&'h [u8]> },
@@ -60,11 +67,13 @@ pub(super) enum Effect<'h> {
 /// The names that an effect changes, at most two, each with its new slot.
 pub(super) type Changes = [Option<(usize, Slot)>; 2];
 
-/// A call of the history.
+/// A call of the history: a call on files, a call on a lock, or a fenced change, which is both.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recorded<'h> {
-    /// The call on files; if there is none, the one on the file that stands for the lock.
+    /// The call on files. For a call that involves only a lock, this is the equivalent call on the
+    /// file `NAME (lock)`, which represents the lock in error messages.
     pub(super) call: &'h Call,
+    /// What the call does to a lock, if it involves one.
     lock: Option<&'h LockUse>,
 }
 
@@ -76,7 +85,9 @@ pub(super) type Fence = (usize, LockEffect);
 pub(super) struct Step<'h> {
     pub(super) recorded: Recorded<'h>,
     pub(super) effect: Effect<'h>,
+    /// For a fenced change, the condition on its lock.
     pub(super) fence: Option<Fence>,
+    /// The time of the invocation.
     pub(super) invoked: u64,
     /// The time of the response; `u64::MAX` if the outcome is unknown.
     pub(super) returned: u64,
@@ -84,6 +95,7 @@ pub(super) struct Step<'h> {
 
 /// The calls on a group of files, and the contents that were observed.
 pub(super) struct Model<'h> {
+    /// The names of the files and locks, sorted.
     pub(super) names: Vec<&'h str>,
     /// The calls with known outcome, in the order of their invocations.
     pub(super) answered: Vec<Step<'h>>,
@@ -115,10 +127,14 @@ impl<'h> Model<'h> {
         let windows = Windows::new(&model.observed);
         for &recorded in calls {
             let call = recorded.call;
-            let lock =
-                recorded.lock.map(|it| (model.place(it.on_lock.operation.name()), it.effect));
+            let lock = recorded.lock.map(|lock_use| {
+                let name = model.place(lock_use.on_lock.operation.name());
+                (name, lock_use.effect)
+            });
             let (effect, fence) = match (lock, recorded.on_files()) {
+                // The call involves only a lock.
                 (Some((name, effect)), None) => (Effect::Lock { name, effect }, None),
+                // The call is on files. If it also involves a lock, that lock is its fence.
                 _ => (model.effect(call, &windows), lock),
             };
             let step = Step { recorded, effect, fence, invoked: call.invoked, returned: u64::MAX };
@@ -126,8 +142,9 @@ impl<'h> Model<'h> {
                 Some(answer) if answer.outcome != Outcome::Unknown => {
                     model.answered.push(Step { returned: answer.at, ..step });
                 }
-                // A call with unknown outcome can be left out if it changes nothing, or if it could
-                // at most hide a content from reads.
+                // A call with unknown outcome need not have taken effect. So it can be left out if
+                // it cannot help to explain any response: if it changes nothing, or if it only
+                // appends bytes that no read has observed.
                 _ if effect.changes_nothing() => {}
                 _ if effect.hides() => {}
                 _ => model.unknown.push(step),
@@ -139,7 +156,8 @@ impl<'h> Model<'h> {
         model
     }
 
-    /// Returns the changes that this call makes; `None` if its outcome is impossible in this state.
+    /// Returns the changes that the call makes to `slots`, the current state of each name. Returns
+    /// `None` if the call cannot have had its outcome in that state.
     pub(super) fn apply(&self, step: &Step<'h>, slots: &[Slot]) -> Option<Changes> {
         if let Some((name, fence)) = step.fence {
             fence.apply(slots[name].lock())?;
@@ -169,15 +187,17 @@ impl<'h> Model<'h> {
                 (exists(from) && !exists(to), [Some((from, Slot::Absent)), Some((to, slots[from]))])
             }
             Effect::Lock { name, effect } => {
-                let lock = effect.apply(slots[name].lock())?;
-                (true, [(lock != slots[name].lock()).then_some((name, Slot::Lock(lock))), None])
+                let before = slots[name].lock();
+                let after = effect.apply(before)?;
+                let change = (after != before).then_some((name, Slot::Lock(after)));
+                (true, [change, None])
             }
             Effect::Impossible { .. } => (false, [None, None]),
         };
         possible.then_some(changes)
     }
 
-    /// The position of a name in `names`.
+    /// Returns the position of a name in `names`.
     fn place(&self, name: &str) -> usize {
         self.names.binary_search(&name).expect("invariant: the model names every file it has")
     }
@@ -192,11 +212,14 @@ impl<'h> Model<'h> {
         let name = touched(call).next().map_or(0, place);
 
         match (&call.operation, call.outcome()) {
-            // A create needs no file. An append to two files reports a missing file as `NotDone`,
-            // because `NoSuchFile` would not tell which of the two is missing.
+            // These two operations never fail with `NoSuchFile`. A create needs no existing file.
+            // An append to two files reports a missing file as `NotDone`, because `NoSuchFile`
+            // would not tell which of the two is missing.
             (Operation::Create { .. } | Operation::AppendBoth { .. }, Outcome::NoSuchFile) => {
                 Effect::Impossible { name }
             }
+            // A refusal only reveals whether the file exists. A read with unknown outcome also gets
+            // this effect, which changes nothing, so that `Model::new` leaves the read out.
             (_, Outcome::NoSuchFile) => Effect::Exists { name, exists: false },
             (
                 Operation::Create { replace: false, .. } | Operation::Rename { .. },
@@ -206,6 +229,7 @@ impl<'h> Model<'h> {
             (Operation::Read { .. }, Outcome::Observed(content)) => {
                 Effect::Read { name, rank: rank(content) }
             }
+            // The outcome does not match the operation, such as a read without a content.
             (Operation::Read { .. }, _)
             | (_, Outcome::Observed(_) | Outcome::NameExists | Outcome::NotDone) => {
                 Effect::Impossible { name }
@@ -232,14 +256,16 @@ impl<'h> Model<'h> {
         }
     }
 
-    /// Whether the file's content is exactly the observed content of this rank.
+    /// Returns whether the file's content is exactly the observed content of this rank.
     fn is_observed(&self, slot: Slot, rank: usize) -> bool {
-        // A content sorts before all others that begin with it.
+        // A content sorts before all longer contents that begin with it. So if the file's content
+        // is itself an observed content, it is the first one in the slot's range.
         matches!(slot, Slot::Prefix { first, len, .. }
             if first == rank && len == self.observed[rank].len())
     }
 
-    /// Returns the slot after `piece` is appended. `None` stands for bytes that nobody observed.
+    /// Returns the slot after `piece` is appended. `piece` is `None` for bytes that occur in no
+    /// observed content.
     fn extend(&self, slot: Slot, piece: Option<&[u8]>) -> Slot {
         match (slot, piece) {
             (Slot::Prefix { first, end, len }, Some(piece)) => self.narrow(first, end, len, piece),
@@ -247,9 +273,10 @@ impl<'h> Model<'h> {
         }
     }
 
-    /// The slot for the content that consists of the first `len` bytes of the observed contents
-    /// `first..end`, followed by `piece`.
+    /// Returns the slot for the content that consists of the first `len` bytes of the observed
+    /// contents `first..end`, followed by `piece`.
     fn narrow(&self, first: usize, end: usize, len: usize, piece: &[u8]) -> Slot {
+        // The contents are sorted, so those that continue with `piece` are adjacent.
         let range = &self.observed[first..end];
         let skipped = range.partition_point(|content| &content[len..] < piece);
         let kept = range[skipped..].partition_point(|content| content[len..].starts_with(piece));
@@ -274,34 +301,40 @@ impl<'h> From<&'h LockUse> for Recorded<'h> {
 }
 
 impl<'h> Recorded<'h> {
-    /// What the call does to files, as opposed to locks.
+    /// Returns the part of the call that operates on files, or `None` if it involves only a lock.
     pub(super) fn on_files(&self) -> Option<&'h Call> {
-        self.lock.map_or(Some(self.call), |lock| lock.change.as_ref())
+        match self.lock {
+            Some(lock) => lock.change.as_ref(),
+            None => Some(self.call),
+        }
     }
 
-    /// The calls that represent this one in an error message.
+    /// Returns the calls that represent this call in an error message: its part on a lock, followed
+    /// by its part on files.
     pub(super) fn evidence(&self) -> impl Iterator<Item = &'h Call> + use<'h> {
         self.lock.map(|lock| &lock.on_lock).into_iter().chain(self.on_files())
     }
 
-    /// The files and the lock that the call changes or reveals something about.
+    /// Returns the names of the files and of the lock that the call changes or reveals something
+    /// about.
     pub(super) fn touched(&self) -> impl Iterator<Item = &'h str> + use<'h> {
         self.evidence().flat_map(touched)
     }
 }
 
 impl<'h> Step<'h> {
-    /// The effect and the fence of the call. Calls that agree in both are interchangeable.
+    /// Returns the effect and the fence of the call. Calls that agree in both are interchangeable.
     pub(super) fn kind(&self) -> (Effect<'h>, Option<Fence>) {
         (self.effect, self.fence)
     }
 
-    /// The names that the call involves, including the lock of a fenced change.
+    /// Returns the names that the call involves, including the lock of a fenced change.
     pub(super) fn names(&self) -> impl Iterator<Item = usize> + use<> {
         self.effect.names().chain(self.fence.map(|(name, _)| name))
     }
 
-    /// Whether the call involves several names.
+    /// Returns whether the call ties several names together, as a rename, an append to two files
+    /// and a fenced change do.
     pub(super) fn ties(&self) -> bool {
         self.fence.is_some()
             || matches!(self.effect, Effect::Rename { .. } | Effect::AppendBoth { .. })
@@ -309,7 +342,7 @@ impl<'h> Step<'h> {
 }
 
 impl Effect<'_> {
-    /// The names that the call changes or reveals something about.
+    /// Returns the names that the call changes or reveals something about.
     pub(super) fn names(&self) -> impl Iterator<Item = usize> + use<> {
         #[cfg(test)]
         super::tests::count_work();
@@ -328,8 +361,8 @@ impl Effect<'_> {
         std::iter::once(name).chain(other)
     }
 
-    /// Whether the call only appends bytes that no read observed. Such a call *hides* the file's
-    /// content: no read can match it afterwards.
+    /// Returns whether the call only appends bytes that no read observed. Such a call *hides* the
+    /// file's content: no read can match it afterwards.
     pub(super) fn hides(&self) -> bool {
         matches!(
             self,
@@ -339,7 +372,8 @@ impl Effect<'_> {
         )
     }
 
-    /// The file whose content the call reveals, with the rank of that content.
+    /// For a read or a conditional append, returns the file's name and the rank of the content that
+    /// the file must have. Returns `None` for all other calls.
     pub(super) fn demanded(&self) -> Option<(usize, usize)> {
         match *self {
             Self::Read { name, rank } | Self::AppendIf { name, rank, .. } => Some((name, rank)),
@@ -351,7 +385,7 @@ impl Effect<'_> {
         matches!(self, Self::Append { .. } | Self::AppendIf { .. } | Self::AppendBoth { .. })
     }
 
-    /// Whether the effect leaves every state unchanged.
+    /// Returns whether the effect leaves every state unchanged.
     pub(super) fn changes_nothing(&self) -> bool {
         match self {
             Self::Exists { .. } | Self::Read { .. } | Self::Impossible { .. } => true,
@@ -363,7 +397,7 @@ impl Effect<'_> {
 }
 
 impl Slot {
-    /// The state of the lock with this name. A lock that no call has changed yet is free.
+    /// Returns the state of the lock in this slot. A lock that no call has changed yet is free.
     fn lock(self) -> Lock {
         match self {
             Self::Lock(lock) => lock,
@@ -371,7 +405,7 @@ impl Slot {
         }
     }
 
-    /// The content, if it is a prefix of an observed one.
+    /// Returns the file's content. It is known only if it is a prefix of an observed content.
     pub(super) fn bytes<'h>(self, observed: &[&'h [u8]]) -> Option<&'h [u8]> {
         match self {
             Self::Prefix { first, len, .. } => Some(&observed[first][..len]),
@@ -379,7 +413,7 @@ impl Slot {
         }
     }
 
-    /// The ranks of the observed contents that begin with this content.
+    /// Returns the ranks of the observed contents that begin with the file's content.
     pub(super) fn ranks(self) -> Range<usize> {
         #[cfg(test)]
         super::tests::count_work();
@@ -389,7 +423,7 @@ impl Slot {
         }
     }
 
-    /// The known length of the content.
+    /// Returns the length of the file's content, or 0 if the content is not known.
     pub(super) fn len(self) -> usize {
         match self {
             Self::Prefix { len, .. } => len,
@@ -397,14 +431,14 @@ impl Slot {
         }
     }
 
-    /// Whether the observed content of this rank begins with this content.
+    /// Returns whether the file's content is a prefix of the observed content of this rank.
     pub(super) fn begins(self, rank: usize) -> bool {
         self.ranks().contains(&rank)
     }
 }
 
-/// The names that a call changes or reveals something about. A refused rename is about only one of
-/// the two.
+/// Returns the names that a call changes or reveals something about. A refused rename reveals
+/// something only about the name that caused the refusal.
 pub(super) fn touched(call: &Call) -> impl Iterator<Item = &str> {
     let (name, other) = match (&call.operation, call.outcome()) {
         (Operation::Rename { to, .. }, Outcome::NameExists) => (to.as_str(), None),
@@ -418,8 +452,9 @@ pub(super) fn touched(call: &Call) -> impl Iterator<Item = &str> {
     std::iter::once(name).chain(other)
 }
 
-/// A sorted index of all sequences of [`Windows::WIDTH`] bytes in the observed contents. Like a
-/// Bloom filter, it can quickly prove that given bytes occur in none of those contents.
+/// A sorted index of the *windows* of the observed contents. A window is the [`Windows::WIDTH`]
+/// bytes that begin at some offset of a content, packed into a number. Like a Bloom filter, the
+/// index can quickly prove that given bytes occur in none of the contents.
 struct Windows(Vec<u64>);
 
 impl Windows {
@@ -427,35 +462,37 @@ impl Windows {
 
     fn new(sorted: &[&[u8]]) -> Self {
         let mut windows = Vec::new();
-        let mut before: &[u8] = &[];
+        let mut previous: &[u8] = &[];
         for content in sorted {
-            // Skip the windows within the prefix shared with the previous content, which added
-            // them.
-            let shared = content.iter().zip(before).take_while(|(a, b)| a == b).count();
-            let fresh = &content[shared.saturating_sub(Self::WIDTH - 1)..];
-            windows.extend((0..fresh.len()).map(|at| Self::window(&fresh[at..])));
-            before = content;
+            // Skip the windows that lie entirely within the prefix shared with the previous
+            // content, because they are in the index already.
+            let shared = content.iter().zip(previous).take_while(|(a, b)| a == b).count();
+            let rest = &content[shared.saturating_sub(Self::WIDTH - 1)..];
+            windows.extend((0..rest.len()).map(|at| Self::window(&rest[at..])));
+            previous = content;
         }
         windows.sort_unstable();
         windows.dedup();
         Self(windows)
     }
 
-    /// Returns the bytes of the content; `None` if they do not occur in any observed content.
+    /// Returns the bytes of `content`, or `None` if they certainly occur in no observed content.
     fn piece<'h>(&self, content: &'h Content) -> Option<&'h [u8]> {
         let bytes = &content.0[..];
         (bytes.is_empty() || self.may_hold(bytes)).then_some(bytes)
     }
 
-    /// Returns false only if these bytes do not occur in any observed content.
+    /// Returns `false` only if these bytes do not occur in any observed content. It looks up just
+    /// the first and the last window of the bytes, so `true` can be a false positive.
     fn may_hold(&self, piece: &[u8]) -> bool {
         let tail = piece.len().saturating_sub(Self::WIDTH);
         self.has_start_of(piece) && self.has_start_of(&piece[tail..])
     }
 
-    /// Whether some window begins with the first `WIDTH` bytes of `piece`.
+    /// Returns whether some window begins with the first `WIDTH` bytes of `piece`.
     fn has_start_of(&self, piece: &[u8]) -> bool {
-        // A shorter piece matches a range of windows, from padding with 0x00 to padding with 0xFF.
+        // A piece that is shorter than a window matches a range of windows. The lowest is the piece
+        // padded with 0x00, and the highest is the piece padded with 0xFF.
         let lowest = Self::window(piece);
         let highest = lowest | u64::MAX.checked_shr(8 * piece.len() as u32).unwrap_or(0);
         let at = self.0.partition_point(|window| *window < lowest);

@@ -7,6 +7,10 @@
 //! position, and only one call adds that piece, then the content requires this call: it can be
 //! observed only after the call.
 //!
+//! For example, take one create of `ab`, one append of `c` and two appends of `d`. The content
+//! `abcd` requires the create and the append of `c`. It requires neither append of `d`, because
+//! either one could have added the last byte.
+//!
 //! Here, a *step* is a call's position in the search's list of calls, and a *rank* is a content's
 //! position in the sorted list of observed contents.
 
@@ -15,8 +19,8 @@ use std::ops::Range;
 
 use super::model::{Effect, Step};
 
-/// The maximum number of pieces to look up, in addition to 256 per call. Beyond that, requirements
-/// are missed, which only makes the search slower.
+/// The analysis stops after it has looked up this many pieces, plus 256 for each call. It then
+/// misses some requirements, which only makes the search slower.
 const MAX_LOOKUPS: usize = 1 << 23;
 
 /// The calls that observed contents require.
@@ -25,49 +29,53 @@ pub(super) struct RequiredCalls {
     /// For each step: the ranks of the contents that require it, with the offset in those contents
     /// at which the step's piece ends.
     pub(super) of_step: Vec<Vec<(Range<usize>, usize)>>,
-    /// For each rank: the offset at which the piece of the first required call ends.
+    /// For each rank: the offset in that content at which the piece of its first required call
+    /// ends. `None` if the content is not known to require any call.
     pub(super) first: Vec<Option<usize>>,
 }
 
-/// A piece at a position in a content.
+/// The bytes `from..to` of a content, which equal the bytes that some create or append adds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Piece {
     from: usize,
     to: usize,
-    /// The call that adds it, if there is only one.
+    /// The call that adds these bytes, or `None` if several calls do.
     step: Option<usize>,
 }
 
 impl RequiredCalls {
     /// Determines the requirements of these contents, which are sorted.
     pub(super) fn new(observed: &[&[u8]], steps: &[Step<'_>]) -> Self {
-        let adding = steps_by_piece(observed, steps);
-        let lengths: BTreeSet<usize> = adding.keys().map(|piece| piece.len()).collect();
+        let step_by_piece = steps_by_piece(observed, steps);
+        let lengths: BTreeSet<usize> = step_by_piece.keys().map(|piece| piece.len()).collect();
         let longest = lengths.last().copied().unwrap_or(0);
 
         let mut required =
             Self { of_step: vec![Vec::new(); steps.len()], first: vec![None; observed.len()] };
         let mut pieces: Vec<Piece> = Vec::new();
-        let mut before: &[u8] = &[];
+        let mut previous: &[u8] = &[];
         let mut lookups: usize = 0;
         for (rank, content) in observed.iter().enumerate() {
-            // The prefix shared with the previous content can be split in the same ways.
-            let shared = content.iter().zip(before).take_while(|(a, b)| a == b).count();
-            before = content;
+            // The prefix that this content shares with the previous one can be split in the same
+            // ways, so keep the pieces that lie within that prefix.
+            let shared = content.iter().zip(previous).take_while(|(a, b)| a == b).count();
+            previous = content;
             pieces.retain(|piece| piece.to <= shared);
 
-            // Find the remaining pieces, starting from each position that a split can reach.
-            let reached = pieces.iter().map(|piece| piece.to).chain([0]);
-            let mut reached: BTreeSet<_> = reached.filter(|at| at + longest > shared).collect();
-            while let Some(from) = reached.pop_first() {
+            // Find the pieces that end after the shared prefix. A piece can start at offset 0 or at
+            // the end of another piece. Skip the starts from which even the longest piece would end
+            // within the shared prefix.
+            let boundaries = pieces.iter().map(|piece| piece.to).chain([0]);
+            let mut starts: BTreeSet<_> = boundaries.filter(|at| at + longest > shared).collect();
+            while let Some(from) = starts.pop_first() {
                 for to in lengths.iter().map(|len| from + len).filter(|to| *to > shared) {
                     if to > content.len() {
                         break;
                     }
                     lookups += 1;
-                    if let Some(step) = adding.get(&content[from..to]) {
+                    if let Some(step) = step_by_piece.get(&content[from..to]) {
                         pieces.push(Piece { from, to, step: *step });
-                        reached.insert(to);
+                        starts.insert(to);
                     }
                 }
                 if lookups > MAX_LOOKUPS + 256 * steps.len() {
@@ -75,7 +83,8 @@ impl RequiredCalls {
                 }
             }
 
-            // The content requires each call that is the only source of an unavoidable piece.
+            // If a piece occurs in every way to split the content, and only one call adds that
+            // piece, then the content requires that call.
             pieces.sort_unstable();
             for Piece { to, step, .. } in unavoidable_pieces(&pieces, content.len()) {
                 if let Some(step) = step {
@@ -86,13 +95,15 @@ impl RequiredCalls {
         required
     }
 
-    /// Records that the content of this rank requires `step`, whose piece ends at the offset `len`.
+    /// Records that the content of this rank requires `step`, whose piece ends at the offset `end`.
     /// Adjacent ranks are merged into one range.
-    fn add(&mut self, rank: usize, step: usize, len: usize) {
-        self.first[rank].get_or_insert(len);
+    fn add(&mut self, rank: usize, step: usize, end: usize) {
+        self.first[rank].get_or_insert(end);
         match self.of_step[step].last_mut() {
-            Some((ranks, known)) if *known == len && ranks.end == rank => ranks.end = rank + 1,
-            _ => self.of_step[step].push((rank..rank + 1, len)),
+            Some((ranks, last_end)) if *last_end == end && ranks.end == rank => {
+                ranks.end = rank + 1;
+            }
+            _ => self.of_step[step].push((rank..rank + 1, end)),
         }
     }
 }
@@ -102,7 +113,7 @@ fn steps_by_piece<'h>(
     observed: &[&'h [u8]],
     steps: &[Step<'h>],
 ) -> BTreeMap<&'h [u8], Option<usize>> {
-    let mut adding: BTreeMap<&[u8], Option<usize>> = BTreeMap::new();
+    let mut step_by_piece: BTreeMap<&[u8], Option<usize>> = BTreeMap::new();
     for (place, step) in steps.iter().enumerate() {
         let bytes = match step.effect {
             Effect::Create { slot, .. } => slot.bytes(observed),
@@ -112,16 +123,21 @@ fn steps_by_piece<'h>(
             _ => None,
         };
         if let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) {
-            adding.entry(bytes).and_modify(|only| *only = None).or_insert(Some(place));
+            step_by_piece
+                .entry(bytes)
+                .and_modify(|only_step| *only_step = None)
+                .or_insert(Some(place));
         }
     }
-    adding
+    step_by_piece
 }
 
 /// Returns the pieces that occur in every way to split `len` bytes. `pieces` must be sorted by
 /// position.
 fn unavoidable_pieces(pieces: &[Piece], len: usize) -> Vec<Piece> {
-    // Going backwards, keep the pieces from which further pieces lead to the end of the content.
+    // A piece is *useful* if it is part of some complete split, which means that further pieces
+    // lead from it to the end of the content. Find the useful pieces by going backwards from the
+    // end.
     let mut reaches_end = vec![false; len + 1];
     reaches_end[len] = true;
     let mut useful = Vec::new();

@@ -5,11 +5,16 @@
 //!
 //! * To *place* a call is to append it to the order, which is called the *trail*. An *open* call
 //!   can still be placed. A call *fits* if its outcome is possible in the current state.
+//! * An *answered* call has a known outcome, and must be placed. A call with *unknown outcome* may
+//!   be placed or left out.
 //! * A *step* is a call's position in `Search::steps`, and a *name* is the number of a file or
 //!   lock.
 //! * A *slot* is the state of one file. A *rank* is the position of a content in the sorted list of
-//!   all contents that reads observed (see [`Model`]).
+//!   all contents that reads observed (see [`Model`]). A content is *awaited* as long as an
+//!   unplaced answered call observed it. Conditional appends count as reads.
 //! * A *configuration* consists of the calls placed so far and the resulting state of the files.
+//!   Its *fingerprint* is a hash by which the search recognizes it. The fingerprint is the XOR of
+//!   one hash, or *key*, for each placed answered call and for each file.
 //!
 //! The next call must have been invoked before any unplaced call was answered. These rules keep the
 //! number of configurations small:
@@ -19,26 +24,27 @@
 //! * Of calls with equal effects, only the one answered first is tried: in any order that works
 //!   with another one here, the two can be swapped.
 //! * A configuration is abandoned if the next read of a file returned a content that is no longer
-//!   possible, or if a content that is yet to be read has just been lost. Conditional appends count
-//!   as reads.
-//! * A configuration is also abandoned if a placed call is required by a content that is yet to be
-//!   read ([`RequiredCalls`]), but no file holds that content up to the call's bytes. The call
-//!   cannot be placed again. So observed appends are placed where they were observed, instead of
-//!   being tried wherever they fit.
+//!   possible, or if the latest calls have made an awaited content impossible.
+//! * A configuration is also abandoned if a call that an awaited content requires
+//!   ([`RequiredCalls`]) was placed at the wrong point. For example, let `abc` be awaited, and let
+//!   only one call append `b`. Once that call is placed, some file must begin with `ab`, because
+//!   the call cannot be placed again. So observed appends are placed where they were observed,
+//!   instead of being tried wherever they fit.
 //! * A content is *unobservable* if no remaining call can observe it, even after more appends
 //!   (`Search::is_unobservable`). Configurations that differ only in unobservable contents count as
 //!   the same. (An unanswered call that is conditional on such a content can be omitted.)
-//! * An observable content is at least as good as an unobservable one: every order that works with
-//!   the latter works with the former. So an append of bytes that nobody observed is placed as soon
-//!   as the contents of its files are unobservable. There it does no harm; later it may.
+//! * An append of bytes that nobody observed makes a content unobservable. That never helps: every
+//!   order that works with an unobservable content also works with an observable one. So such an
+//!   append is placed as soon as the contents of its files are unobservable anyway. Placed later,
+//!   it might spoil a content that a read needs.
 //! * Calls on files that are unrelated to the next response are postponed (`Search::scope`).
 //! * Calls with unknown outcome are tried last, only where they change something, and only directly
 //!   before a call on the same files, or on files linked to them by a rename. A configuration that
-//!   was reached before with fewer of them is not entered again.
+//!   was reached before with fewer such calls is not entered again.
 //!
-//! The work for one configuration does not grow with the history. So the rules that abandon one
-//! look at no more than [`PRUNING_LIMIT`] contents, calls or files: overlooking something only
-//! costs time.
+//! The work for one configuration must not grow with the history. So the rules that abandon a
+//! configuration look at no more than [`PRUNING_LIMIT`] contents, calls or files. If they overlook
+//! a dead end, the search takes longer, but its result is the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -54,6 +60,8 @@ use super::search_state::{Counters, Events, Unknowns, Visited, set};
 /// configuration.
 const PRUNING_LIMIT: usize = 64;
 
+/// One search over the calls of a `Model`. `'m` is the lifetime of the model, and `'h` is that of
+/// the history.
 pub(super) struct Search<'m, 'h> {
     model: &'m Model<'h>,
     multiplicity: Multiplicity,
@@ -71,10 +79,11 @@ pub(super) struct Search<'m, 'h> {
     events: Events,
     /// For each name, the calls that observed the file's content.
     reads: Vec<Reads>,
+    /// The calls with unknown outcome that may be placed next.
     unknowns: Unknowns,
-    /// The open calls that create a file with an observable content, by their invocations: all of
-    /// them, and those for each name.
+    /// The open calls that create a file with a prefix of an observed content.
     creates: Open,
+    /// For each name, the calls in `creates` that create a file of that name.
     creates_of: Vec<Open>,
     /// For each name, the open renames to it.
     renames_to: Vec<Open>,
@@ -87,7 +96,8 @@ pub(super) struct Search<'m, 'h> {
     /// The files that hold a prefix of an observed content, as pairs of the lowest such content's
     /// rank and the file's name.
     holders: BTreeSet<(usize, usize)>,
-    needs: RequiredCalls,
+    /// The calls without which each observed content cannot come about.
+    required: RequiredCalls,
     /// The XOR of the keys of the placed answered calls, and of the `keys` of the files.
     fingerprint: u128,
     /// For each name, the hash of its slot that `fingerprint` currently includes.
@@ -97,13 +107,14 @@ pub(super) struct Search<'m, 'h> {
     visited: Visited,
     /// The number of calls in the trail that repeat an earlier call of the trail.
     repeated: usize,
-    /// The longest trail so far without repeated calls. It is the evidence if the search fails.
+    /// The steps of the longest trail so far without repeated calls. If the search fails, the error
+    /// shows this order.
     longest: Vec<usize>,
     /// The length of the prefix that the current trail shares with `longest`.
-    shared: usize,
+    shared_with_longest: usize,
 }
 
-/// Calls that can still be placed, each with the time of its invocation.
+/// Calls that can still be placed, as pairs of the time of the invocation and the step.
 type Open = BTreeSet<(u64, usize)>;
 
 /// How often a call with unknown outcome may be placed.
@@ -111,13 +122,14 @@ type Open = BTreeSet<(u64, usize)>;
 pub(super) enum Multiplicity {
     /// At most once, as linearizability requires.
     Once,
-    /// Any number of times, unless reads can observe its effect: deletes, renames, and creates with
-    /// an unobserved content can be repeated. They need not be remembered then, so that far fewer
-    /// configurations are distinct.
+    /// Any number of times, if the call is a delete, a rename, or a create with an unobserved
+    /// content. Other calls, whose bytes reads can observe, are still placed at most once. The
+    /// search need not remember which repeatable calls it has placed, so far fewer configurations
+    /// are distinct.
     Unlimited,
 }
 
-/// An order of the calls that explains every response.
+/// The result of a search that has found an order of the calls that explains every response.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Linearization {
     /// Whether each call takes effect at most once.
@@ -149,7 +161,7 @@ struct Fork {
 #[derive(Default)]
 struct Reads {
     steps: Vec<usize>,
-    /// All before this position are placed.
+    /// A cursor into `steps`. All reads before this position are placed.
     next: usize,
 }
 
@@ -187,35 +199,37 @@ impl<'m, 'h> Search<'m, 'h> {
             awaited: BTreeSet::new(),
             sources: Counters::new(model.observed.len()),
             holders: BTreeSet::new(),
-            needs: RequiredCalls::new(&model.observed, &steps),
+            required: RequiredCalls::new(&model.observed, &steps),
             fingerprint: 0,
             keys: (0..names).map(|name| slot_key(name, Slot::Absent)).collect(),
             replaced_keys: Vec::new(),
             visited: Visited::default(),
             repeated: 0,
             longest: Vec::new(),
-            shared: 0,
+            shared_with_longest: 0,
             steps,
         };
 
         // No call is placed yet, so all count as open.
         for step in 0..search.steps.len() {
-            search.count_open(step, true);
+            search.set_open(step, true);
         }
         search
     }
 
-    /// Searches until there is a verdict, or until `limit` configurations have been entered.
-    /// Also returns how many were entered.
+    /// Runs the search, and returns its result with the number of configurations that it entered.
+    ///
+    /// The result is `Some(Ok(_))` if an order was found, `Some(Err(_))` if no order exists, and
+    /// `None` if the search gave up after `limit` configurations.
     pub(super) fn run(
         mut self,
         limit: usize,
     ) -> (Option<Result<Linearization, NotLinearizable>>, usize) {
         let mut entered = 0;
         let mut forks: Vec<Fork> = Vec::new();
-        // A call with unknown outcome that was just placed, as long as no later call has involved
-        // its files.
-        let mut unused = None;
+        // A call with unknown outcome that was just placed. Placing it is pointless unless a call
+        // on the same files follows, so it restricts the next choices until such a call is placed.
+        let mut pending_unknown = None;
         // The number of placed calls in the previous configuration.
         let mut since = 0;
 
@@ -224,8 +238,9 @@ impl<'m, 'h> Search<'m, 'h> {
             // placed.
             let depth = self.trail.len();
             self.place_safe_calls();
-            if self.trail[depth..].iter().any(|placed| self.shares_name(placed.step, unused)) {
-                unused = None;
+            let safe_calls = &self.trail[depth..];
+            if safe_calls.iter().any(|placed| self.shares_name(placed.step, pending_unknown)) {
+                pending_unknown = None;
             }
             if self.events.is_empty() {
                 return (Some(Ok(Linearization { each_once: self.repeated == 0 })), entered);
@@ -237,9 +252,10 @@ impl<'m, 'h> Search<'m, 'h> {
             entered += 1;
 
             // Branch from this configuration, unless it is a dead end or was visited before.
-            let focus = self.focus(since);
-            if self.is_feasible(since, &focus) && self.visit(unused, &focus) {
-                let scope = self.scope(unused);
+            let files = self.files_to_examine(since);
+            let is_feasible = self.is_feasible(since, &files);
+            if is_feasible && self.visit(pending_unknown, &files) {
+                let scope = self.scope(pending_unknown);
                 let depth = self.trail.len();
                 let choices = self.answered_choices(&scope);
                 forks.push(Fork { depth, scope, choices, with_unknown: false });
@@ -257,7 +273,8 @@ impl<'m, 'h> Search<'m, 'h> {
                 since = fork.depth;
                 if let Some(step) = fork.choices.pop() {
                     self.place(step);
-                    unused = (step >= self.answered).then_some(step);
+                    let has_unknown_outcome = step >= self.answered;
+                    pending_unknown = has_unknown_outcome.then_some(step);
                     break;
                 }
                 if !fork.with_unknown {
@@ -274,21 +291,24 @@ impl<'m, 'h> Search<'m, 'h> {
     /// Saves the current trail in `longest` if it is longer and repeats no call.
     fn keep_longest(&mut self) {
         if self.trail.len() > self.longest.len() && self.repeated == 0 {
-            self.longest.truncate(self.shared);
-            self.longest.extend(self.trail[self.shared..].iter().map(|placed| placed.step));
-            self.shared = self.trail.len();
+            // Copy only the part of the trail that differs from `longest`.
+            let shared = self.shared_with_longest;
+            self.longest.truncate(shared);
+            self.longest.extend(self.trail[shared..].iter().map(|placed| placed.step));
+            self.shared_with_longest = self.trail.len();
         }
     }
 
-    /// Places the call if it fits. Returns whether it does.
+    /// Places the call if it fits. Returns whether the call was placed.
     fn place(&mut self, step: usize) -> bool {
         let Some(changes) = self.model.apply(&self.steps[step], &self.slots) else {
             return false;
         };
         let before = changes.map(|change| change.map(|(name, _)| (name, self.slots[name])));
         for (name, slot) in changes.into_iter().flatten() {
-            self.put(name, slot);
+            self.set_slot(name, slot);
         }
+
         let again = self.placed[step];
         self.repeated += usize::from(again);
         if !again {
@@ -299,7 +319,7 @@ impl<'m, 'h> Search<'m, 'h> {
     }
 
     /// Sets the state of a file, and updates `holders`.
-    fn put(&mut self, name: usize, slot: Slot) {
+    fn set_slot(&mut self, name: usize, slot: Slot) {
         let before = std::mem::replace(&mut self.slots[name], slot);
         if let Slot::Prefix { first, .. } = before {
             self.holders.remove(&(first, name));
@@ -311,21 +331,25 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// Undoes the placed calls after the first `depth`.
     fn backtrack_to(&mut self, depth: usize) {
-        self.shared = self.shared.min(depth);
+        self.shared_with_longest = self.shared_with_longest.min(depth);
+
+        // Restore the files' keys in the fingerprint.
         while let Some((_, name, key)) = self.replaced_keys.pop_if(|(at, ..)| *at > depth) {
             let current = std::mem::replace(&mut self.keys[name], key);
             self.fingerprint ^= current ^ key;
         }
+
+        // Undo the calls, the latest first.
         for Placed { step, again, before } in self.trail.split_off(depth).into_iter().rev() {
             self.repeated -= usize::from(again);
             if !again {
                 self.mark(step, false);
             }
             for (name, slot) in before.into_iter().flatten() {
-                self.put(name, slot);
+                self.set_slot(name, slot);
             }
 
-            // An undone read is due again, so move the file's cursor back to it.
+            // An undone read is unplaced again, so move the file's cursor `Reads::next` back to it.
             if let Some((name, _)) = self.steps[step].effect.demanded() {
                 let returned = self.steps[step].returned;
                 let steps = &self.steps;
@@ -341,7 +365,7 @@ impl<'m, 'h> Search<'m, 'h> {
         self.placed[step] = placed;
         let repeatable = self.is_repeatable(step);
         if step < self.answered {
-            self.fingerprint ^= key([0, step, 0, 0, 0]);
+            self.fingerprint ^= key([TAG_PLACED_CALL, step, 0, 0, 0]);
             if placed { self.events.unlink(step) } else { self.events.relink(step) }
         } else {
             self.unknowns.mark(step, placed, repeatable);
@@ -349,14 +373,16 @@ impl<'m, 'h> Search<'m, 'h> {
                 self.visited.mark(step, placed);
             }
         }
+
+        // A repeatable call stays open even while it is placed.
         if !repeatable {
-            self.count_open(step, !placed);
+            self.set_open(step, !placed);
         }
     }
 
     /// Adds the call to the indexes of open creates, renames and reads, or removes it if `open` is
     /// false.
-    fn count_open(&mut self, step: usize, open: bool) {
+    fn set_open(&mut self, step: usize, open: bool) {
         let Step { effect, invoked, .. } = self.steps[step];
         match (effect, effect.demanded()) {
             (Effect::Create { name, slot: slot @ Slot::Prefix { .. }, .. }, _) => {
@@ -376,16 +402,17 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// Places each call that may come next, fits, and can never be a wrong choice.
     fn place_safe_calls(&mut self) {
-        let mut at = Events::HEAD;
-        while let Some(step) = self.events.invoked_after(at) {
+        // Placing a call removes it from `events`, so the cursor advances only past unplaced calls.
+        let mut cursor = Events::HEAD;
+        while let Some(step) = self.events.invoked_after(cursor) {
             let placed = self.is_safe_to_place(self.steps[step].effect) && self.place(step);
             if !placed {
-                at = Events::invocation(step);
+                cursor = Events::invocation(step);
             }
         }
     }
 
-    /// Whether the call can be placed as soon as it fits.
+    /// Returns whether the call can be placed as soon as it fits, without trying alternatives.
     fn is_safe_to_place(&self, effect: Effect<'h>) -> bool {
         if effect.changes_nothing() {
             return true;
@@ -396,46 +423,55 @@ impl<'m, 'h> Search<'m, 'h> {
             && effect.names().all(|name| self.is_unobservable(self.slots[name]))
     }
 
-    /// Whether the content of the file will never be observed, not even after more appends.
+    /// Returns whether the content of the file will never be observed, not even after more appends.
     fn is_unobservable(&self, slot: Slot) -> bool {
         matches!(slot, Slot::Unobserved | Slot::Prefix { .. })
             && self.awaited_among(slot.ranks()).next().is_none()
     }
 
-    /// The ranks in this range whose contents are yet to be read, up to `PRUNING_LIMIT` of them.
+    /// Returns the ranks in this range whose contents are yet to be read, up to `PRUNING_LIMIT` of
+    /// them.
     fn awaited_among(&self, ranks: Range<usize>) -> impl Iterator<Item = usize> {
         self.awaited.range(ranks).copied().take(PRUNING_LIMIT)
     }
 
-    /// The answered calls to try next, the one answered first at the end.
+    /// Returns the answered calls to try next. The caller pops them from the end, so the call that
+    /// was answered first comes last.
     fn answered_choices(&self, scope: &[usize]) -> Vec<usize> {
         let mut choices = self.fitting(self.events.candidates(), scope);
         choices.sort_by_key(|step| std::cmp::Reverse(self.steps[*step].returned));
         choices
     }
 
-    /// The calls with unknown outcome to try next, the one invoked first at the end.
+    /// Returns the calls with unknown outcome to try next. The caller pops them from the end, so
+    /// the call that was invoked first comes last.
     fn unknown_choices(&self, scope: &[usize]) -> Vec<usize> {
         let mut choices = self.fitting(self.open_unknowns(), scope);
-        choices.retain(|step| self.helps(&self.steps[*step]));
+        choices.retain(|step| self.is_worth_placing(&self.steps[*step]));
         choices.sort_unstable_by(|one, other| other.cmp(one));
         choices
     }
 
-    /// The calls with unknown outcome that may come next, those that are not placed first.
+    /// Returns the calls with unknown outcome that may come next: first the unplaced calls, and
+    /// then the placed calls that may be repeated. A call qualifies only if it was invoked no later
+    /// than the earliest response of an unplaced call.
     fn open_unknowns(&self) -> impl Iterator<Item = usize> {
         let first_answer = self.steps[self.events.first_answered()].returned;
-        let invoked = move |step: &usize| self.steps[*step].invoked <= first_answer;
+        let in_time = move |step: &usize| self.steps[*step].invoked <= first_answer;
         let Unknowns { fresh, again, .. } = &self.unknowns;
-        fresh.iter().copied().take_while(invoked).chain(again.iter().copied().take_while(invoked))
+        fresh.iter().copied().take_while(in_time).chain(again.iter().copied().take_while(in_time))
     }
 
-    /// For each effect among the calls that fit, the call answered first.
+    /// Returns those of `steps` that fit and involve a name in `scope`. Of several calls with equal
+    /// effects, returns only the call that was answered first.
     fn fitting(&self, steps: impl Iterator<Item = usize>, scope: &[usize]) -> Vec<usize> {
         let mut best: BTreeMap<_, usize> = BTreeMap::new();
-        for step in steps
-            .filter(|step| self.steps[*step].names().any(|name| scope.binary_search(&name).is_ok()))
-        {
+        for step in steps {
+            let is_in_scope =
+                self.steps[step].names().any(|name| scope.binary_search(&name).is_ok());
+            if !is_in_scope {
+                continue;
+            }
             let kept = best.entry(self.steps[step].kind()).or_insert(step);
             if self.steps[step].returned < self.steps[*kept].returned {
                 *kept = step;
@@ -445,9 +481,10 @@ impl<'m, 'h> Search<'m, 'h> {
         best.into_values().collect()
     }
 
-    /// Whether a call with unknown outcome is worth placing. Merely hiding a content from reads is
-    /// not.
-    fn helps(&self, step: &Step<'h>) -> bool {
+    /// Returns whether a call with unknown outcome is worth placing. The call must change some
+    /// slot. An append that only makes a content unobserved does not count, because that cannot
+    /// help to explain any response.
+    fn is_worth_placing(&self, step: &Step<'h>) -> bool {
         let changes = self.model.apply(step, &self.slots).into_iter().flatten().flatten();
         let hides = |slot| step.effect.appends() && slot == Slot::Unobserved;
         changes.into_iter().any(|(name, slot)| self.slots[name] != slot && !hides(slot))
@@ -455,42 +492,50 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// Returns a sorted list of names. The next call must involve at least one of them.
     ///
-    /// `unused` is a call with unknown outcome that has just been placed. If the next call did not
-    /// involve its files, `unused` could be placed later instead. So the scope consists of those
-    /// files, and of the names that an open call links directly to them: a rename, an append to two
-    /// files, or a fenced change. Such a linking call may need more than one call before it.
+    /// `pending_unknown` is a call with unknown outcome that has just been placed. If the next call
+    /// did not involve its files, `pending_unknown` could be placed later instead. So the scope
+    /// consists of those files, and of the names that an open call links directly to them: a
+    /// rename, an append to two files, or a fenced change. The linked names are included because
+    /// such a linking call may fit only after further calls on its other name.
     ///
-    /// Without `unused`, the scope starts from the unplaced call that was answered first, and
-    /// includes all names that are linked to it, directly or not. Calls on other names can be
+    /// Without `pending_unknown`, the scope starts from the unplaced call that was answered first,
+    /// and includes all names that are linked to it, directly or not. Calls on other names can be
     /// placed after that call instead.
-    fn scope(&self, unused: Option<usize>) -> Vec<usize> {
-        let from = unused.unwrap_or_else(|| self.events.first_answered());
-        let mut scope: BTreeSet<usize> = self.steps[from].names().collect();
+    fn scope(&self, pending_unknown: Option<usize>) -> Vec<usize> {
+        let origin = pending_unknown.unwrap_or_else(|| self.events.first_answered());
+        let mut scope: BTreeSet<usize> = self.steps[origin].names().collect();
         let open = self.events.candidates().chain(self.open_unknowns());
-        let ties: Vec<_> = open.map(|step| &self.steps[step]).filter(|it| it.ties()).collect();
+        let linking_calls: Vec<_> =
+            open.map(|step| &self.steps[step]).filter(|call| call.ties()).collect();
+
+        // Add the linked names: once for `pending_unknown`, and otherwise until no name is new.
         loop {
-            let tied = ties.iter().filter(|tie| tie.names().any(|name| scope.contains(&name)));
-            let tied: Vec<_> = tied.flat_map(|it| it.names()).collect();
-            let size = scope.len();
-            scope.extend(tied);
-            if unused.is_some() || scope.len() == size {
+            let calls_in_scope =
+                linking_calls.iter().filter(|call| call.names().any(|name| scope.contains(&name)));
+            let linked_names: Vec<_> = calls_in_scope.flat_map(|call| call.names()).collect();
+            let previous_len = scope.len();
+            scope.extend(linked_names);
+            if pending_unknown.is_some() || scope.len() == previous_len {
                 return scope.into_iter().collect();
             }
         }
     }
 
-    /// The files to look at after the calls from `since` on were placed: all, if they are few.
-    fn focus(&self, since: usize) -> Vec<usize> {
+    /// Returns the files to examine in a new configuration, which was reached by placing the calls
+    /// in `trail[since..]`. If there are few files, returns all of them. Otherwise returns the
+    /// files of those calls, and of the answered calls that may come next.
+    fn files_to_examine(&self, since: usize) -> Vec<usize> {
         if self.slots.len() <= PRUNING_LIMIT {
             return (0..self.slots.len()).collect();
         }
         let steps = self.trail[since..].iter().map(|placed| placed.step);
         let names =
-            steps.chain(self.events.candidates()).flat_map(|it| self.steps[it].effect.names());
+            steps.chain(self.events.candidates()).flat_map(|step| self.steps[step].effect.names());
         names.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Whether this search may place the call more than once (see [`Multiplicity::Unlimited`]).
+    /// Returns whether this search may place the call more than once (see
+    /// [`Multiplicity::Unlimited`]).
     fn is_repeatable(&self, step: usize) -> bool {
         let repeatable = match self.steps[step].effect {
             Effect::Create { slot, .. } => slot == Slot::Unobserved,
@@ -500,36 +545,41 @@ impl<'m, 'h> Search<'m, 'h> {
         repeatable && step >= self.answered && self.multiplicity == Multiplicity::Unlimited
     }
 
-    /// Whether the two calls involve a common name; `false` if there is no `other` call.
+    /// Returns whether the two calls involve a common name, or `false` if there is no `other` call.
     fn shares_name(&self, step: usize, other: Option<usize>) -> bool {
+        let Some(other) = other else { return false };
         let names = |step: usize| self.steps[step].names();
-        other.is_some_and(|other| names(step).any(|name| names(other).any(|other| other == name)))
+        names(step).any(|name| names(other).any(|other_name| other_name == name))
     }
 
-    /// Whether these files can still get the content of their next reads, and the calls placed from
-    /// `since` on have lost no content that is yet to be read.
+    /// Returns `false` if the configuration is certainly a dead end. That is the case if a call in
+    /// `trail[since..]` has made an awaited content impossible, or if one of `files` can no longer
+    /// get the content that its next read observed.
     fn is_feasible(&mut self, since: usize, files: &[usize]) -> bool {
-        if self.trail[since..].iter().any(|placed| self.loses(placed)) {
+        if self.trail[since..].iter().any(|placed| self.loses_awaited_content(placed)) {
             return false;
         }
         files.iter().all(|&name| match self.next_read(name) {
             None => true,
             Some((rank, returned)) => {
-                self.slots[name].begins(rank) || self.can_be_put(name, rank, returned)
+                self.slots[name].begins(rank) || self.can_receive_prefix(name, rank, returned)
             }
         })
     }
 
-    /// Whether the placed call has made a content impossible that is yet to be read.
-    fn loses(&self, placed: &Placed) -> bool {
+    /// Returns whether the placed call has made it impossible to produce a content that an unplaced
+    /// read observed.
+    fn loses_awaited_content(&self, placed: &Placed) -> bool {
         // The call may have overwritten the only prefix of such a content.
         let overwritten = placed.before.into_iter().flatten().any(|(_, slot)| {
-            let is_lost = |rank: usize| match self.needs.first[rank] {
+            let is_lost = |rank: usize| match self.required.first[rank] {
                 // The prefix included the bytes of a required call, which cannot be placed again.
+                // So the content is lost unless some file still has those bytes.
                 Some(required_len) if required_len <= slot.len() => {
                     !self.is_held(rank, required_len)
                 }
-                // Otherwise, an open create could start the content over.
+                // Otherwise, the content is lost only if no file has a prefix of it, and no open
+                // create can start it over.
                 _ => !self.is_held(rank, 0) && self.sources.is_zero(rank),
             };
             self.awaited_among(slot.ranks()).any(is_lost)
@@ -538,20 +588,24 @@ impl<'m, 'h> Search<'m, 'h> {
             return true;
         }
 
-        // A content may require this call, but at another point of the order.
-        self.needs.of_step[placed.step].iter().any(|(ranks, len)| {
+        // If a content requires this call, some file must now have that content up to the end of
+        // the call's bytes. Otherwise the call was placed at the wrong point, and cannot be placed
+        // again.
+        self.required.of_step[placed.step].iter().any(|(ranks, len)| {
             self.awaited_among(ranks.clone()).any(|rank| !self.is_held(rank, *len))
         })
     }
 
-    /// Whether a file may have at least this many bytes of the observed content.
+    /// Returns whether some file holds a prefix of the observed content of this rank that is at
+    /// least `len` bytes long. Also returns `true` if there are too many files to examine.
     fn is_held(&self, rank: usize, len: usize) -> bool {
         let slots =
             self.holders.range(..=(rank, usize::MAX)).rev().map(|(_, name)| self.slots[*name]);
         may_have(slots, |slot| slot.begins(rank) && slot.len() >= len)
     }
 
-    /// The rank of the content that the next unplaced read observed, and the time of its response.
+    /// Finds the unplaced read of this file that was answered first. Returns the rank of the
+    /// content that it observed and the time of its response, or `None` if all reads are placed.
     fn next_read(&mut self, name: usize) -> Option<(usize, u64)> {
         let reads = &mut self.reads[name];
         while reads.steps.get(reads.next).is_some_and(|read| self.placed[*read]) {
@@ -561,10 +615,10 @@ impl<'m, 'h> Search<'m, 'h> {
         step.effect.demanded().map(|(_, rank)| (rank, step.returned))
     }
 
-    /// Whether an unplaced create or rename can, before this time, put a prefix of the observed
-    /// content under this name.
-    fn can_be_put(&self, name: usize, rank: usize, before: u64) -> bool {
-        let in_time = ..=(before, usize::MAX);
+    /// Returns whether an open create or rename that was invoked by `deadline` may give the file
+    /// `name` a prefix of the observed content of this rank.
+    fn can_receive_prefix(&self, name: usize, rank: usize, deadline: u64) -> bool {
+        let in_time = ..=(deadline, usize::MAX);
         let can_be_renamed = self.renames_to[name].range(in_time).next().is_some();
         if can_be_renamed && self.is_held(rank, 0) {
             return true;
@@ -583,9 +637,10 @@ impl<'m, 'h> Search<'m, 'h> {
     /// configuration as visited. Returns `false` if a configuration that is at least as good was
     /// visited before. Such a configuration has the same answered calls placed, the same files, and
     /// a subset of the placed calls with unknown outcome.
-    fn visit(&mut self, unused: Option<usize>, files: &[usize]) -> bool {
+    fn visit(&mut self, pending_unknown: Option<usize>, files: &[usize]) -> bool {
         for &name in files {
             let slot = self.slots[name];
+            // All unobservable contents get the same key, because no call can tell them apart.
             let key =
                 slot_key(name, if self.is_unobservable(slot) { Slot::Unobserved } else { slot });
             let replaced = std::mem::replace(&mut self.keys[name], key);
@@ -594,13 +649,19 @@ impl<'m, 'h> Search<'m, 'h> {
                 self.replaced_keys.push((self.trail.len(), name, replaced));
             }
         }
-        let fingerprint = self.fingerprint ^ unused.map_or(0, |step| key([4, step, 0, 0, 0]));
+
+        // `pending_unknown` restricts the next choices, so it is part of the configuration.
+        let mut fingerprint = self.fingerprint;
+        if let Some(step) = pending_unknown {
+            fingerprint ^= key([TAG_PENDING_UNKNOWN, step, 0, 0, 0]);
+        }
         self.visited.insert(fingerprint, &self.placed)
     }
 
-    /// Extends the longest order as far as possible, and returns it as evidence.
+    /// Builds the error for a failed search. The error shows the longest order that was found,
+    /// extended as far as possible.
     fn violation(mut self) -> NotLinearizable {
-        let everywhere = Vec::from_iter(0..self.slots.len());
+        let all_names = Vec::from_iter(0..self.slots.len());
         self.backtrack_to(0);
         for step in std::mem::take(&mut self.longest) {
             self.place(step);
@@ -609,7 +670,7 @@ impl<'m, 'h> Search<'m, 'h> {
         // Pruning may have abandoned this order early, so add the calls that still fit.
         loop {
             self.place_safe_calls();
-            let Some(step) = self.answered_choices(&everywhere).pop() else { break };
+            let Some(step) = self.answered_choices(&all_names).pop() else { break };
             self.place(step);
         }
 
@@ -636,25 +697,34 @@ impl<'m, 'h> Search<'m, 'h> {
     }
 }
 
-/// Whether one of the first [`PRUNING_LIMIT`] items matches, or there are more items than that.
-fn may_have<T>(mut items: impl Iterator<Item = T>, is_such: impl FnMut(T) -> bool) -> bool {
-    items.by_ref().take(PRUNING_LIMIT).any(is_such) || items.next().is_some()
+/// Returns whether an item may match `predicate`. Examines only the first [`PRUNING_LIMIT`] items,
+/// and returns `true` if there are more items than that.
+fn may_have<T>(mut items: impl Iterator<Item = T>, predicate: impl FnMut(T) -> bool) -> bool {
+    items.by_ref().take(PRUNING_LIMIT).any(predicate) || items.next().is_some()
 }
+
+// The tags that tell the kinds of fingerprint component apart (see `key`).
+const TAG_PLACED_CALL: usize = 0;
+const TAG_ABSENT: usize = 1;
+const TAG_UNOBSERVED: usize = 2;
+const TAG_PREFIX: usize = 3;
+const TAG_PENDING_UNKNOWN: usize = 4;
+const TAG_LOCK: usize = 5;
 
 /// Hashes the state of a file for the fingerprint.
 fn slot_key(name: usize, slot: Slot) -> u128 {
     match slot {
-        Slot::Absent => key([1, name, 0, 0, 0]),
-        Slot::Unobserved => key([2, name, 0, 0, 0]),
-        Slot::Prefix { first, end, len } => key([3, name, first, end, len]),
+        Slot::Absent => key([TAG_ABSENT, name, 0, 0, 0]),
+        Slot::Unobserved => key([TAG_UNOBSERVED, name, 0, 0, 0]),
+        Slot::Prefix { first, end, len } => key([TAG_PREFIX, name, first, end, len]),
         Slot::Lock(lock) => {
             let [kind, high, low] = lock.numbers();
-            key([5, name, kind, high, low])
+            key([TAG_LOCK, name, kind, high, low])
         }
     }
 }
 
-/// Hashes one component of a fingerprint. The first number tells the kinds of component apart. With
+/// Hashes one component of a fingerprint. The first number is one of the `TAG_` constants. With
 /// 128 bits, even the fingerprints of a billion configurations are all distinct.
 fn key(numbers: [usize; 5]) -> u128 {
     xxh3_128(numbers.map(usize::to_le_bytes).as_flattened())

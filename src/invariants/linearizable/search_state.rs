@@ -14,7 +14,9 @@ use super::model::Step;
 /// list, from which a call can be removed in constant time. Calls can be restored just as fast, in
 /// the reverse order of their removal.
 pub(super) struct Events {
+    /// For each event, the number of the event after it.
     next: Vec<usize>,
+    /// For each event, the number of the event before it.
     previous: Vec<usize>,
 }
 
@@ -24,12 +26,17 @@ impl Events {
     pub(super) const HEAD: usize = 0;
 
     pub(super) fn new(steps: &[Step<'_>]) -> Self {
-        let mut moments = vec![u64::MAX];
-        moments.extend(steps.iter().flat_map(|step| [step.invoked, step.returned]));
-        let mut order: Vec<_> = (1..moments.len()).collect();
-        // Calls that share a time are concurrent: invocations come before responses.
-        order.sort_by_key(|event| (moments[*event], event % 2 == 0));
-        let mut next = vec![Self::HEAD; moments.len()];
+        // List the time of each event by its number. The first value is a dummy for `HEAD`.
+        let mut times = vec![u64::MAX];
+        times.extend(steps.iter().flat_map(|step| [step.invoked, step.returned]));
+
+        // Sort the events by time. At equal times, invocations (odd numbers) come before responses
+        // (even numbers), so that calls that share a time count as concurrent.
+        let mut order: Vec<_> = (1..times.len()).collect();
+        order.sort_by_key(|event| (times[*event], event % 2 == 0));
+
+        // Link the events in that order.
+        let mut next = vec![Self::HEAD; times.len()];
         let mut previous = next.clone();
         let mut last = Self::HEAD;
         for event in order {
@@ -41,7 +48,7 @@ impl Events {
         Self { next, previous }
     }
 
-    /// The number of the event that is this step's invocation.
+    /// Returns the number of the event that is this step's invocation.
     pub(super) fn invocation(step: usize) -> usize {
         2 * step + 1
     }
@@ -50,22 +57,27 @@ impl Events {
         self.next[Self::HEAD] == Self::HEAD
     }
 
-    /// The step that is invoked next after this event, unless a response comes first.
+    /// If the event after `event` is an invocation, returns its step. Returns `None` if a response
+    /// or the end of the list follows.
     pub(super) fn invoked_after(&self, event: usize) -> Option<usize> {
         let next = self.next[event];
-        (next % 2 == 1).then_some(next / 2)
+        let is_invocation = next % 2 == 1;
+        is_invocation.then_some(next / 2)
     }
 
-    /// The steps that may be placed next: those invoked before the first response in the list.
+    /// Returns the steps that may be placed next: those invoked before the first response in the
+    /// list.
     pub(super) fn candidates(&self) -> impl Iterator<Item = usize> {
         let first = self.invoked_after(Self::HEAD);
         std::iter::successors(first, |step| self.invoked_after(Self::invocation(*step)))
     }
 
-    /// The step whose response comes first. The list must not be empty.
+    /// Returns the step whose response comes first. The list must not be empty.
     pub(super) fn first_answered(&self) -> usize {
-        let last = self.candidates().last().map_or(Self::HEAD, Self::invocation);
-        (self.next[last] - 1) / 2
+        // The first response directly follows the invocation of the last candidate.
+        let last_invocation = self.candidates().last().map_or(Self::HEAD, Self::invocation);
+        let first_response = self.next[last_invocation];
+        (first_response - 1) / 2
     }
 
     /// Removes a step's invocation and response from the list.
@@ -92,43 +104,49 @@ impl Events {
 /// The calls with unknown outcome that may come next. Calls with equal effects are placed in the
 /// order of their invocations, so only one of them is of interest at a time.
 pub(super) struct Unknowns {
-    /// The step of the first call with unknown outcome. Higher steps were invoked later.
+    /// The step of the first call with unknown outcome. Higher steps were invoked later. The
+    /// vectors below are indexed by `step - first`.
     first: usize,
     /// For each call, the next one with the same effect.
     successors: Vec<Option<usize>>,
     /// For each effect, the first call that is not placed.
     pub(super) fresh: BTreeSet<usize>,
-    /// For each effect that may be repeated, the first call, if it is placed.
+    /// The placed calls that may be placed again, which only the relaxed search allows
+    /// (`Multiplicity::Unlimited`). Of the calls with equal effects, only the first is listed.
     pub(super) again: BTreeSet<usize>,
     /// For each call, whether it is the first one with its effect.
-    leads: Vec<bool>,
+    is_first_of_effect: Vec<bool>,
 }
 
 impl Unknowns {
     pub(super) fn new(first: usize, unknown: &[Step<'_>]) -> Self {
+        // Go backwards, so that the step that each call displaces from `earliest` is its successor.
         let mut successors = vec![None; unknown.len()];
         let mut earliest: BTreeMap<_, usize> = BTreeMap::new();
         for (place, step) in unknown.iter().enumerate().rev() {
             successors[place] = earliest.insert(step.kind(), first + place);
         }
+
         let fresh: BTreeSet<usize> = earliest.into_values().collect();
-        let leads = (0..unknown.len()).map(|place| fresh.contains(&(first + place))).collect();
-        Self { first, successors, fresh, again: BTreeSet::new(), leads }
+        let is_first_of_effect =
+            (0..unknown.len()).map(|place| fresh.contains(&(first + place))).collect();
+        Self { first, successors, fresh, again: BTreeSet::new(), is_first_of_effect }
     }
 
     /// Marks a call as placed or unplaced. Placing it makes its successor the next candidate.
+    /// `repeatable` says whether the search may place this call more than once.
     pub(super) fn mark(&mut self, step: usize, placed: bool, repeatable: bool) {
         set(&mut self.fresh, step, !placed);
         if let Some(successor) = self.successors[step - self.first] {
             set(&mut self.fresh, successor, placed);
         }
-        if repeatable && self.leads[step - self.first] {
+        if repeatable && self.is_first_of_effect[step - self.first] {
             set(&mut self.again, step, placed);
         }
     }
 }
 
-/// Puts an item into a set, or takes it out.
+/// Inserts the item into the set if `inside` is true, and removes it otherwise.
 pub(super) fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, inside: bool) {
     if inside {
         set.insert(item);
@@ -137,14 +155,20 @@ pub(super) fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, inside: bool) {
     }
 }
 
-/// The configurations that were visited, each with the calls of unknown outcome that it had placed,
-/// or *used*. These lists of calls are stored as paths in a tree, so that a long list is neither
-/// copied nor compared as a whole.
+/// The configurations that were visited. Each is stored in two parts:
+///
+/// * Its *fingerprint* is a hash of the state of the files and of the placed calls with known
+///   outcome.
+/// * Its *used* calls are the placed calls with unknown outcome. These lists of calls are stored as
+///   paths in a tree, so that a long list is neither copied nor compared as a whole.
 #[derive(Default)]
 pub(super) struct Visited {
-    /// For each fingerprint, the last node of each path with which it was visited.
+    /// For each fingerprint, the last node of each path with which it was visited. `None` is the
+    /// empty path.
     by_fingerprint: BTreeMap<u128, Vec<Option<usize>>>,
+    /// The number of configurations in `by_fingerprint`.
     count: usize,
+    /// All nodes of the tree. A node is identified by its position in this vector.
     tree: Vec<Used>,
     /// The nodes of the calls that are used now.
     path: Vec<usize>,
@@ -176,9 +200,12 @@ impl Visited {
         }
     }
 
-    /// Adds the current configuration and returns `true`, unless a visited one *covers* it. A
-    /// configuration covers it if it has the same fingerprint and used only calls that are `placed`
-    /// now.
+    /// Records the current configuration and returns `true`, unless a visited configuration
+    /// *covers* it. `placed` says for each step whether it is placed now.
+    ///
+    /// A visited configuration covers the current one if it has the same fingerprint, and used only
+    /// calls that are also placed now. It had at least the same calls left to choose from, so the
+    /// current configuration cannot lead to anything new.
     pub(super) fn insert(&mut self, fingerprint: u128, placed: &[bool]) -> bool {
         let covers = |last: &Option<usize>| {
             // Walk towards the root. Nodes on the current path are placed, and need no check.
@@ -189,6 +216,7 @@ impl Visited {
         if self.by_fingerprint.get(&fingerprint).is_some_and(|known| known.iter().any(covers)) {
             return false;
         }
+
         if self.count == Self::MAX_REMEMBERED {
             self.by_fingerprint = BTreeMap::new();
             self.count = 0;
@@ -208,7 +236,10 @@ impl Counters {
         Self(vec![0; len])
     }
 
+    /// Adds `amount` to each counter in `range`.
     pub(super) fn add(&mut self, range: Range<usize>, amount: isize) {
+        // Only the differences at the two ends of the range change. Update each node of the Fenwick
+        // tree that includes one of them.
         for (mut at, amount) in [(range.start, amount), (range.end, -amount)] {
             while let Some(sum) = self.0.get_mut(at) {
                 *sum += amount;
@@ -217,7 +248,10 @@ impl Counters {
         }
     }
 
+    /// Returns whether the counter at the position `at` is zero.
     pub(super) fn is_zero(&self, at: usize) -> bool {
+        // A counter is the sum of all differences up to its position. Add up the nodes of the
+        // Fenwick tree that cover those differences.
         let parts = std::iter::successors(Some(at), |at| (at & (at + 1)).checked_sub(1));
         parts.map(|at| self.0[at]).sum::<isize>() == 0
     }

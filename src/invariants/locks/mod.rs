@@ -1,5 +1,10 @@
 //! The monitor learns about locks through [`LockFact`] values. This module tracks which locks are
-//! held, and checks the properties `fencing` and `never_early` against them.
+//! held, and checks two properties against them:
+//!
+//! * `fencing`: only the holder of a lock can use its token, and tokens only grow.
+//! * `never_early`: no lock expires before its time to live (TTL) has passed.
+//!
+//! A lock is a file with a TTL. Taking the lock creates the file, and yields a fencing token.
 
 mod never_early;
 
@@ -48,7 +53,7 @@ pub enum LockFact<'a> {
 /// What an entry did to a lock, as derived from its command and its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockEvent {
-    /// Created a file with a time to live.
+    /// Took a lock, by creating a file with a time to live.
     Taken {
         /// The uuid of the file.
         file: Uuid,
@@ -62,7 +67,7 @@ pub enum LockEvent {
         /// The fencing token of the lock.
         token: u64,
     },
-    /// Carried out a command that depends on this token.
+    /// Executed a command that was fenced by this token, so the token passed the fencing check.
     Passed {
         /// The fencing token of the lock.
         token: u64,
@@ -82,11 +87,13 @@ pub enum LockEvent {
 /// The locks that are held after the last entry that any server has applied.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Locks {
+    /// The highest index whose lock events have been processed.
     applied: Index,
     /// The held locks by token.
     held: BTreeMap<u64, Held>,
     /// The token of each held lock, by the UUID of its file.
     tokens: BTreeMap<Uuid, u64>,
+    /// The token of the lock that was taken most recently.
     latest_token: u64,
     never_early: NeverEarly,
 }
@@ -97,11 +104,13 @@ pub(super) struct Held {
     pub(super) file: Uuid,
     pub(super) token: u64,
     pub(super) ttl: Duration,
-    /// When its creation or its last renewal was first applied.
+    /// When the first server applied the entry that took the lock or, if later, that last renewed
+    /// it.
     pub(super) renewed: Moment,
 }
 
 impl Locks {
+    /// Records and checks a fact that happened at the true time `now`.
     pub(super) fn observe(&mut self, now: Time, fact: &LockFact<'_>) -> Check {
         let now = self.never_early.advance(now);
         match *fact {
@@ -110,7 +119,9 @@ impl Locks {
             LockFact::Applied { index, .. } if index <= self.applied => {}
             LockFact::Applied { index, events } => {
                 self.applied = index;
-                events.iter().try_for_each(|event| self.apply(now, index, *event))?;
+                for event in events {
+                    self.apply(now, index, *event)?;
+                }
             }
             LockFact::ClockRate { server, rate } => self.never_early.set_rate(server, rate),
             LockFact::ClockJump { by } => self.never_early.jump(by),
@@ -119,6 +130,7 @@ impl Locks {
         Ok(())
     }
 
+    /// Updates the held locks for one event of the entry at `index`, and checks that event.
     fn apply(&mut self, now: Moment, index: Index, event: LockEvent) -> Check {
         match event {
             LockEvent::Taken { file, token, ttl } => {

@@ -5,10 +5,12 @@
 //! The TTL counts from when the renewal was first applied, which is after the client sent it. It is
 //! measured by an imaginary *fastest clock*. That clock runs as fast as the fastest server's clock,
 //! never runs slower than true time, and follows every forward jump. It equals true time if all
-//! clocks are correct, and keeps the check meaningful under every clock fault.
+//! clocks are correct. No server can measure more time than that clock, so an expiry that is early
+//! by that clock is a bug under every clock fault.
 //!
-//! The guard is checked only if, since the renewal, the fastest clock has run no more than
-//! [`MAX_DRIFT`] times as fast as true time.
+//! A guard uses the client's own clock to stop reporting the lock in time, which works only if the
+//! servers' clocks are not much faster. So the guard is checked only if, since the renewal, the
+//! fastest clock has run no more than [`MAX_DRIFT`] times as fast as true time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,11 +20,11 @@ use jangada_raft::{Index, ServerId, Time};
 use super::Held;
 use crate::violation::{Check, Property};
 
-/// The highest tolerated ratio between the rate of a server's clock and that of a holder's clock.
+/// How many times as fast as the lock holder's clock a server's clock may run.
 const MAX_DRIFT: f64 = 1.1;
 /// The rate of a correct clock. Rates are kept in millionths.
 const NOMINAL_RATE: u64 = 1_000_000;
-/// The tolerance for rounding errors, which clocks with a wrong rate make.
+/// The tolerance for the rounding errors that arise when time is scaled by a clock's rate.
 const ROUNDING: Duration = Duration::from_micros(1);
 
 /// A moment in true time, and by the fastest clock.
@@ -32,9 +34,11 @@ pub(crate) struct Moment {
     fastest: Time,
 }
 
+/// The state of the check: the fastest clock, the clients' guards, and the locks that have expired.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct NeverEarly {
     now: Moment,
+    /// The reported rate of each server's clock, in millionths.
     rates: BTreeMap<ServerId, u64>,
     /// The tokens whose guards believe that they hold their locks.
     believed: BTreeSet<u64>,
@@ -45,10 +49,11 @@ pub(super) struct NeverEarly {
 impl NeverEarly {
     /// Advances both clocks to this true time, and returns the new moment.
     pub(super) fn advance(&mut self, true_time: Time) -> Moment {
-        let rate = self.rates.values().copied().fold(NOMINAL_RATE, u64::max);
-        let passed = true_time.since(self.now.true_time).as_nanos() * u128::from(rate);
-        let passed = Duration::from_nanos(passed.div_ceil(NOMINAL_RATE.into()) as u64);
-        self.now = Moment { true_time, fastest: self.now.fastest + passed };
+        let fastest_rate = self.rates.values().copied().fold(NOMINAL_RATE, u64::max);
+        let true_nanos = true_time.since(self.now.true_time).as_nanos();
+        let fastest_nanos = (true_nanos * u128::from(fastest_rate)).div_ceil(NOMINAL_RATE.into());
+        let fastest = self.now.fastest + Duration::from_nanos(fastest_nanos as u64);
+        self.now = Moment { true_time, fastest };
         self.now
     }
 
@@ -56,24 +61,27 @@ impl NeverEarly {
         self.rates.insert(server, (rate * NOMINAL_RATE as f64).round() as u64);
     }
 
+    /// Sets the fastest clock forward, because some server's clock has jumped forward.
     pub(super) fn jump(&mut self, by: Duration) {
         self.now.fastest = self.now.fastest + by;
     }
 
-    /// Checks a lock that the entry at `index` has removed just now.
+    /// Checks a lock that the entry at `index` has just removed as expired.
     pub(super) fn expired(&mut self, index: Index, held: Held) -> Check {
         let Held { token, ttl, renewed, .. } = held;
-        let counted = self.now.fastest.since(renewed.fastest);
-        Property::NeverEarly.holds(counted + ROUNDING >= ttl, || {
+        let fastest_elapsed = self.now.fastest.since(renewed.fastest);
+        Property::NeverEarly.holds(fastest_elapsed + ROUNDING >= ttl, || {
             format!(
-                "the lock with the token {token} expires at entry {index}, {counted:?} after its \
-                 last renewal by the fastest clock, but its time to live is {ttl:?}"
+                "the lock with the token {token} expires at entry {index}, {fastest_elapsed:?} \
+                 after its last renewal by the fastest clock, but its time to live is {ttl:?}"
             )
         })?;
 
-        // A guard can give up in time only if the drift was within the tolerated limit.
-        let passed = self.now.true_time.since(renewed.true_time);
-        if counted <= passed.mul_f64(MAX_DRIFT) + ROUNDING {
+        // If a server's clock ran faster than `MAX_DRIFT` allows, the client's guard could not know
+        // that the lock would expire so soon. Do not record such an expiry, so that the guard is
+        // not checked against it.
+        let true_elapsed = self.now.true_time.since(renewed.true_time);
+        if fastest_elapsed <= true_elapsed.mul_f64(MAX_DRIFT) + ROUNDING {
             self.expired.insert(token, index);
         }
         self.check_guard(token)
@@ -89,6 +97,7 @@ impl NeverEarly {
         self.check_guard(token)
     }
 
+    /// Checks that the guard with this token does not believe that it holds an expired lock.
     fn check_guard(&self, token: u64) -> Check {
         let Some(index) = self.expired.get(&token) else { return Ok(()) };
         Property::NeverEarly.holds(!self.believed.contains(&token), || {

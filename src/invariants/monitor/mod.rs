@@ -30,7 +30,8 @@ use super::{
 use crate::fact::{DiskState, EntryDigest, Fact, Vote};
 
 /// Checks a cluster from the outside: it observes every [`Fact`], and reports the first one that
-/// violates a property. It is a plain value without a clock, which any driver of servers can use.
+/// violates a property. It is a plain value without a clock, so the actors, the replay of a
+/// recording and the model checker can all use it.
 ///
 /// Its memory usage grows with the number of entries ever logged: 16 bytes for each entry of each
 /// server's log, and about 50 for each index. It also stores the last 1,024 digests, and 1,024
@@ -46,7 +47,8 @@ pub struct Monitor {
     sessions_apply_once: SessionsApplyOnce,
     fresh_reads: FreshReads,
     state_hash: StateHash,
-    /// Boxed, because the model checker keeps millions of monitors, and none of them has locks.
+    /// The state of the checks on locks, created by the first `LockFact`. It is boxed to keep the
+    /// monitor small: the model checker keeps millions of monitors, and none of them has locks.
     locks: Option<Box<Locks>>,
     /// Whether checking has stopped, because a server was salvaged.
     disabled: bool,
@@ -59,9 +61,11 @@ impl Monitor {
         Self { cluster: Cluster::new(Configuration::new(servers)), ..Self::default() }
     }
 
-    /// Creates a monitor for a running cluster that has not been observed yet. These entries are
-    /// committed, from index 1 on, with these configurations among them; before the first of those,
-    /// `founding` applies. Every server has to [start](Fact::Started) next.
+    /// Creates a monitor for a running cluster that has not been observed yet. The caller must then
+    /// report a [start](Fact::Started) for every server.
+    ///
+    /// `founding` is the initial configuration. `committed` has the committed entries from index 1
+    /// on, and `configurations` has the configurations among those entries, with their indices.
     pub(crate) fn from_committed(
         founding: Configuration,
         committed: &[EntryDigest],
@@ -73,7 +77,7 @@ impl Monitor {
         monitor
     }
 
-    /// Sets whether the reports may be incomplete. If so, commits are accepted without proof,
+    /// Sets whether facts may be missing. If so, commits are accepted without counting copies,
     /// because a leader may know of writes on other disks before the monitor does.
     pub(crate) fn set_partial_view(&mut self, partial_view: bool) {
         self.cluster.partial_view = partial_view;
@@ -85,7 +89,7 @@ impl Monitor {
         self.cluster.servers[place].unobserved = true;
     }
 
-    /// Whether the monitor has seen every fact that a server can have acted on.
+    /// Returns whether the monitor has seen all facts of all servers.
     pub(crate) fn has_full_view(&self) -> bool {
         self.cluster.has_full_view()
     }
@@ -99,10 +103,13 @@ impl Monitor {
     /// # Errors
     /// The violated property. Results for later facts are not meaningful.
     pub fn observe(&mut self, fact: &Fact<'_>) -> Result<(), Violation> {
-        self.disabled |= matches!(fact, Fact::Salvaged { .. });
+        if matches!(fact, Fact::Salvaged { .. }) {
+            self.disabled = true;
+        }
         if self.disabled {
             return Ok(());
         }
+
         let place = match fact {
             Fact::Started { server, .. } => self.cluster.add(*server),
             fact => match self.cluster.place(fact.server()) {
@@ -113,7 +120,7 @@ impl Monitor {
         self.check(place, fact)
     }
 
-    /// Observes a fact about locks, at the true time `now`.
+    /// Observes a fact about locks. `now` is the true time, which no injected clock fault affects.
     ///
     /// # Errors
     /// The violated property. Results for later facts are not meaningful.
@@ -164,6 +171,8 @@ impl Monitor {
             Fact::Durable { write, .. } => {
                 let recovered = server.synced(write);
                 self.election_safety.durable(cluster, &cluster.servers[place])?;
+                // A server that has just recovered counts with its new disk instead of its lost
+                // one, so count the copies of the acknowledged entries again.
                 if recovered { self.acknowledged_is_kept.check(cluster) } else { Ok(()) }
             }
             Fact::Sent { server: id, to, ref message } => {
@@ -212,15 +221,18 @@ impl Monitor {
         configuration::snapshotted(cluster, id, disk.snapshot, disk.configuration)?;
         stable_storage::started(cluster, server, disk)?;
 
-        // A server that has lost its disk has forgotten its vote, and may have done so unobserved.
+        // A server that has lost its disk has forgotten its vote. Its disk is then normally empty,
+        // but may have been written again if the server has run without reporting its facts.
         if disk.recovering && (disk.is_formatted() || server.unobserved) {
             self.one_vote_a_term.forget(id);
         }
         cluster.start(place, disk);
         let server = &cluster.servers[place];
 
-        // A single voter leads before its vote is durable, and may lead the same term again after a
-        // crash. No other server can have received the entries that the crash undid.
+        // The only voter of a cluster becomes leader before its vote is durable. After a crash, it
+        // may therefore lead the same term again, and write other entries with the same index and
+        // term. That is harmless, because no other server can have received the entries that the
+        // crash undid. Forget those entries, so that they do not violate Log Matching.
         let (_, configuration) = &server.configuration;
         if configuration.voters() == [id] {
             self.log_matching.forget_after(server.last());
@@ -230,6 +242,7 @@ impl Monitor {
         self.acknowledged_is_kept.check(cluster)
     }
 
+    /// Checks a server that writes entries from `first` on, and records the write in the model.
     fn write_entries(
         &mut self,
         place: usize,
@@ -242,10 +255,11 @@ impl Monitor {
         log_matching::replaced(server, first)?;
         leader_append_only::check(server, first, entries)?;
         committed_is_fixed::replaced(server, first)?;
-        let replaces = first <= server.last();
+
+        let overwrites_entries = first <= server.last();
         server.write_entries(write, first, entries);
         self.log_matching.written(server, first)?;
-        if !replaces {
+        if !overwrites_entries {
             return Ok(());
         }
 
@@ -278,6 +292,7 @@ impl Monitor {
         self.acknowledged_is_kept.check(cluster)
     }
 
+    /// Records a server's new role and term. If it has become leader, checks its election.
     fn take_role(&mut self, place: usize, role: RoleKind, term: Term) -> Check {
         let server = &mut self.cluster.servers[place];
         monotonic::term(server, term)?;
@@ -287,6 +302,7 @@ impl Monitor {
             self.election_safety.stepped_down(server.id);
             return Ok(());
         }
+
         let cluster = &self.cluster;
         let server = &cluster.servers[place];
         configuration::elected(cluster, server)?;
@@ -294,21 +310,27 @@ impl Monitor {
         self.leader_completeness.elected(cluster, server)
     }
 
+    /// Checks a server that advances its commit index to `index`, and records the commit.
     fn commit(&mut self, place: usize, index: Index) -> Check {
         let cluster = &mut self.cluster;
         let server = &cluster.servers[place];
         monotonic::commit_index(server, index)?;
         committed_is_fixed::committed(cluster, server, index)?;
+
         let is_new_commit = index > cluster.commit_index();
         let configuration_changed = cluster.commit(place, index);
         let server = &cluster.servers[place];
         if is_new_commit {
             self.leader_completeness.committed(cluster, server, index)?;
         }
-        // A majority of the new voters must have every acknowledged entry, too.
+
+        // If a new configuration was committed, a majority of its voters must have every entry that
+        // was acknowledged to a client.
         if configuration_changed { self.acknowledged_is_kept.check(cluster) } else { Ok(()) }
     }
 
+    /// Checks an entry that a server's state machine has applied, and its response `answer`. If the
+    /// entry executed a session's request, `request` has the session and the serial number.
     fn apply(
         &mut self,
         place: usize,
@@ -335,6 +357,9 @@ impl Monitor {
         monotonic::last_applied(server, index)?;
         state_machine_safety::restored(server, index)?;
         server.last_applied = index;
+
+        // If facts are missing, a server may have applied these entries without the monitor seeing
+        // the responses.
         if !self.cluster.has_full_view() {
             self.state_hash.assume(index);
         }

@@ -6,9 +6,15 @@
 //! keeps a *skyline*: how far down each column is filled. Each new element goes below the skyline
 //! of the columns that it spans, so unrelated elements can share a row.
 //!
-//! A *moment* is the set of events with one timestamp. A *fold* is a row that replaces a pause or
-//! redundant events. A *pill* is a rounded label on a lifeline. A *hub* is the sender of a
-//! broadcast, or the receiver of the replies.
+//! The layout uses these terms:
+//!
+//! * A *moment* is the set of events with one timestamp. A *step* is one event of a moment, or a
+//!   group of messages that share a row.
+//! * A *fold* is a row that replaces a pause or redundant events.
+//! * A *pill* is a rounded label on a lifeline.
+//! * A *hub* is the sender of a broadcast, or the receiver of the replies.
+//!
+//! Messages are identified by their numbers in the trace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +39,7 @@ pub(super) struct Scene {
     pub(super) arrows: Vec<Arrow>,
     pub(super) marks: Vec<Mark>,
     pub(super) texts: Vec<Text>,
-    /// The time at which the diagram was cut.
+    /// The time at which the diagram was cut off for being too long. `None` if it is complete.
     pub(super) cut: Option<Duration>,
 }
 
@@ -45,10 +51,13 @@ pub(super) struct Rule {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RuleKind {
+    /// A faint line beside a timestamp.
     Moment,
+    /// The line of an order, such as `crash 2`.
     Order,
+    /// The line of a refused order or of a violated property.
     Alarm,
-    /// Folded time: a band of this height.
+    /// The background of a fold: a band of this height.
     Fold(i32),
 }
 
@@ -71,6 +80,7 @@ pub(super) struct Arrow {
     pub(super) title: String,
 }
 
+/// How an arrow ends, which shows what became of the message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Head {
     Arrives,
@@ -90,7 +100,7 @@ pub(super) struct Mark {
 pub(super) enum MarkKind {
     /// A new role, in the colour of the term.
     Role { text: String, width: i32, term: Term },
-    /// A start, a crash and the like.
+    /// A start, a crash and the like. `bad` marks a fault, which is drawn in red.
     Lifecycle { text: String, width: i32, bad: bool },
     /// The name of the column.
     Name { text: String },
@@ -109,18 +119,22 @@ pub(super) struct Text {
     pub(super) text: String,
 }
 
+/// Which end of a text is at its x coordinate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Anchor {
     Start,
     End,
 }
 
+/// What a text is about, which determines its style.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TextKind {
     Time,
     Message,
+    /// The label of a message that refuses or rejects a request.
     Refusal,
     Order,
+    /// A problem, such as a refused order, a violated property or a failed server.
     Alarm,
     Note,
     Applied,
@@ -135,15 +149,16 @@ const FIRST_X: i32 = 340;
 const SPACING: i32 = 150;
 /// The space to the right of the last lifeline, for the commands that the leader applied.
 const RIGHT: i32 = 300;
+/// How many characters of an applied command fit into a line.
 const APPLIED_CHARS: usize = 34;
 /// The space above the first row: title, legend, names.
 const TOP: i32 = 104;
 /// The height of a message with its label.
 const MESSAGE: i32 = 28;
 /// The vertical distance between the arrows that share a label.
-const PITCH: i32 = 7;
+const ARROW_SPACING: i32 = 7;
 /// The maximum total height of the arrows that share a label.
-const FAN: i32 = 126;
+const MAX_STACK_HEIGHT: i32 = 126;
 /// The heights of a row with a pill, of a line of text, and of a fold.
 const PILL: i32 = 24;
 const TEXT_LINE: i32 = 14;
@@ -159,7 +174,8 @@ const PAUSE: Duration = Duration::from_millis(25);
 /// The distance between a lifeline and the end of an arrow.
 const GAP: i32 = 8;
 
-/// The approximate width of a text in pixels. The exact width depends on the viewer's font.
+/// Estimates the width of a text at 6.5 pixels per character. The exact width depends on the
+/// viewer's font.
 fn width(text: &str) -> i32 {
     text.chars().count() as i32 * 13 / 2
 }
@@ -167,17 +183,19 @@ fn width(text: &str) -> i32 {
 /// Positions the moments of the timeline from top to bottom, and stops at `MAX_HEIGHT`.
 pub(super) fn lay_out(timeline: &Timeline, view: &View) -> Scene {
     let mut layout = Layout::new(timeline);
-    layout.names(TOP - 20);
+    layout.add_server_names(TOP - 20);
     layout.headings(TOP - 16);
     for state in timeline.before.values() {
         layout.note_term(state.term);
     }
     layout.skyline.fill(TOP);
-    let mut before: Option<Time> = None;
+
+    let mut previous_time: Option<Time> = None;
+    // The timeline may already be cut, because the trace had too many lines.
     let mut cut = timeline.rest;
     for moment in &timeline.moments {
-        layout.moment(moment, before);
-        before = Some(moment.at);
+        layout.add_moment(moment, previous_time);
+        previous_time = Some(moment.at);
         if layout.bottom() > MAX_HEIGHT {
             cut = Some(moment.at);
             break;
@@ -186,6 +204,7 @@ pub(super) fn lay_out(timeline: &Timeline, view: &View) -> Scene {
     layout.finish(view, cut)
 }
 
+/// The state of a layout in progress, which adds elements to `scene` from top to bottom.
 struct Layout<'s> {
     timeline: &'s Timeline,
     scene: Scene,
@@ -220,25 +239,29 @@ impl<'s> Layout<'s> {
         }
     }
 
+    /// Returns the lower edge of everything that is positioned so far.
     fn bottom(&self) -> i32 {
         self.skyline.iter().copied().max().unwrap_or(TOP)
     }
 
-    /// The column of a server, from 1; column 0 has the notes.
+    /// Returns the column of a server. The first server has column 1, because column 0 has the
+    /// notes.
     fn column(&self, id: ServerId) -> usize {
         self.timeline.servers.binary_search(&id).map_or(0, |place| place + 1)
     }
 
+    /// Returns the x coordinate of a server's lifeline.
     fn x(&self, id: ServerId) -> i32 {
         FIRST_X + (self.column(id) as i32 - 1) * SPACING
     }
 
-    /// The columns of the servers whose lifelines are in this range.
+    /// Returns the columns of the servers whose lifelines are between the x coordinates `left` and
+    /// `right`, with a margin of 4 pixels.
     fn columns_between(&self, left: i32, right: i32) -> std::ops::RangeInclusive<usize> {
-        let inside = |id: &&ServerId| (left - 4..=right + 4).contains(&self.x(**id));
-        let mut inside = self.timeline.servers.iter().filter(inside).map(|id| self.column(*id));
-        let first = inside.next().unwrap_or(0);
-        first..=inside.next_back().unwrap_or(first)
+        let is_inside = |id: &&ServerId| (left - 4..=right + 4).contains(&self.x(**id));
+        let mut columns = self.timeline.servers.iter().filter(is_inside).map(|id| self.column(*id));
+        let first = columns.next().unwrap_or(0);
+        first..=columns.next_back().unwrap_or(first)
     }
 
     /// Allocates space below everything in these columns, and returns its lower edge.
@@ -249,9 +272,9 @@ impl<'s> Layout<'s> {
         y
     }
 
-    /// The y coordinate of this moment's latest event in a server's column. Allocates a row if the
-    /// column has no event in this moment yet.
-    fn beside(&mut self, id: ServerId) -> i32 {
+    /// Returns the y coordinate of this moment's latest event in a server's column. Allocates a row
+    /// if the column has no event in this moment yet.
+    fn current_row(&mut self, id: ServerId) -> i32 {
         let column = self.column(id);
         if self.skyline[column] == self.top {
             self.place(column..=column, TEXT_LINE);
@@ -260,7 +283,7 @@ impl<'s> Layout<'s> {
     }
 
     /// Adds a row with the names of the servers.
-    fn names(&mut self, y: i32) {
+    fn add_server_names(&mut self, y: i32) {
         for id in &self.timeline.servers {
             let x = self.x(*id);
             let kind = MarkKind::Name { text: id.to_string() };
@@ -269,12 +292,14 @@ impl<'s> Layout<'s> {
         self.named_at = y;
     }
 
+    /// Adds the headings of the two columns that do not belong to a server.
     fn headings(&mut self, y: i32) {
         let applied = self.applied_x();
         self.text(NOTES_X, y, Anchor::Start, TextKind::Note, "orders");
         self.text(applied, y, Anchor::Start, TextKind::Note, "applied by the leader");
     }
 
+    /// Returns the x coordinate of the column with the applied commands.
     fn applied_x(&self) -> i32 {
         self.scene.width - RIGHT + 70
     }
@@ -283,59 +308,64 @@ impl<'s> Layout<'s> {
         self.scene.texts.push(Text { x, y, anchor, kind, text: text.into() });
     }
 
-    /// Positions the events of a moment. `before` is the time of the previous moment.
-    fn moment(&mut self, moment: &Moment, before: Option<Time>) {
-        let pause = before.map_or(Duration::ZERO, |before| moment.at.since(before));
-        let folds = pause >= PAUSE || !moment.folded.is_empty();
-        if folds {
-            self.fold(pause, &moment.folded);
+    /// Positions the events of a moment. `previous_time` is the time of the previous moment.
+    fn add_moment(&mut self, moment: &Moment, previous_time: Option<Time>) {
+        let pause = previous_time.map_or(Duration::ZERO, |previous| moment.at.since(previous));
+        let has_fold = pause >= PAUSE || !moment.folded.is_empty();
+        if has_fold {
+            self.add_fold(pause, &moment.folded);
         }
 
         // Start below everything drawn so far, and repeat the column names after each page.
-        let mut top = self.bottom() + if folds { 0 } else { MOMENT };
+        let mut top = self.bottom() + if has_fold { 0 } else { MOMENT };
         if top - self.named_at > PAGE && !moment.steps.is_empty() {
-            self.names(top + 12);
+            self.add_server_names(top + 12);
             top += 28;
         }
         self.top = top;
         self.skyline.fill(top);
 
         // Position the steps, and find the topmost one.
-        let texts = self.scene.texts.len();
-        let rules = self.scene.rules.len();
-        let mut first = None;
+        let first_text = self.scene.texts.len();
+        let first_rule = self.scene.rules.len();
+        let mut topmost_y = None;
         for step in &moment.steps {
-            let y = self.step(step);
-            first = Some(first.map_or(y, |first: i32| first.min(y)));
-            // A single moment can exceed the limit.
+            let y = self.add_step(step);
+            topmost_y = Some(topmost_y.map_or(y, |topmost: i32| topmost.min(y)));
+            // Check the height after each step, because one moment can have enough steps to exceed
+            // it.
             if self.bottom() > MAX_HEIGHT {
                 break;
             }
         }
 
-        // The rule and the timestamp belong at the topmost step, so they are added last. Move them
-        // ahead of the steps' own rules and texts, because the scene is ordered from back to front.
-        if let Some(y) = first {
-            self.scene.rules.insert(rules, Rule { y, kind: RuleKind::Moment });
+        // The moment's rule and timestamp go beside the topmost step, whose position is known only
+        // now. They must be drawn behind the steps' own rules and texts, so put them before those
+        // in the scene's lists.
+        if let Some(y) = topmost_y {
+            self.scene.rules.insert(first_rule, Rule { y, kind: RuleKind::Moment });
             self.text(NOTES_X - 12, y + 4, Anchor::End, TextKind::Time, moment.at.to_string());
-            self.scene.texts[texts..].rotate_right(1);
+            self.scene.texts[first_text..].rotate_right(1);
         }
     }
 
     /// Adds a band across all columns that shows the pause and counts the redundant events.
-    fn fold(&mut self, pause: Duration, folded: &BTreeMap<ServerId, FoldedActivity>) {
+    fn add_fold(&mut self, pause: Duration, folded: &BTreeMap<ServerId, FoldedActivity>) {
         let last = self.skyline.len() - 1;
         let top = self.bottom() + MOMENT;
         self.skyline.fill(top);
         let y = self.place(0..=last, FOLD);
         self.scene.rules.push(Rule { y: y - FOLD, kind: RuleKind::Fold(FOLD) });
+
         let middle = y - FOLD / 2 + 4;
         if !pause.is_zero() {
             let text = format!("{} pass", span(pause));
             self.text(NOTES_X, middle, Anchor::Start, TextKind::Fold, text);
         }
-        for (id, folded) in folded {
-            let FoldedActivity { rounds, sent, lost, attempts, .. } = *folded;
+
+        // Summarize each server's folded events beside its lifeline.
+        for (id, activity) in folded {
+            let FoldedActivity { rounds, sent, lost, attempts, .. } = *activity;
             let lost = match lost {
                 0 => String::new(),
                 lost if lost == sent => ", lost".to_owned(),
@@ -350,15 +380,20 @@ impl<'s> Layout<'s> {
     }
 
     /// Positions a step, and returns its y coordinate.
-    fn step(&mut self, step: &Step) -> i32 {
+    fn add_step(&mut self, step: &Step) -> i32 {
         match step {
-            Step::Broadcast { from, numbers } => self.fan(*from, numbers, |it| it.to),
-            Step::Answers { to, numbers } => self.fan(*to, numbers, |it| it.from),
+            Step::Broadcast { from, numbers } => {
+                self.add_arrow_stack(*from, numbers, |sent| sent.to)
+            }
+            Step::Answers { to, numbers } => self.add_arrow_stack(*to, numbers, |reply| reply.from),
             Step::Departs { from, numbers } => {
-                let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| it.to).collect();
+                // Only the label is drawn here, on the side of the nearest receiver. Each arrow is
+                // drawn when its message arrives or is lost, so remember where the arrows begin.
+                let receivers: Vec<_> =
+                    self.transmissions(numbers).map(|(_, sent)| sent.to).collect();
                 let nearest =
-                    others.iter().copied().min_by_key(|to| self.x(*from).abs_diff(self.x(*to)));
-                let y = self.line(*from, nearest.as_slice(), numbers, 0);
+                    receivers.iter().copied().min_by_key(|to| self.x(*from).abs_diff(self.x(*to)));
+                let y = self.add_message_row(*from, nearest.as_slice(), numbers, 0);
                 let origin = self.x(*from);
                 self.departures.extend(numbers.iter().map(|number| (*number, (origin, y))));
                 self.in_flight.extend(numbers);
@@ -369,16 +404,16 @@ impl<'s> Layout<'s> {
                 // A message sent before the beginning of the diagram comes from the top edge.
                 let from = self.departures.get(number).copied();
                 let from = from.unwrap_or((self.x(transmission.from), TOP));
-                let y = self.beside(transmission.to);
+                let y = self.current_row(transmission.to);
                 let head = if lost.is_some() { Head::Lost } else { Head::Arrives };
                 self.in_flight.remove(number);
                 self.arrow(transmission, from, (self.x(transmission.to), y), head);
                 y
             }
-            Step::Server { id, event } => self.event(*id, event),
+            Step::Server { id, event } => self.add_event(*id, event),
             Step::Order(text) => self.note(text, TextKind::Order, Some(RuleKind::Order)),
             Step::Refusal(text) => self.note(text, TextKind::Alarm, Some(RuleKind::Alarm)),
-            // Reasons for refusals are short; violations must be shown in full.
+            // A violation must be shown in full, so it gets up to 9 lines instead of the usual 3.
             Step::Violation(text) => {
                 self.long_note(text, 9, TextKind::Alarm, Some(RuleKind::Alarm))
             }
@@ -386,6 +421,8 @@ impl<'s> Layout<'s> {
         }
     }
 
+    /// Looks up the messages with these numbers. The iterator copies `numbers`, so that it borrows
+    /// only the timeline.
     fn transmissions(
         &self,
         numbers: &[u64],
@@ -397,7 +434,13 @@ impl<'s> Layout<'s> {
 
     /// Allocates a row for messages between a hub and other servers, and puts their label next to
     /// the hub. Reserves `below` more pixels under the row, and returns the row's y coordinate.
-    fn line(&mut self, hub: ServerId, others: &[ServerId], numbers: &[u64], below: i32) -> i32 {
+    fn add_message_row(
+        &mut self,
+        hub: ServerId,
+        others: &[ServerId],
+        numbers: &[u64],
+        below: i32,
+    ) -> i32 {
         let Some((_, transmission)) = self.transmissions(numbers).next() else { return self.top };
         let x = self.x(hub);
         let label = &transmission.message.label;
@@ -406,9 +449,12 @@ impl<'s> Layout<'s> {
         let right = ends.max().unwrap_or(x).max(x);
         // The label goes on the side where the arrows are longer.
         let to_right = right - x >= x - left;
-        let end = if to_right { x + 14 + width(label) } else { x - 14 - width(label) };
-        let columns = self.columns_between(left.min(end), right.max(end));
+        let label_end = if to_right { x + 14 + width(label) } else { x - 14 - width(label) };
+
+        // The row spans all columns that the arrows or the label cross.
+        let columns = self.columns_between(left.min(label_end), right.max(label_end));
         let y = self.place(columns, MESSAGE + below) - below;
+
         let kind =
             if transmission.message.is_refusal { TextKind::Refusal } else { TextKind::Message };
         let (x, anchor) = if to_right { (x + 14, Anchor::Start) } else { (x - 14, Anchor::End) };
@@ -416,18 +462,28 @@ impl<'s> Layout<'s> {
         y
     }
 
-    /// Draws a broadcast from a hub, or the replies to it. `other` returns the end of a message
-    /// that is not the hub. The arrows on each side are stacked: on one line, they would look as if
-    /// each server passed the message on to the next.
-    fn fan(&mut self, hub: ServerId, numbers: &[u64], other: fn(&Transmission) -> ServerId) -> i32 {
-        let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| other(it)).collect();
-        let sides = [-1, 1].map(|side| self.at_side(numbers, self.x(hub), side, other));
+    /// Draws a broadcast from a hub, or the replies to it, and returns the y coordinate of the
+    /// first arrow. `peer_of` returns the server at the end of a message that is not the hub.
+    ///
+    /// The arrows on each side of the hub are stacked. On one line, they would look as if each
+    /// server passed the message on to the next.
+    fn add_arrow_stack(
+        &mut self,
+        hub: ServerId,
+        numbers: &[u64],
+        peer_of: fn(&Transmission) -> ServerId,
+    ) -> i32 {
+        let peers: Vec<_> = self.transmissions(numbers).map(|(_, sent)| peer_of(sent)).collect();
+        let sides = [-1, 1].map(|side| self.at_side(numbers, self.x(hub), side, peer_of));
+
+        // The side with more arrows determines the height. Many arrows are moved closer together.
         let gaps = sides.iter().map(Vec::len).max().unwrap_or(0).saturating_sub(1) as i32;
-        let pitch = PITCH.min(FAN / gaps.max(1)).max(1);
-        let top = self.line(hub, &others, numbers, gaps * pitch);
+        let spacing = ARROW_SPACING.min(MAX_STACK_HEIGHT / gaps.max(1)).max(1);
+        let top = self.add_message_row(hub, &peers, numbers, gaps * spacing);
+
         for side in sides {
             for (row, (number, transmission)) in (0..).zip(side) {
-                let y = top + row * pitch;
+                let y = top + row * spacing;
                 let from = (self.x(transmission.from), y);
                 let head = if transmission.lost.is_some() { Head::Lost } else { Head::Arrives };
                 self.departures.insert(number, from);
@@ -437,16 +493,16 @@ impl<'s> Layout<'s> {
         top
     }
 
-    /// The messages whose other end is to the left (`side` is -1) or to the right (1) of `x`,
-    /// nearest first.
+    /// Returns the messages whose peer is on one side of `x`, nearest first. `side` is -1 for the
+    /// left, and 1 for the right. `peer_of` returns the end of a message that is not at `x`.
     fn at_side(
         &self,
         numbers: &[u64],
         x: i32,
         side: i32,
-        other: impl Fn(&Transmission) -> ServerId,
+        peer_of: impl Fn(&Transmission) -> ServerId,
     ) -> Vec<(u64, &'s Transmission)> {
-        let distance = |transmission: &Transmission| (self.x(other(transmission)) - x) * side;
+        let distance = |transmission: &Transmission| (self.x(peer_of(transmission)) - x) * side;
         let mut found: Vec<_> = self
             .transmissions(numbers)
             .filter(|(_, transmission)| distance(transmission) > 0)
@@ -455,6 +511,7 @@ impl<'s> Layout<'s> {
         found
     }
 
+    /// Adds the arrow of a message between two points on lifelines, and leaves a gap at both ends.
     fn arrow(
         &mut self,
         transmission: &Transmission,
@@ -487,7 +544,7 @@ impl<'s> Layout<'s> {
     }
 
     /// Positions an event of one server, and returns its y coordinate.
-    fn event(&mut self, id: ServerId, event: &Event) -> i32 {
+    fn add_event(&mut self, id: ServerId, event: &Event) -> i32 {
         let (before, _) = self.states[&id];
         let after = before.after(event);
         let title = match event {
@@ -497,8 +554,8 @@ impl<'s> Layout<'s> {
 
         // Draw a label on the lifeline if the event has one. The initial starts get none, because
         // all servers start at the beginning of a run.
-        let begins = matches!(event, Event::Started) && self.top <= TOP + MOMENT;
-        let pill = if begins { None } else { mark_of(event, before, after) };
+        let is_initial_start = matches!(event, Event::Started) && self.top <= TOP + MOMENT;
+        let pill = if is_initial_start { None } else { mark_of(event, before, after) };
         let x = self.x(id);
         let y = match pill {
             Some(kind) => {
@@ -511,10 +568,11 @@ impl<'s> Layout<'s> {
                 self.scene.marks.push(Mark { x, y, kind, title });
                 y
             }
-            None => self.beside(id),
+            None => self.current_row(id),
         };
 
-        // Mark the new term of a follower, unless it has just stepped down as the leader.
+        // Mark the new term of a follower. A leader that steps down needs no such mark, because its
+        // pill already shows the term.
         if after.term != before.term
             && before.role != RoleKind::Leader
             && after.role == RoleKind::Follower
@@ -527,7 +585,7 @@ impl<'s> Layout<'s> {
 
         if after != before {
             self.note_term(after.term);
-            self.change(id, after, y);
+            self.change_state(id, after, y);
         }
         y
     }
@@ -540,7 +598,7 @@ impl<'s> Layout<'s> {
                 self.note(&format!("{id}: {why}"), TextKind::Alarm, None);
             }
             Event::Commit(index) => {
-                // The latest index at a position replaces earlier ones.
+                // If the server commits several times in one row, show only the latest index.
                 self.scene.marks.retain(|mark| {
                     !(mark.x == x && mark.y == y && matches!(mark.kind, MarkKind::Commit(_)))
                 });
@@ -562,20 +620,23 @@ impl<'s> Layout<'s> {
     }
 
     /// Ends the current section of a lifeline and begins the next one.
-    fn change(&mut self, id: ServerId, state: State, y: i32) {
+    fn change_state(&mut self, id: ServerId, state: State, y: i32) {
         let x = self.x(id);
-        if let Some((before, top)) = self.states.insert(id, (state, y))
+        let previous = self.states.insert(id, (state, y));
+        if let Some((before, top)) = previous
             && top < y
         {
             self.scene.lifelines.push(Lifeline { x, top, bottom: y, state: before });
         }
     }
 
-    /// Adds a text on the left, with a line across all columns if it concerns everyone.
+    /// Adds a text of up to 3 lines in the left column, and returns its y coordinate. With a
+    /// `rule`, the text gets a row of its own and a line across all columns.
     fn note(&mut self, text: &str, kind: TextKind, rule: Option<RuleKind>) -> i32 {
         self.long_note(text, 3, kind, rule)
     }
 
+    /// Adds a text like `note`, but with up to `most_lines` lines.
     fn long_note(
         &mut self,
         text: &str,
@@ -598,7 +659,8 @@ impl<'s> Layout<'s> {
         y
     }
 
-    /// Completes the scene at its bottom edge.
+    /// Completes the scene at its bottom edge. `cut` is the time at which the diagram was cut off,
+    /// if it was too long.
     fn finish(mut self, view: &View, cut: Option<Time>) -> Scene {
         let mut bottom = self.bottom() + 16;
 
@@ -609,11 +671,12 @@ impl<'s> Layout<'s> {
             self.arrow(transmission, from, (self.x(transmission.to), bottom), Head::Open);
         }
 
-        // End the last section of each lifeline. The state that follows is never drawn.
+        // End the last section of each lifeline by changing to a dummy state, which is never drawn.
         for id in &self.timeline.servers {
             let (state, _) = self.states[id];
-            self.change(*id, State { up: !state.up, ..state }, bottom);
+            self.change_state(*id, State { up: !state.up, ..state }, bottom);
         }
+
         if let Some(at) = cut {
             bottom += 30;
             let text = format!(
@@ -644,7 +707,8 @@ impl<'s> Layout<'s> {
     }
 }
 
-/// The pill for an event, if it has one, given the server's states before and after the event.
+/// Returns the pill for an event, if it has one, given the server's states before and after the
+/// event.
 fn mark_of(event: &Event, before: State, after: State) -> Option<MarkKind> {
     let role =
         |text: String| Some(MarkKind::Role { width: width(&text) + 14, text, term: after.term });
@@ -665,7 +729,7 @@ fn mark_of(event: &Event, before: State, after: State) -> Option<MarkKind> {
             (RoleKind::Leader, RoleKind::Follower) => role("steps down".to_owned()),
             (_, RoleKind::Follower) => None,
             (_, RoleKind::PreCandidate) => role("pre-candidate".to_owned()),
-            (_, now) => role(format!("{now}, term {}", after.term)),
+            (_, new_role) => role(format!("{new_role}, term {}", after.term)),
         },
         Event::Commit(_) | Event::Applied { .. } => None,
     }
@@ -679,7 +743,8 @@ fn shortened(text: &str, most: usize) -> String {
     }
 }
 
-/// Wraps a text into lines of at most this many characters, between words if possible.
+/// Wraps a text between words into lines of about `most` characters, and indents all lines but the
+/// first. A longer word is truncated, and so is the text after `most_lines` lines.
 fn wrapped(text: &str, most: usize, most_lines: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {

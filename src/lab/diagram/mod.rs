@@ -6,8 +6,12 @@
 //! heartbeats and repeatedly failing pre-votes are folded into a single row with their duration and
 //! count.
 //!
-//! `trace` reads the lines, `timeline` groups the events and folds the redundant ones,
-//! `layout` positions them, `svg` writes the result.
+//! Drawing has four stages, each in a module of its own:
+//!
+//! 1. `trace` parses the lines of the trace.
+//! 2. `timeline` groups the events by timestamp, and folds the redundant ones.
+//! 3. `layout` computes the position of every element.
+//! 4. `svg` writes the image.
 
 mod layout;
 mod svg;
@@ -34,12 +38,13 @@ pub struct View {
     pub servers: Vec<ServerId>,
 }
 
-/// A diagram.
+/// A finished sequence diagram.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Diagram {
     /// The diagram as an SVG image with an opaque background.
     pub svg: String,
-    /// The time at which the diagram was cut because of its length, although the trace continues.
+    /// The time at which the diagram was cut off for being too long. `None` if it shows the whole
+    /// view.
     pub cut: Option<Duration>,
 }
 

@@ -1,5 +1,9 @@
 //! The last step in drawing a diagram is to write its scene as SVG. All positions are known by
 //! then; this module adds the shapes, the colours and the legend.
+//!
+//! A scene consists of *rules* (horizontal lines), *lifelines* (the vertical line of each server),
+//! *arrows* (messages), *marks* (labels on a lifeline) and texts. Each kind has a function here
+//! that appends its SVG to `out`. All numbers are in pixels.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -12,7 +16,9 @@ use super::layout::{
 /// The colours of terms, used cyclically from term 1 on; dark enough for white text.
 const TERMS: [&str; 8] =
     ["#2563c9", "#c2570c", "#15803d", "#8b3fc4", "#be185d", "#0e7490", "#92620a", "#4b5563"];
+/// The colour of term 0, before the first election.
 const NO_TERM: &str = "#8b93a1";
+/// The red of faults, lost messages and violations.
 const BAD: &str = "#d11a2a";
 
 const STYLE: &str = "\
@@ -30,6 +36,7 @@ text{font-family:Inter,'Helvetica Neue',Arial,'DejaVu Sans',sans-serif;font-size
 .pill{fill:#fff;font-weight:600;font-size:10.5px}\
 .name{font-weight:700;font-size:13px}";
 
+/// Returns the scene as an SVG document.
 pub(super) fn write(scene: &Scene) -> String {
     let mut svg = String::new();
     compose(scene, &mut svg).expect("invariant: a string takes every text");
@@ -48,12 +55,24 @@ fn compose(scene: &Scene, out: &mut String) -> fmt::Result {
     writeln!(out, "<rect width=\"{width}\" height=\"{height}\" fill=\"#fff\"/>")?;
     writeln!(out, "<text class=\"title\" x=\"24\" y=\"32\">{}</text>", Escaped(&scene.title))?;
     writeln!(out, "<text class=\"faint\" x=\"24\" y=\"52\">{}</text>", Escaped(&scene.subtitle))?;
-    legend(scene, out)?;
-    scene.rules.iter().try_for_each(|it| rule(it, *width, out))?;
-    scene.lifelines.iter().try_for_each(|it| lifeline(it, out))?;
-    scene.arrows.iter().try_for_each(|it| arrow(it, out))?;
-    scene.marks.iter().try_for_each(|it| mark(it, out))?;
-    scene.texts.iter().try_for_each(|it| text(it, out))?;
+    write_legend(scene, out)?;
+
+    // Later elements are drawn on top of earlier ones.
+    for rule in &scene.rules {
+        write_rule(rule, *width, out)?;
+    }
+    for lifeline in &scene.lifelines {
+        write_lifeline(lifeline, out)?;
+    }
+    for arrow in &scene.arrows {
+        write_arrow(arrow, out)?;
+    }
+    for mark in &scene.marks {
+        write_mark(mark, out)?;
+    }
+    for text in &scene.texts {
+        write_text(text, out)?;
+    }
     out.write_str("</svg>\n")
 }
 
@@ -64,17 +83,20 @@ fn color(term: Term) -> &'static str {
     }
 }
 
-fn legend(scene: &Scene, out: &mut String) -> fmt::Result {
+/// Draws the two rows of the legend in the top right corner.
+fn write_legend(scene: &Scene, out: &mut String) -> fmt::Result {
     const MAX_TERMS: usize = 8;
 
-    // The first row explains the symbols. It is laid out from right to left.
+    // The first row explains the symbols. It is laid out from right to left. Each call of `item`
+    // moves `x` left by `width`, and draws a symbol and its text there. `symbol` returns the
+    // symbol's SVG for an x coordinate.
     let mut x = scene.width - 24;
-    let mut item = |out: &mut String, width: i32, sign: &dyn Fn(i32) -> String, text: &str| {
+    let mut item = |out: &mut String, width: i32, symbol: &dyn Fn(i32) -> String, text: &str| {
         x -= width;
         writeln!(
             out,
             "{}<text class=\"faint\" x=\"{}\" y=\"32\">{}</text>",
-            sign(x),
+            symbol(x),
             x + 20,
             Escaped(text)
         )
@@ -115,7 +137,8 @@ fn legend(scene: &Scene, out: &mut String) -> fmt::Result {
     Ok(())
 }
 
-fn rule(rule: &Rule, width: i32, out: &mut String) -> fmt::Result {
+/// Draws a horizontal line, or the band of a fold, across an image of this width.
+fn write_rule(rule: &Rule, width: i32, out: &mut String) -> fmt::Result {
     let Rule { y, kind } = rule;
     let end = width - 24;
     let line = |stroke: &str| {
@@ -136,12 +159,12 @@ fn rule(rule: &Rule, width: i32, out: &mut String) -> fmt::Result {
 }
 
 /// Draws a section of a server's vertical line. Its style shows the role, and its colour the term.
-fn lifeline(lifeline: &Lifeline, out: &mut String) -> fmt::Result {
+fn write_lifeline(lifeline: &Lifeline, out: &mut String) -> fmt::Result {
     let Lifeline { x, top, bottom, state } = lifeline;
     let height = bottom - top;
     let color = color(state.term);
-    let line = |stroke: &str, more: &str| {
-        format!("<path d=\"M{x} {top}V{bottom}\" stroke=\"{stroke}\"{more}/>")
+    let line = |stroke: &str, attributes: &str| {
+        format!("<path d=\"M{x} {top}V{bottom}\" stroke=\"{stroke}\"{attributes}/>")
     };
     let band = |width: i32, style: &str| {
         let left = x - width / 2;
@@ -163,7 +186,9 @@ fn lifeline(lifeline: &Lifeline, out: &mut String) -> fmt::Result {
     writeln!(out, "{drawn}")
 }
 
-fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
+/// Draws a message. A request is solid, a reply is dashed, and a message that is still in flight at
+/// the end of the diagram is dotted.
+fn write_arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
     let Arrow { from, to, head, term, is_reply, title } = arrow;
     let color = color(*term);
     let dashes = match (head, is_reply) {
@@ -172,7 +197,8 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
         (_, false) => "",
     };
 
-    // `at` returns a point relative to the arrow's end, in pixels along the line and across it.
+    // `at` returns the SVG coordinates of the point that is `along` pixels back from the arrow's
+    // end, and `across` pixels to the side of the line.
     let dx = f64::from(to.0 - from.0);
     let dy = f64::from(to.1 - from.1);
     let length = dx.hypot(dy).max(1.0);
@@ -182,9 +208,9 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
         format!("{x:.1} {y:.1}")
     };
 
-    // The line stops short of its end point, to leave space for the arrowhead or the cross.
+    // The arrow ends in a triangle if the message arrives, and in a cross if it is lost.
     let (x1, y1) = from;
-    let sign = match head {
+    let tip = match head {
         Head::Arrives => {
             format!(
                 "<path d=\"M{}L{}L{}Z\" fill=\"{color}\"/>",
@@ -200,6 +226,8 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
         }
         Head::Open => String::new(),
     };
+
+    // The line stops short of its end point, to leave space for the triangle or the cross.
     let end = match head {
         Head::Arrives => at(6.0, 0.0),
         Head::Lost => at(14.0, 0.0),
@@ -212,22 +240,25 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
     writeln!(
         out,
         "<g{faint}><title>{}</title><path d=\"M{x1} {y1}L{end}\" stroke=\"{color}\" \
-         stroke-width=\"1.4\"{dashes}/>{dot}{sign}</g>",
+         stroke-width=\"1.4\"{dashes}/>{dot}{tip}</g>",
         Escaped(title)
     )
 }
 
-fn mark(mark: &Mark, out: &mut String) -> fmt::Result {
+/// Draws a label on a lifeline.
+fn write_mark(mark: &Mark, out: &mut String) -> fmt::Result {
     let Mark { x, y, kind, title } = mark;
     // A group with a `<title>` gives the mark a tooltip.
     if !title.is_empty() {
         writeln!(out, "<g><title>{}</title>", Escaped(title))?;
     }
 
-    let pill = |text: &str, width: i32, fill: &str, rest: &str| {
+    // A pill is a text in a rounded box. `fill` has further attributes for the box, and `style` for
+    // the text.
+    let pill = |text: &str, width: i32, fill: &str, style: &str| {
         format!(
             "<rect x=\"{}\" y=\"{}\" width=\"{width}\" height=\"17\" rx=\"8.5\" {fill}/>\
-             <text class=\"pill\" x=\"{x}\" y=\"{}\" text-anchor=\"middle\"{rest}>{}</text>",
+             <text class=\"pill\" x=\"{x}\" y=\"{}\" text-anchor=\"middle\"{style}>{}</text>",
             x - width / 2,
             y - 9,
             y + 3,
@@ -273,7 +304,7 @@ fn mark(mark: &Mark, out: &mut String) -> fmt::Result {
     if title.is_empty() { Ok(()) } else { out.write_str("</g>\n") }
 }
 
-fn text(text: &Text, out: &mut String) -> fmt::Result {
+fn write_text(text: &Text, out: &mut String) -> fmt::Result {
     let Text { x, y, anchor, kind, text } = text;
     let anchor = match anchor {
         Anchor::Start => "start",
@@ -296,7 +327,7 @@ fn text(text: &Text, out: &mut String) -> fmt::Result {
     )
 }
 
-/// The symbol for a lost message.
+/// Returns the SVG of the cross that marks a lost message.
 fn cross(x: i32, y: i32) -> String {
     format!(
         "<path d=\"M{} {}l8 8m0 -8l-8 8\" stroke=\"{BAD}\" stroke-width=\"2\" fill=\"none\"/>",
@@ -305,7 +336,7 @@ fn cross(x: i32, y: i32) -> String {
     )
 }
 
-/// The check mark for a commit.
+/// Returns the SVG of the check mark for a commit.
 fn tick(x: i32, y: i32) -> String {
     format!(
         "<path d=\"M{x} {}l3 3l5 -7\" stroke=\"#15803d\" stroke-width=\"1.6\" fill=\"none\"/>",

@@ -7,21 +7,24 @@ use jangada_engine::{ParseTraceError, TraceEvent, TraceKind};
 use jangada_raft::{AppendOutcome, Index, Message as Raft, RoleKind, ServerId, Term, Time};
 use jangada_text::{Limits, Lines, trim, words};
 
+/// One line of a trace: an event and its time.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Line {
     pub(super) at: Time,
     pub(super) content: Content,
 }
 
+/// What a line of a trace reports.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Content {
+    /// A message was sent. `number` identifies the message throughout the trace.
     Sent {
         number: u64,
         from: ServerId,
         to: ServerId,
         message: Message,
     },
-    /// The message arrived, or was lost for this reason.
+    /// A message arrived or was lost. `lost` is the reason for a loss.
     Ended {
         number: u64,
         from: ServerId,
@@ -32,6 +35,7 @@ pub(super) enum Content {
         id: ServerId,
         event: Event,
     },
+    /// A command that acts on the cluster itself, such as `crash 2`.
     Order(String),
     /// A refused order.
     Refusal(String),
@@ -41,6 +45,7 @@ pub(super) enum Content {
     Note(String),
 }
 
+/// Something that happened to one server.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Event {
     Started,
@@ -50,6 +55,7 @@ pub(super) enum Event {
     Failed(String),
     Paused,
     Resumed,
+    /// The server changed its role or its term.
     Became {
         role: RoleKind,
         term: Term,
@@ -92,6 +98,7 @@ const MAX_BLANK_LINES: usize = 100;
 /// Reads a trace line by line.
 pub(crate) struct TraceLines<R> {
     lines: Lines<R>,
+    /// The time of the previous event. `None` before the first event.
     latest: Option<Time>,
 }
 
@@ -102,6 +109,7 @@ impl<R: BufRead> TraceLines<R> {
 
     /// Returns the event in the next line that is not blank; `None` at the end of the trace.
     pub(crate) fn next(&mut self) -> io::Result<Option<TraceEvent>> {
+        // Skip blank lines. After `MAX_BLANK_LINES` in a row, the next one goes to the parser.
         let mut blank_lines = 0;
         let line = loop {
             match self.lines.next().transpose()? {
@@ -112,13 +120,16 @@ impl<R: BufRead> TraceLines<R> {
                 None => return Ok(None),
             }
         };
+
         let failed = |why: &str| io::Error::other(format!("line {}: {why}", line.number));
         let event = match parse(&line.text) {
             Ok(event) => event,
-            // A run that was killed may have left an incomplete line.
+            // A run that was killed may have left its last line incomplete. Ignore that line,
+            // unless it is the only one.
             Err(_) if line.unfinished && self.latest.is_some() => return Ok(None),
             Err(error) => return Err(failed(&error.to_string())),
         };
+
         let previous = self.latest.replace(event.at);
         if previous.is_some_and(|previous| previous > event.at) {
             return Err(failed(
@@ -129,20 +140,26 @@ impl<R: BufRead> TraceLines<R> {
     }
 }
 
-/// Parses a line. Whitespace may be part of a name, so it is normalized only if the line does not
-/// parse as a known event otherwise. The parser turns unknown events into notes.
+/// Parses a line, and tolerates irregular whitespace.
+///
+/// Whitespace may be part of a name, so the line is first parsed as it is. If that fails, or yields
+/// only a `Note` (the parser's fallback for an unknown event), the line is parsed again with single
+/// spaces between its words.
 fn parse(line: &str) -> Result<TraceEvent, ParseTraceError> {
     let is_known = |event: &TraceEvent| !matches!(event.kind, TraceKind::Note { .. });
     let parsed = line.parse();
     if parsed.as_ref().is_ok_and(is_known) {
         return parsed;
     }
-    let tidy = words(line).collect::<Vec<_>>().join(" ").parse();
-    if parsed.is_err() || tidy.as_ref().is_ok_and(is_known) { tidy } else { parsed }
+
+    // If the line is a note either way, keep the note with its original whitespace.
+    let normalized = words(line).collect::<Vec<_>>().join(" ").parse();
+    if parsed.is_err() || normalized.as_ref().is_ok_and(is_known) { normalized } else { parsed }
 }
 
 impl Line {
-    /// Returns `None` for a line that quotes the scenario, and is no event.
+    /// Reduces a parsed line to what a diagram shows. Returns `None` for a line that only quotes
+    /// the scenario.
     pub(super) fn new(line: TraceEvent) -> Option<Self> {
         let of = |id, event| Content::Server { id, event };
         let content = match line.kind {
@@ -184,7 +201,10 @@ impl Line {
 impl Message {
     fn new(message: &Raft) -> Self {
         let (reported_index, is_heartbeat) = match message {
-            Raft::AppendEntries(it) => (Some(it.leader_commit), it.last <= it.prev_log.index),
+            Raft::AppendEntries(request) => {
+                let has_no_entries = request.last <= request.prev_log.index;
+                (Some(request.leader_commit), has_no_entries)
+            }
             Raft::AppendEntriesReply(reply) => match reply.outcome {
                 AppendOutcome::Matched(index) => (Some(index), true),
                 AppendOutcome::Rejected { .. } => (None, false),
@@ -199,13 +219,20 @@ impl Message {
             Raft::InstallSnapshotReply(_) | Raft::RejoinReply(_) => (true, false, false),
             _ => (false, false, false),
         };
-        let text = message.to_string();
-        let label = label(message);
-        let term = message.term();
-        Self { text, label, term, is_reply, is_pre_vote, is_refusal, reported_index, is_heartbeat }
+        Self {
+            text: message.to_string(),
+            label: label(message),
+            term: message.term(),
+            is_reply,
+            is_pre_vote,
+            is_refusal,
+            reported_index,
+            is_heartbeat,
+        }
     }
 }
 
+/// Returns the short text that is shown beside a message's arrow.
 fn label(message: &Raft) -> String {
     match message {
         Raft::RequestVote(request) => {
@@ -233,7 +260,7 @@ fn label(message: &Raft) -> String {
             AppendOutcome::Matched(index) => format!("matched {index}"),
             AppendOutcome::Rejected { prev, hint } => format!("rejected {prev}, hint {hint}"),
         },
-        // Everything except the term and internal numbers.
+        // For other messages, use the full text without the term and the internal counters.
         _ => {
             let is_shown = |word: &&str| {
                 !["term=", "round=", "read=", "life="].iter().any(|key| word.starts_with(key))

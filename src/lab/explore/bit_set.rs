@@ -5,7 +5,8 @@
 /// A set of integers, one bit each.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub(crate) struct BitSet {
-    /// The last word is never 0, so that equal sets have equal words.
+    /// The number `n` is bit `n % 64` of the word `n / 64`. The last word is never 0, so that equal
+    /// sets have equal words.
     words: Vec<u64>,
 }
 
@@ -25,10 +26,10 @@ impl BitSet {
 
     /// Retains only the numbers for which `keep` returns true.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(u32) -> bool) {
-        for (word, first) in self.words.iter_mut().zip((0..).step_by(64)) {
-            for number in ones(*word) {
-                if !keep(first + number) {
-                    *word &= !(1 << number);
+        for (word, first_number) in self.words.iter_mut().zip((0..).step_by(64)) {
+            for bit in ones(*word) {
+                if !keep(first_number + bit) {
+                    *word &= !(1 << bit);
                 }
             }
         }
@@ -44,31 +45,33 @@ impl BitSet {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = u32> {
         let words = self.words.iter().zip((0..).step_by(64));
-        words.flat_map(|(word, first)| ones(*word).map(move |number| first + number))
+        words.flat_map(|(word, first_number)| ones(*word).map(move |bit| first_number + bit))
     }
 
-    /// The numbers that are in this set and in `other`, but not in `except`.
+    /// Returns the numbers that are in this set and in `other`, but not in `except`.
     pub(crate) fn intersection_without<'a>(
         &'a self,
         other: &'a Self,
         except: &'a Self,
     ) -> impl Iterator<Item = u32> + 'a {
         let words = self.words.iter().zip(&other.words).enumerate();
-        words.flat_map(move |(place, (word, other))| {
-            let except = except.words.get(place).copied().unwrap_or(0);
-            ones(word & other & !except).map(move |number| place as u32 * 64 + number)
+        words.flat_map(move |(place, (word, other_word))| {
+            let except_word = except.words.get(place).copied().unwrap_or(0);
+            ones(word & other_word & !except_word).map(move |bit| place as u32 * 64 + bit)
         })
     }
 }
 
-/// The positions of the bits that are set.
+/// Returns the positions of the bits that are set, lowest first.
 fn ones(mut word: u64) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
-        let place = word.trailing_zeros();
-        (word != 0).then(|| {
-            word &= word - 1;
-            place
-        })
+        if word == 0 {
+            return None;
+        }
+        let lowest_bit = word.trailing_zeros();
+        // Clear that bit.
+        word &= word - 1;
+        Some(lowest_bit)
     })
 }
 

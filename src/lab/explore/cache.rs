@@ -7,7 +7,8 @@
 //!
 //! The search treats states as equal if they differ only in the IDs of the servers. The *image* of
 //! a value under a permutation is that value with the server IDs permuted. The cache computes each
-//! effect for all images at once, so that permuting a state is a lookup as well.
+//! effect for all images at once, so that permuting a state is a lookup as well. A list of images
+//! has one element for each permutation, and the first permutation is the identity.
 
 use jangada_invariants::Violation;
 use jangada_invariants::internal::Monitor;
@@ -19,6 +20,7 @@ use super::packet::Packet;
 use super::server::{Action, Server, ServerFact, Setup, Step};
 use super::symmetry::{Images, SymmetryGroup};
 
+/// The interned values of a search, and the results of the transitions between them.
 pub(crate) struct TransitionCache {
     setup: Setup,
     pub(crate) symmetry: SymmetryGroup,
@@ -26,17 +28,20 @@ pub(crate) struct TransitionCache {
     /// The summary of each server state, under the same number as in `servers`.
     pub(crate) summaries: Vec<ServerSummary>,
     pub(crate) packets: Interner<Packet>,
-    /// The messages to each server.
+    /// The numbers of the messages to each server, indexed by the server's ID minus 1.
     pub(crate) addressed: Vec<BitSet>,
     pub(crate) monitors: Interner<Monitor>,
     /// Pairs of a server state and an action. `outcomes` has the result under the same number.
     steps: Interner<(u32, Action)>,
     pub(crate) outcomes: Vec<Outcome>,
-    /// Pairs of a monitor and an outcome. `verdicts` has the next monitor, or the violation, under
-    /// the same number.
+    /// Pairs of a monitor and an outcome. `observation_results` has the next monitor, or the
+    /// violation, under the same number.
     observations: Interner<(u32, u32)>,
-    verdicts: Vec<Result<u32, Violation>>,
+    observation_results: Vec<Result<u32, Violation>>,
+    /// The names of the kinds of transition, such as "leader: heartbeat", for the statistics.
     pub(crate) labels: Interner<String>,
+    /// For each server state, the numbers of its images. The next three fields have the same for
+    /// packets, monitors and outcomes.
     pub(crate) server_images: Images,
     pub(crate) packet_images: Images,
     pub(crate) monitor_images: Images,
@@ -48,8 +53,11 @@ pub(crate) struct TransitionCache {
 pub(crate) struct ServerSummary {
     pub(crate) term: Term,
     pub(crate) is_leader: bool,
+    /// Whether the server's disk has pending writes.
     pub(crate) may_sync: bool,
+    /// Whether the server is recovering from the loss of its disk.
     pub(crate) recovering: bool,
+    /// A heuristic measure of how far the server has advanced, which orders the search.
     pub(crate) progress: u64,
     /// The lowest number among this state's images. States that differ only in server IDs have the
     /// same class.
@@ -60,15 +68,16 @@ pub(crate) struct ServerSummary {
     pub(crate) state_changing: BitSet,
 }
 
-/// The result of an event at a server.
+/// The result of an action at a server.
 pub(crate) struct Outcome {
     server: ServerId,
     /// The number of the server's next state.
     pub(crate) next: u32,
     /// The numbers of the messages that the server sent.
     pub(crate) sent: Vec<u32>,
+    /// The events that the server reports to the invariant monitor.
     pub(crate) facts: Vec<ServerFact>,
-    /// The message of the core's failed assertion.
+    /// The panic message, if an assertion in the Raft core failed.
     pub(crate) failed: Option<String>,
     /// The number in `labels` of the kind of this transition.
     pub(crate) label: u32,
@@ -90,7 +99,7 @@ impl TransitionCache {
             steps: Interner::new(),
             outcomes: Vec::new(),
             observations: Interner::new(),
-            verdicts: Vec::new(),
+            observation_results: Vec::new(),
             labels: Interner::new(),
             server_images: Images::new(permutations),
             packet_images: Images::new(permutations),
@@ -121,23 +130,28 @@ impl TransitionCache {
         cache
     }
 
-    /// The initial servers of a cluster, in order of their IDs, and its monitor.
+    /// Returns the numbers of the servers' initial states, in order of their IDs, and the number of
+    /// the initial monitor.
     pub(crate) fn initial_servers(&self) -> (Vec<u32>, u32) {
-        let first = |id: ServerId| {
+        // `new` interns the initial values before all others. So a server's initial state is the
+        // first state with its ID, and the initial monitor has the number 0.
+        let initial_state = |id: ServerId| {
             let number = (0..self.servers.len() as u32).find(|n| self.servers[*n].id == id);
             number.expect("invariant: every server has begun")
         };
-        ((1..=self.setup.servers).map(ServerId).map(first).collect(), 0)
+        ((1..=self.setup.servers).map(ServerId).map(initial_state).collect(), 0)
     }
 
-    /// Returns the number in `outcomes` of the result of an event at a server.
+    /// Returns the number of the outcome of `action` in the server state `server`. Computes and
+    /// stores the outcome if it is not known yet.
     pub(crate) fn outcome(&mut self, server: u32, action: Action) -> u32 {
-        let (number, new) = self.steps.insert((server, action));
-        if !new {
+        let (number, is_new) = self.steps.insert((server, action));
+        if !is_new {
             return number;
         }
 
-        // The event is new. Compute it for every permutation of the servers at once.
+        // Run the action for every permutation of the servers at once. Only a delivery differs
+        // between permutations, because its packet contains server IDs.
         let servers = self.server_images.all(server).to_vec();
         let actions = match action {
             Action::Deliver(packet) => {
@@ -146,44 +160,52 @@ impl TransitionCache {
             _ => vec![action; servers.len()],
         };
         let images: Vec<_> = servers.iter().copied().zip(actions).collect();
-        let steps: Result<Vec<_>, _> =
+        let attempt: Result<Vec<_>, _> =
             images.iter().map(|(server, action)| self.step(*server, *action)).collect();
-        let (steps, failed) = match steps {
-            Ok(steps) => (steps, None),
+        let (results, failed) = match attempt {
+            Ok(results) => (results, None),
             Err(text) => (Vec::new(), Some(text)),
         };
 
         // Store the resulting servers. If an assertion failed, the server stays as it was.
-        let nexts = match failed {
-            None => self.add_servers(steps.iter().map(|step| step.server.clone()).collect()),
+        let next_states = match failed {
+            None => self.add_servers(results.iter().map(|step| step.server.clone()).collect()),
             Some(_) => servers,
         };
 
         // Store one outcome for each distinct image. Several permutations can give the same image.
         let label = self.label(server, action);
-        let mut numbers = Vec::new();
+        let mut image_numbers = Vec::new();
         for (permutation, image) in images.into_iter().enumerate() {
-            let (number, _) = self.steps.insert(image);
-            // `steps` and `outcomes` share their numbers, so this image has no outcome yet.
-            if number as usize == self.outcomes.len() {
-                let (sent, facts) = match steps.get(permutation) {
+            let (image_number, _) = self.steps.insert(image);
+            // `self.steps` and `self.outcomes` share their numbers. So an image has no outcome yet
+            // if its number is the next free position in `self.outcomes`.
+            if image_number as usize == self.outcomes.len() {
+                let (sent, facts) = match results.get(permutation) {
                     Some(step) => {
                         let sent = step.sent.iter().map(|packet| self.add_packet(packet));
                         (sent.collect(), step.facts.clone())
                     }
-                    None => Default::default(),
+                    // An assertion failed, so the server has sent and reported nothing.
+                    None => (Vec::new(), Vec::new()),
                 };
-                let server = self.servers[image.0].id;
-                let next = nexts[permutation];
-                let failed = failed.clone();
-                self.outcomes.push(Outcome { server, next, sent, facts, failed, label });
+                self.outcomes.push(Outcome {
+                    server: self.servers[image.0].id,
+                    next: next_states[permutation],
+                    sent,
+                    facts,
+                    failed: failed.clone(),
+                    label,
+                });
             }
-            numbers.push(number);
+            image_numbers.push(image_number);
         }
-        self.outcome_images.add(&numbers, &self.symmetry);
+        self.outcome_images.add(&image_numbers, &self.symmetry);
         number
     }
 
+    /// Runs an action on a copy of a server state, without caching the result. The error is the
+    /// message of a failed assertion in the Raft core.
     pub(crate) fn step(&self, server: u32, action: Action) -> Result<Step, String> {
         self.servers[server].step(action, &self.packets, &self.setup)
     }
@@ -194,26 +216,30 @@ impl TransitionCache {
         if self.outcomes[outcome as usize].facts.is_empty() {
             return Ok(monitor);
         }
-        let (number, new) = self.observations.insert((monitor, outcome));
-        if new {
-            // Compute the verdict for every permutation of the servers at once.
+        let (number, is_new) = self.observations.insert((monitor, outcome));
+        if is_new {
+            // Compute the next monitor for every permutation of the servers at once.
             let monitors = self.monitor_images.all(monitor).iter().copied();
             let outcomes = self.outcome_images.all(outcome).iter().copied();
             let images: Vec<_> = monitors.zip(outcomes).collect();
-            let after: Result<Vec<_>, _> =
+            let next_monitors: Result<Vec<_>, _> =
                 images.iter().map(|image| self.observe_outcome(*image)).collect();
-            let after = after.map(|after| self.add_monitors(after));
+            let next_numbers = next_monitors.map(|monitors| self.add_monitors(monitors));
+
+            // Store one result for each distinct image. An image has no result yet if its number is
+            // the next free position in `observation_results`.
             for (permutation, image) in images.into_iter().enumerate() {
-                let (number, _) = self.observations.insert(image);
-                if number as usize == self.verdicts.len() {
-                    let verdict = after.as_ref().map(|after| after[permutation]);
-                    self.verdicts.push(verdict.map_err(Clone::clone));
+                let (image_number, _) = self.observations.insert(image);
+                if image_number as usize == self.observation_results.len() {
+                    let result = next_numbers.as_ref().map(|numbers| numbers[permutation]);
+                    self.observation_results.push(result.map_err(Clone::clone));
                 }
             }
         }
-        self.verdicts[number as usize].clone()
+        self.observation_results[number as usize].clone()
     }
 
+    /// Reports an outcome's facts to a copy of a monitor, and returns that copy.
     fn observe_outcome(&self, (monitor, outcome): (u32, u32)) -> Result<Monitor, Violation> {
         let mut monitor = self.monitors[monitor].clone();
         let outcome = &self.outcomes[outcome as usize];
@@ -228,6 +254,8 @@ impl TransitionCache {
         let numbers: Vec<_> =
             images.into_iter().map(|server| self.servers.insert(server).0).collect();
         self.server_images.add(&numbers, &self.symmetry);
+
+        // Add a summary for each state that was not interned before.
         let class = numbers.iter().min().copied().unwrap_or_default();
         for number in self.summaries.len()..self.servers.len() {
             let server = &self.servers[number as u32];
@@ -245,6 +273,7 @@ impl TransitionCache {
         numbers
     }
 
+    /// Interns the images of one monitor, one for each permutation, and returns their numbers.
     fn add_monitors(&mut self, images: Vec<Monitor>) -> Vec<u32> {
         let add = |monitor| self.monitors.insert(monitor).0;
         let numbers: Vec<_> = images.into_iter().map(add).collect();

@@ -22,8 +22,8 @@ struct PathStep {
     implied_sends: Vec<(u32, u32, Action)>,
 }
 
-/// Replays the path to the state with this number, and the transition from there that violates a
-/// property.
+/// Replays the path to the visited state with this number, and the transition from there that
+/// violates a property. Returns one line of text for each event.
 pub(crate) fn counterexample(
     world: &mut World,
     visited: &VisitedStates,
@@ -33,40 +33,44 @@ pub(crate) fn counterexample(
     let mut state = world.initial();
 
     // The search stored only the states on the path, so find the transition to each of them again.
+    // The states are stored in canonical form, in which server IDs may be permuted: as a `row` of
+    // numbers (for the servers, the monitor and the bounded events), the messages in the network,
+    // and a count of crashes.
     for next in visited.path_to(number).into_iter().skip(1) {
         let (target_row, target_network, target_crashes) = visited.canonical(next);
-        let reaches = |world: &World, after: &State| {
+        let is_target = |world: &World, after: &State| {
             if after.spent.crashes != target_crashes {
                 return false;
             }
             let (row, network) = world.canonical(after);
             row == *target_row && network == *target_network
         };
-        let (step, after) = find(world, &state, |world, taken| match taken {
-            Ok(Some(after)) => reaches(world, after),
+        let (step, after) = find_transition(world, &state, |world, result| match result {
+            Ok(Some(after)) => is_target(world, after),
             Ok(None) | Err(_) => false,
         });
         steps.push(step);
         state = after.unwrap_or(state);
     }
 
-    let (violating_step, _) = find(world, &state, |_, taken| taken.is_err());
+    let (violating_step, _) = find_transition(world, &state, |_, result| result.is_err());
     steps.push(violating_step);
     describe_steps(world, &steps)
 }
 
-/// Finds the first transition from a state that has the wanted result.
-fn find(
+/// Finds the first transition from `state` whose result `wanted` accepts. Returns the transition
+/// and the next state, which is `None` if the transition changes nothing or violates a property.
+fn find_transition(
     world: &mut World,
     state: &State,
     wanted: impl Fn(&World, &Result<Option<State>, Violation>) -> bool,
 ) -> (PathStep, Option<State>) {
     for (place, action) in world.moves(state) {
-        let taken = world.apply(state, place, action);
-        if wanted(world, &taken) {
+        let result = world.apply(state, place, action);
+        if wanted(world, &result) {
             let implied_sends = std::mem::take(&mut world.implied_sends);
             let step = PathStep { server: state.servers[place], action, implied_sends };
-            return (step, taken.ok().flatten());
+            return (step, result.ok().flatten());
         }
     }
     unreachable!("invariant: a state's number says how it was reached")
@@ -75,9 +79,13 @@ fn find(
 /// Describes the steps, and the implied sends whose messages are delivered later. To find those, it
 /// works backwards from the violation, and tracks the messages that still need a sender.
 fn describe_steps(world: &mut World, steps: &[PathStep]) -> Vec<String> {
+    // The events to describe, latest first, as pairs of a server state and an action.
     let mut events = Vec::new();
+    // The messages that those events deliver, and whose sending has not been found yet.
     let mut needed = Vec::new();
     for step in steps.iter().rev() {
+        // Include an implied send only if its message is needed. If a delivery caused the send,
+        // then the delivered message is needed in turn.
         for (packet, server, action) in step.implied_sends.iter().rev() {
             if needed.contains(packet) {
                 needed.retain(|other| other != packet);
@@ -85,6 +93,8 @@ fn describe_steps(world: &mut World, steps: &[PathStep]) -> Vec<String> {
                 needed.extend(action.packet());
             }
         }
+
+        // The step itself is always included.
         let sent = world.sent(step.server, step.action);
         needed.retain(|packet| !sent.contains(packet));
         events.push((step.server, step.action));
@@ -124,16 +134,18 @@ fn describe(world: &World, server: u32, action: Action) -> String {
     if consequences.is_empty() { what } else { format!("{what}: {}", consequences.join("; ")) }
 }
 
+/// Describes something that a server reported to the invariant monitor. Returns `None` for the
+/// kinds of fact that a counterexample leaves out.
 fn describe_fact(fact: &ServerFact) -> Option<String> {
     Some(match fact {
         ServerFact::Started { term, voted_for, log, recovering, .. } => {
             let log: Vec<_> = log.iter().map(|entry| entry.term.to_string()).collect();
-            let vote = vote(*term, *voted_for);
+            let vote = describe_vote(*term, *voted_for);
             let recovers = if *recovering { ", and recovers" } else { "" };
             format!("has {vote} and a log of the terms [{}]{recovers}", log.join(" "))
         }
         ServerFact::WroteVote { term, voted_for, .. } => {
-            format!("saves {}", vote(*term, *voted_for))
+            format!("saves {}", describe_vote(*term, *voted_for))
         }
         ServerFact::WroteEntries { first, entries, .. } => {
             let entries = entries.iter().zip(first.0..);
@@ -157,7 +169,7 @@ fn describe_fact(fact: &ServerFact) -> Option<String> {
     })
 }
 
-fn vote(term: Term, voted_for: Option<ServerId>) -> String {
+fn describe_vote(term: Term, voted_for: Option<ServerId>) -> String {
     match voted_for {
         Some(candidate) => format!("term {term} with a vote for {candidate}"),
         None => format!("term {term} without a vote"),

@@ -23,11 +23,12 @@ pub(super) struct Timeline {
     /// The states of the servers at the beginning.
     pub(super) before: BTreeMap<ServerId, State>,
     pub(super) moments: Vec<Moment>,
-    /// All messages by number, including those that were in flight at the beginning and arrive
-    /// later.
+    /// All messages by number, including those that were sent before the beginning of the diagram
+    /// and are still in flight then.
     pub(super) messages: BTreeMap<u64, Transmission>,
     /// The time of the first line that was omitted because of `MAX_LINES`.
     pub(super) rest: Option<Time>,
+    /// The time of the last line that is included.
     pub(super) end: Time,
 }
 
@@ -51,15 +52,16 @@ pub(super) struct Moment {
 /// The redundant events of a server, which are folded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct FoldedActivity {
-    /// Heartbeat rounds.
+    /// How many times the server sent heartbeats. All heartbeats with one timestamp count as one
+    /// round.
     pub(super) rounds: u64,
     /// The number of heartbeat messages.
     pub(super) sent: u64,
     /// The number of heartbeat messages that were lost.
     pub(super) lost: u64,
-    /// Pre-votes with the same outcome as the previous one.
+    /// The number of pre-vote attempts that had the same outcome as the attempt before.
     pub(super) attempts: u64,
-    /// The time of the latest heartbeat. Heartbeats with the same time are one round.
+    /// The time of the latest heartbeat, to detect when a new round begins.
     latest: Option<Time>,
 }
 
@@ -81,7 +83,8 @@ pub(super) enum Step {
         from: ServerId,
         numbers: Vec<u64>,
     },
-    /// The arrival or loss of a message that was in flight for some time.
+    /// The arrival or loss of a message that was in flight for some time. `lost` is the reason for
+    /// a loss.
     Ends {
         number: u64,
         lost: Option<String>,
@@ -90,8 +93,11 @@ pub(super) enum Step {
         id: ServerId,
         event: Event,
     },
+    /// A command that acts on the cluster itself, such as `crash 2`.
     Order(String),
+    /// A refused order.
     Refusal(String),
+    /// A violated property.
     Violation(String),
     Note(String),
 }
@@ -102,8 +108,9 @@ pub(super) struct Transmission {
     pub(super) from: ServerId,
     pub(super) to: ServerId,
     pub(super) message: Message,
-    /// When it was sent, and when it was first delivered or lost.
+    /// When the message was sent.
     sent: Time,
+    /// When the message was first delivered or lost. `None` if it is still in flight.
     ended: Option<Time>,
     /// The reason for the loss, if the message was lost.
     pub(super) lost: Option<String>,
@@ -111,6 +118,7 @@ pub(super) struct Transmission {
 
 /// How many lines after a message are searched for related ones: enough for 64 servers.
 const NEAR: usize = 512;
+/// The maximum number of trace lines in one diagram.
 const MAX_LINES: usize = 200_000;
 
 impl Default for State {
@@ -120,9 +128,10 @@ impl Default for State {
 }
 
 impl State {
+    /// Returns the server's state after this event.
     pub(super) fn after(self, event: &Event) -> Self {
         match event {
-            // The term is on disk; the role is not.
+            // A server keeps its term across a restart, but always starts as a follower.
             Event::Started => Self { up: true, paused: false, role: RoleKind::Follower, ..self },
             Event::Crashed | Event::Stopped | Event::Failed(_) => {
                 Self { up: false, paused: false, ..self }
@@ -136,13 +145,14 @@ impl State {
 }
 
 impl Transmission {
-    /// Whether the message arrived or was lost at the instant at which it was sent.
+    /// Returns whether the message arrived or was lost at the instant at which it was sent.
     fn at_once(&self) -> bool {
         self.ended == Some(self.sent)
     }
 }
 
 impl Timeline {
+    /// Reads the part of a trace that `view` selects. Fails if there is nothing to draw in it.
     pub(super) fn read(trace: impl BufRead, view: &View) -> io::Result<Self> {
         let from = Time::default() + view.from;
         let to = view.to.map(|to| Time::default() + to);
@@ -150,16 +160,17 @@ impl Timeline {
         // Read up to the end of the view. Lines before its start are not shown, but they determine
         // the initial state.
         let mut lines = TraceLines::new(trace);
-        let mut known = BTreeSet::new();
+        let mut known_servers = BTreeSet::new();
         let mut initial = InitialState::default();
         let mut visible = Vec::new();
-        let mut rest = None;
+        let mut first_omitted = None;
         let mut end = Time::default();
         while let Some(line) = lines.next()? {
             let Some(line) = Line::new(line) else { continue };
-            known.extend(servers_of(&line.content));
-            if to.is_some_and(|to| line.at > to) || visible.len() == MAX_LINES {
-                rest = Some(line.at);
+            known_servers.extend(servers_of(&line.content));
+            let is_after_view = to.is_some_and(|to| line.at > to);
+            if is_after_view || visible.len() == MAX_LINES {
+                first_omitted = Some(line.at);
                 break;
             }
             end = line.at;
@@ -174,13 +185,13 @@ impl Timeline {
         // If there is nothing to draw, tell the user what the trace contains instead.
         let nothing =
             |why: String| Err(io::Error::other(format!("there is nothing to draw: {why}")));
-        if let Some(unknown) = view.servers.iter().find(|server| !known.contains(server)) {
-            let known: Vec<_> = known.iter().map(ToString::to_string).collect();
+        if let Some(unknown) = view.servers.iter().find(|server| !known_servers.contains(server)) {
+            let known: Vec<_> = known_servers.iter().map(ToString::to_string).collect();
             let known = known.join(", ");
             return nothing(format!("there is no {unknown} in this part of the trace: {known}"));
         }
         if visible.is_empty() {
-            return nothing(match (rest, known.is_empty()) {
+            return nothing(match (first_omitted, known_servers.is_empty()) {
                 (None, true) => "the trace is empty".to_owned(),
                 (None, false) => format!("the trace ends at {end} s"),
                 (Some(next), _) => format!("the next line is at {next} s"),
@@ -188,14 +199,15 @@ impl Timeline {
         }
 
         let shown = |server: &ServerId| view.servers.is_empty() || view.servers.contains(server);
-        let servers = known.into_iter().filter(shown).collect();
+        let servers = known_servers.into_iter().filter(shown).collect();
+        // Only the line limit cuts the diagram off. Lines after the view's end were not requested.
+        let rest = if visible.len() == MAX_LINES { first_omitted } else { None };
         let mut timeline = Self {
             servers,
             before: initial.states,
             moments: Vec::new(),
             messages: initial.messages,
-            // Lines after `--to` were not requested.
-            rest: rest.filter(|_| visible.len() == MAX_LINES),
+            rest,
             end,
         };
         let redundant = redundancy::find(&visible, &timeline.messages, initial.link_history);
@@ -225,6 +237,8 @@ impl Timeline {
                 self.moments.push(Moment { at, folded: std::mem::take(&mut folded), steps });
             }
         }
+
+        // Redundant lines at the very end get a moment without steps.
         if !folded.is_empty() {
             self.moments.push(Moment { at: self.end, folded, steps: Vec::new() });
         }
@@ -238,21 +252,29 @@ impl Timeline {
         folded: &mut BTreeMap<ServerId, FoldedActivity>,
     ) {
         match content {
+            // A heartbeat, or the reply to one. Only the heartbeats are counted.
             Content::Sent { number, from, message, .. } if message.reported_index.is_some() => {
                 if message.is_reply {
                     return;
                 }
-                let folded = folded.entry(*from).or_default();
-                folded.rounds += u64::from(folded.latest != Some(at));
-                folded.latest = Some(at);
-                folded.sent += 1;
-                folded.lost += u64::from(self.messages[number].lost.is_some());
+                let activity = folded.entry(*from).or_default();
+                if activity.latest != Some(at) {
+                    activity.rounds += 1;
+                }
+                activity.latest = Some(at);
+                activity.sent += 1;
+                if self.messages[number].lost.is_some() {
+                    activity.lost += 1;
+                }
             }
+            // The only event of a server that can be redundant is the start of a pre-vote attempt.
             Content::Server { id, .. } => folded.entry(*id).or_default().attempts += 1,
             _ => {}
         }
     }
 
+    /// Returns whether a line belongs in the diagram, which shows only the selected servers and the
+    /// messages between them.
     fn shows(&self, content: &Content) -> bool {
         let shown = |server: &ServerId| self.servers.binary_search(server).is_ok();
         match content {
@@ -269,9 +291,11 @@ impl Timeline {
     /// Groups the lines of one moment into steps. A broadcast is placed at its first message, and a
     /// group of replies at its last one, so that no step precedes its cause.
     fn steps(&self, lines: Vec<Content>) -> Vec<Step> {
+        // The steps, each under the position in `lines` at which it is drawn.
         let mut placed: BTreeMap<usize, Step> = BTreeMap::new();
-        // The messages that are already part of a step, and those whose arrival or loss is, too.
+        // The messages whose sending is already part of a step.
         let mut grouped = BTreeSet::<u64>::new();
+        // The messages whose step also shows their arrival or loss, which happened at once.
         let mut ended = BTreeSet::<u64>::new();
 
         // Group the sent messages into broadcasts and sets of equal replies.
@@ -286,13 +310,13 @@ impl Timeline {
             let near = &lines[at..lines.len().min(at + NEAR)];
             let numbers = self.broadcast(near, *from, transmission);
             // A single message that arrives at once may be one of several equal replies.
-            let (answers, last) = match &numbers[..] {
+            let (answers, last_answer_offset) = match &numbers[..] {
                 [_] if at_once && transmission.lost.is_none() => self.answers(near, transmission),
                 _ => (Vec::new(), 0),
             };
 
             let (place, step) = if answers.len() > 1 {
-                (at + last, Step::Answers { to: transmission.to, numbers: answers })
+                (at + last_answer_offset, Step::Answers { to: transmission.to, numbers: answers })
             } else if at_once {
                 (at, Step::Broadcast { from: *from, numbers })
             } else {
@@ -315,8 +339,14 @@ impl Timeline {
         for (at, line) in lines.into_iter().enumerate() {
             let step = match line {
                 Content::Sent { .. } => continue,
-                Content::Ended { number, .. } if ended.remove(&number) => continue,
-                Content::Ended { number, lost, .. } => Step::Ends { number, lost },
+                Content::Ended { number, lost, .. } => {
+                    // Skip only the first end of a message. A duplicate gets a step of its own.
+                    let is_already_shown = ended.remove(&number);
+                    if is_already_shown {
+                        continue;
+                    }
+                    Step::Ends { number, lost }
+                }
                 Content::Server { id, event } => Step::Server { id, event },
                 Content::Order(text) => Step::Order(text),
                 Content::Refusal(text) => Step::Refusal(text),
@@ -329,8 +359,10 @@ impl Timeline {
         placed.into_values().collect()
     }
 
-    /// Returns the messages of the broadcast that begins in the first line: the consecutive
-    /// messages like `first` that `from` sends before anything else happens to that server.
+    /// Returns the numbers of the messages in the broadcast that begins in the first line, with the
+    /// message `first`. The broadcast continues as long as `from` sends messages with the same
+    /// label, and ends when anything else happens to that server. Messages that arrive at once are
+    /// not grouped with messages that stay in flight.
     fn broadcast(&self, lines: &[Content], from: ServerId, first: &Transmission) -> Vec<u64> {
         let mut numbers = Vec::new();
         for line in lines {
@@ -344,7 +376,7 @@ impl Timeline {
                     }
                     numbers.push(*number);
                 }
-                line if actor(line) == Some(from) => break,
+                line if acting_server(line) == Some(from) => break,
                 _ => {}
             }
         }
@@ -366,16 +398,18 @@ impl Timeline {
                         && message.term == first.message.term
                         && transmission.at_once()
                         && transmission.lost.is_none();
-                    if !same || !senders.insert(*from) {
+                    if !same || senders.contains(from) {
                         break;
                     }
+                    senders.insert(*from);
                     numbers.push(*number);
                     last = at;
                 }
+                // The arrival of one of these replies does not end the group.
                 Content::Ended { number, lost: None, .. } if numbers.contains(number) => {}
                 line => {
                     let involved = |id: ServerId| id == first.to || senders.contains(&id);
-                    if actor(line).is_some_and(involved) {
+                    if acting_server(line).is_some_and(involved) {
                         break;
                     }
                 }
@@ -389,8 +423,9 @@ impl Timeline {
 #[derive(Default)]
 struct InitialState {
     states: BTreeMap<ServerId, State>,
-    /// Messages in flight, and those of the lines that are shown.
+    /// The messages that are in flight when the view begins, and all messages sent within the view.
     messages: BTreeMap<u64, Transmission>,
+    /// The latest heartbeats before the view, to tell whether the first ones in it are redundant.
     link_history: LinkHistory,
 }
 
@@ -399,13 +434,14 @@ impl InitialState {
     fn record(&mut self, line: &Line) {
         match &line.content {
             Content::Sent { number, from, to, message } => {
-                let from = *from;
-                let to = *to;
-                let message = message.clone();
-                let sent = line.at;
-                let ended = None;
-                let lost = None;
-                let transmission = Transmission { from, to, message, sent, ended, lost };
+                let transmission = Transmission {
+                    from: *from,
+                    to: *to,
+                    message: message.clone(),
+                    sent: line.at,
+                    ended: None,
+                    lost: None,
+                };
                 self.messages.insert(*number, transmission);
             }
             Content::Ended { number, lost, .. } => {
@@ -438,8 +474,9 @@ impl InitialState {
     }
 }
 
-/// The server that a line is about.
-fn actor(line: &Content) -> Option<ServerId> {
+/// Returns the server at which a line's event happens. That is the sender when a message is sent,
+/// and the receiver when it arrives. A loss happens at no server.
+fn acting_server(line: &Content) -> Option<ServerId> {
     match line {
         Content::Sent { from, .. } => Some(*from),
         Content::Ended { to, lost: None, .. } => Some(*to),
@@ -452,6 +489,7 @@ fn actor(line: &Content) -> Option<ServerId> {
     }
 }
 
+/// Returns all servers that a line mentions.
 fn servers_of(content: &Content) -> impl Iterator<Item = ServerId> + use<> {
     let (one, other) = match content {
         Content::Sent { from, to, .. } | Content::Ended { from, to, .. } => {

@@ -1,5 +1,8 @@
 //! Most lines of a trace say nothing new. This module finds those that a diagram folds away:
 //! heartbeats without new information, and pre-votes with the same outcome as the previous one.
+//!
+//! An *attempt* is one try of a server to collect pre-votes, with all its requests and replies. A
+//! server that is cut off from the majority repeats the same attempt at every election timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +14,7 @@ use crate::diagram::trace::{Content, Event, Line};
 /// The redundant messages and lines.
 #[derive(Default)]
 pub(super) struct Redundant {
+    /// The numbers of the redundant messages.
     messages: BTreeSet<u64>,
     /// The positions of the lines in which a server begins a redundant pre-vote attempt.
     lines: BTreeSet<usize>,
@@ -26,7 +30,7 @@ struct Attempt {
     /// The position of the line in which the server became a pre-candidate.
     line: usize,
     term: Term,
-    /// The requests and their replies.
+    /// The message numbers of the requests and of their replies.
     messages: Vec<u64>,
     /// Maps (other server, whether the message is a reply) to the label of the message, or to the
     /// reason for its loss.
@@ -34,6 +38,7 @@ struct Attempt {
 }
 
 impl Redundant {
+    /// Returns whether the line with this content, at the position `place`, is redundant.
     pub(super) fn contains(&self, place: usize, content: &Content) -> bool {
         match content {
             Content::Sent { number, .. } | Content::Ended { number, .. } => {
@@ -73,7 +78,8 @@ pub(super) fn find(
         match &line.content {
             Content::Sent { number, from, to, message } => {
                 let transmission = &transmissions[number];
-                if !history.record(transmission) {
+                let is_worth_showing = history.record(transmission);
+                if !is_worth_showing {
                     redundant.messages.insert(*number);
                 }
 
@@ -89,15 +95,22 @@ pub(super) fn find(
                 }
             }
             Content::Server { id, event: Event::Became { role, term, .. } } => {
+                // Any change of role ends the current attempt. That attempt can be redundant only
+                // if the server starts another one. Otherwise it had a result, and is shown.
                 let ended = attempts.remove(id);
                 if *role == RoleKind::PreCandidate {
-                    let messages = Vec::new();
-                    let outcome = BTreeMap::new();
-                    let attempt = Attempt { line: place, term: *term, messages, outcome };
-                    let before = ended.map(|ended| redundant.settle(ended));
-                    attempts.insert(*id, (attempt, before));
+                    if let Some((attempt, Some(previous))) = &ended {
+                        redundant.add_if_repeated(attempt, previous);
+                    }
+                    let previous = ended.map(|(attempt, _)| attempt);
+                    let attempt = Attempt {
+                        line: place,
+                        term: *term,
+                        messages: Vec::new(),
+                        outcome: BTreeMap::new(),
+                    };
+                    attempts.insert(*id, (attempt, previous));
                 }
-                // An attempt that ends in another role is shown, because it had a result.
             }
             Content::Server { id, event: Event::Crashed | Event::Stopped | Event::Failed(_) } => {
                 attempts.remove(id);
@@ -109,16 +122,11 @@ pub(super) fn find(
 }
 
 impl Redundant {
-    /// Completes an attempt that is followed by another, and returns it. Marks it as redundant if
-    /// it had the same term and outcome as the attempt `before` it.
-    fn settle(&mut self, (attempt, before): (Attempt, Option<Attempt>)) -> Attempt {
-        if let Some(before) = &before
-            && before.term == attempt.term
-            && before.outcome == attempt.outcome
-        {
+    /// Marks a finished attempt as redundant if it had the same term and outcome as `previous`.
+    fn add_if_repeated(&mut self, attempt: &Attempt, previous: &Attempt) {
+        if previous.term == attempt.term && previous.outcome == attempt.outcome {
             self.lines.insert(attempt.line);
             self.messages.extend(&attempt.messages);
         }
-        attempt
     }
 }
