@@ -1,6 +1,7 @@
 //! A committed command that makes the state machine fail would stop every server at every start.
-//! An operator can therefore list commands to skip. This module names those commands, and holds a
-//! server's list.
+//! An operator can therefore list calls of the state machine that every server must skip. A `Skip`
+//! identifies one such call, and `Skips` is one server's list of them. `Skips` also writes the
+//! advice that the operator sees when a call fails.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,21 +16,25 @@ use jangada_net::internal::lock;
 use jangada_raft::Index;
 use serde::{Deserialize, Serialize};
 
-/// Names one call of a state machine, as `ENTRY.PLACE.CHECK`. The check is a hash of the entry and
-/// of both numbers, so that a mistyped name, or one from another cluster, skips nothing.
+/// Identifies one call of a state machine. Its text form is `INDEX.PLACE.CHECK`, such as
+/// `1042.1.9f3c`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Skip {
+    /// The log index of the entry that makes the call.
     index: u64,
     /// The number of the command in its entry, from 1. Place 0 is `wake`, and in an entry that
     /// raises the version, place 1 is `migrate`.
     place: usize,
+    /// A hash of the entry's bytes, `index` and `place`. It ensures that a mistyped skip, or a skip
+    /// copied from another cluster, matches no call.
     check: u16,
 }
 
-/// The skips of one server.
+/// The calls that one server must skip.
 #[derive(Default)]
 pub struct Skips {
     all: Mutex<BTreeSet<Skip>>,
+    /// The length of `all`, which can be read without taking the lock.
     count: AtomicUsize,
     /// Whether another binary has applied the current entry without a panic.
     is_applied_before: AtomicBool,
@@ -39,7 +44,8 @@ pub struct Skips {
 
 impl Skip {
     pub(crate) fn new(index: Index, place: usize, entry: &[u8]) -> Self {
-        let check = checksum::mix(checksum::mix(checksum::of(entry), index.0), place as u64) as u16;
+        let entry_hash = checksum::mix(checksum::of(entry), index.0);
+        let check = checksum::mix(entry_hash, place as u64) as u16;
         Self { index: index.0, place, check }
     }
 }
@@ -51,12 +57,12 @@ impl Skips {
     }
 
     /// Sets whether another binary has applied the current entry. If so, the message of a panic
-    /// advises going back to that binary, and not skipping the command.
+    /// advises going back to that binary instead of skipping the command.
     pub fn set_applied_before(&self, is_applied: bool) {
         self.is_applied_before.store(is_applied, Relaxed);
     }
 
-    /// Adds calls that are to be left out.
+    /// Adds calls to the list of calls to skip.
     pub fn add(&self, skips: &[Skip]) {
         let all = &mut *lock(&self.all);
         all.extend(skips);
@@ -74,43 +80,51 @@ impl Skips {
         lock(&self.all).iter().copied().collect()
     }
 
-    /// Whether the call at this place of this entry is to be skipped. It takes no lock if the list
-    /// is empty.
+    /// Returns whether the call at this place of this entry must be skipped. In the usual case of
+    /// an empty list, this takes no lock.
     #[inline]
     pub(crate) fn has(&self, index: Index, place: usize, entry: &[u8]) -> bool {
-        self.count() > 0 && self.lists(index, place, entry)
+        self.count() > 0 && self.search_list(index, place, entry)
     }
 
+    /// Searches the list for a call. This is the slow path of `has`.
     #[cold]
     #[inline(never)]
-    fn lists(&self, index: Index, place: usize, entry: &[u8]) -> bool {
-        let here = |check| Skip { index: index.0, place, check };
+    fn search_list(&self, index: Index, place: usize, entry: &[u8]) -> bool {
+        // Hash the entry only if the list has a skip with the same index and place.
+        let with_check = |check| Skip { index: index.0, place, check };
         let all = lock(&self.all);
-        all.range(here(0)..=here(u16::MAX)).any(|it| *it == Skip::new(index, place, entry))
+        all.range(with_check(0)..=with_check(u16::MAX))
+            .any(|skip| *skip == Skip::new(index, place, entry))
     }
 
-    /// Returns advice for the operator about a call that has panicked or, unless `is_panic`,
-    /// returned an error.
+    /// Returns advice for the operator, to be appended to the message about the failed call `skip`.
+    /// `is_panic` is `true` if the call panicked, and `false` if it returned an error. The advice
+    /// is empty if the server has no skip file.
     pub(crate) fn advice(&self, skip: Skip, is_panic: bool) -> String {
         let Some(file) = self.file.get() else { return String::new() };
-        let (local, failure) = if is_panic {
+        // An error may be caused by this node's disk, so the advice then begins with that hint.
+        let (hint, failure) = if is_panic {
             ("", "panic")
         } else {
             (". If this node's disk is the cause, fix it and restart the node", "error")
         };
+
         if self.is_applied_before.load(Relaxed) {
             return format!(
-                "{local}. Another binary has applied this entry, and may have acknowledged it: \
+                "{hint}. Another binary has applied this entry, and may have acknowledged it: \
                  restart this node with that binary"
             );
         }
+
         let found = if file.exists() { "has no such line" } else { "does not exist" };
+        // Place 0 is the call of `wake`, which an alarm triggers.
         let alarm = match skip.place {
             0 => ". Skipping this call cancels the alarm until a command calls `wake_at` again",
             _ => "",
         };
         format!(
-            "{local}. If other nodes are still running, restart this node with their binary. If every \
+            "{hint}. If other nodes are still running, restart this node with their binary. If every \
              node stops at this entry, no client has received its reply. In that case, start a \
              binary that fixes the {failure}, or skip the call: add the line `{skip}` to the file {}, \
              which {found} yet, and to the same file on every other node, then restart the \

@@ -4,11 +4,19 @@
 //! snapshot = "jangada machine\n", ( 1, head | 2, head, setting | 3, head, setting, offset ), state
 //! ```
 //!
-//! A state machine at version 1 that has never used the leader's time keeps format 1, which release
-//! 0.1.0 (2026-12-26) reads. Format 3 is used only after a restore or a salvage, and format 4 only
-//! [on disk](crate::disk). [`Head`] and [`Setting`] are encoded by postcard, and the state by the
-//! state machine. The state begins a new chunk, so the chunks of an unchanged state are not stored
-//! again.
+//! The number after the magic is the format. [`Head`] has the name of the state machine and the
+//! client sessions. [`Setting`] has the active version, the log's time and the alarm. Both are
+//! encoded by postcard, whereas the state machine encodes the state. The state begins a new chunk,
+//! so the chunks of an unchanged state are not stored again.
+//!
+//! A snapshot is written in the oldest format that can represent it:
+//!
+//! - Format 1 suffices for a state machine at version 1 that has never used the leader's time.
+//!   Release 0.1.0 (2026-12-26) can read it.
+//! - Format 2 adds the setting.
+//! - Format 3 adds the offset that `Context::index` adds to the log index. It is needed only after
+//!   a restore or a salvage.
+//! - Format 4 adds the edition. Only a state machine [on disk](crate::disk) uses it.
 
 use bytes::Bytes;
 use jangada_engine::StateSnapshot;
@@ -23,15 +31,17 @@ use crate::sessions::SavedSession;
 use crate::value;
 
 const MAGIC: &[u8] = b"jangada machine\n";
-/// The newest format, here and for machines on disk.
+/// The newest snapshot format. State machines in memory and on disk share the format numbers.
 pub(crate) const FORMAT: u8 = 4;
 
 /// The metadata that precedes the state in a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Head {
+    /// The name of the state machine.
     pub(crate) machine: String,
     pub(crate) hash: LastHash,
     pub(crate) sessions: Vec<SavedSession>,
+    /// The length of the encoded state.
     pub(crate) state_bytes: u64,
 }
 
@@ -47,9 +57,13 @@ impl Snapshot {
         Self { head: bytes.into(), state }
     }
 
-    /// Returns the next chunk, without its hash.
+    /// Removes and returns the next chunk, without computing its hash. The chunks of the head come
+    /// first. Returns `None` after the last chunk of the state.
     pub(crate) fn next_bytes(&mut self) -> Option<Bytes> {
-        let rest = [&mut self.head, &mut self.state].into_iter().find(|it| !it.is_empty())?;
+        let rest = if self.head.is_empty() { &mut self.state } else { &mut self.head };
+        if rest.is_empty() {
+            return None;
+        }
         Some(rest.split_to(rest.len().min(MAX_CHUNK_BYTES)))
     }
 }
@@ -69,7 +83,9 @@ pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting)
         _ if setting != Setting::default() => 2,
         _ => 1,
     };
+
     let mut bytes = [magic, &[format]].concat();
+    // Serde skips the fields `offset` and `edition` of a `Setting`, so they are written separately.
     let appended = match format {
         1 => value::append(head, &mut bytes),
         2 => value::append(&(head, setting), &mut bytes),
@@ -81,7 +97,7 @@ pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting)
 }
 
 /// Decodes the head and the setting that follow the format number. Also returns the remaining
-/// bytes.
+/// bytes. Fields that this format lacks get their default values.
 pub(crate) fn decode_head<T: DeserializeOwned>(
     format: u8,
     bytes: &[u8],
@@ -112,7 +128,8 @@ pub(crate) fn check_beginning<'a>(
     }
 }
 
-/// Splits a snapshot of this machine into its head, its setting and its state.
+/// Splits a snapshot of the state machine named `machine` into its head, its setting and its
+/// encoded state.
 ///
 /// # Errors
 /// If the snapshot is malformed, has a newer format, or belongs to another state machine.
@@ -123,6 +140,7 @@ pub(crate) fn parse<'a>(
     let (format, rest) = check_beginning(machine, bytes)?;
     let (head, setting, state) = decode_head::<Head>(format, rest)
         .map_err(|error| format!("the snapshot of `{machine}` is malformed: {error}"))?;
+
     if head.machine != machine {
         let found = head.machine.escape_debug();
         return Err(format!(

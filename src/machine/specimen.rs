@@ -1,5 +1,8 @@
 //! A specimen is a copy of a state machine that runs outside any server. A simulation feeds it a
 //! committed log one call at a time, so that it can inspect the state between any two calls.
+//!
+//! The function `inputs` turns the log into a list of `Input`s, and `Specimen::take` processes one
+//! input.
 
 use std::time::Duration;
 
@@ -22,9 +25,9 @@ pub enum Input<'a> {
     Found(u32),
     /// The log's time advances to at least this many milliseconds since the Unix epoch.
     Time(u64),
-    /// A command, with its place in the entry.
+    /// A command: its position among the commands of its entry, and its encoding.
     Command(usize, &'a [u8]),
-    /// The active version rises to this one.
+    /// The active version of the state machine is raised to this version.
     Raise(u32),
 }
 
@@ -48,9 +51,12 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
                 }
                 sessions.open(index);
             }
-            Some(Message::Request { session, serial, commands })
-                if sessions.admit(index, session, serial, &mut Vec::new()) =>
-            {
+            Some(Message::Request { session, serial, commands }) => {
+                // As on a server, a retry or a request of an expired session is not executed.
+                let is_new = sessions.admit(index, session, serial, &mut Vec::new());
+                if !is_new {
+                    continue;
+                }
                 sessions.record(session, serial, &[]);
                 for (place, command) in commands.enumerate() {
                     if let Item::Value(command) = command {
@@ -75,7 +81,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     value::decode(bytes)
 }
 
-/// Shows an encoded value as JSON, or by its size if it has no such form.
+/// Converts an encoded value to JSON. If that fails, returns a JSON string with the value's size.
 pub fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
     value::to_json::<T>(bytes)
 }
@@ -88,13 +94,16 @@ pub fn at_edition<M>(mut context: Context<M>, edition: u32) -> Context<M> {
 
 /// A copy of a state machine outside any server: its state, and the context of its calls.
 pub struct Specimen<M: AnyMachine> {
+    /// The state and, for a state machine on disk, its temporary directory.
     housed: Housed<M::State>,
     context: Context<M>,
+    /// The number of calls of `apply`, `wake` and `migrate` so far.
     calls: u64,
 }
 
 impl<M: AnyMachine> Specimen<M> {
-    /// Creates an empty state machine at its newest edition. One on disk gets a temporary directory.
+    /// Creates an empty state machine at its newest edition. A state machine on disk gets a
+    /// temporary directory.
     pub fn new() -> DiskResult<Self> {
         let context = Context::of(Setting { edition: M::EDITION, ..Setting::default() });
         Ok(Self { housed: (M::handling().open)()?, context, calls: 0 })
@@ -131,7 +140,9 @@ impl<M: AnyMachine> Specimen<M> {
             Input::Time(time) => {
                 let Setting { time: now, alarm, .. } = &mut context.setting;
                 *now = time.max(*now);
-                if alarm.take_if(|alarm| *alarm <= *now).is_some() {
+                let is_alarm_due = alarm.is_some_and(|wake_time| wake_time <= *now);
+                if is_alarm_due {
+                    *alarm = None;
                     *calls += 1;
                     M::call_wake(state, context)?;
                 }
@@ -149,7 +160,9 @@ impl<M: AnyMachine> Specimen<M> {
                     *calls += 1;
                     context.refusal = None;
                     M::call_migrate(state, context, &MachineFactory::default())?;
-                    if context.refusal.take().is_some() {
+
+                    let refusal = context.refusal.take();
+                    if refusal.is_some() {
                         context.setting = before;
                         break;
                     }
@@ -159,12 +172,13 @@ impl<M: AnyMachine> Specimen<M> {
         Ok(None)
     }
 
-    /// Returns the state as it is stored while this version is active.
+    /// Returns what a snapshot of the state would contain if `version` were the active version.
     pub fn stored(&mut self, version: u32) -> DiskResult<Stored> {
         (M::handling().stored)(&mut self.housed.0, version)
     }
 
-    /// Replaces the state by what is restored from its snapshot.
+    /// Takes a snapshot of the state, restores a new state from it, and continues with the new
+    /// state.
     pub fn restore(&mut self) -> DiskResult {
         self.housed = (M::handling().restored)(&mut self.housed.0, self.context.version())?;
         Ok(())

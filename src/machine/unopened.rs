@@ -1,6 +1,7 @@
-//! A server is configured with a [`StateMachine`], which has no directory and cannot fail to be
-//! built. [`Unopened`] takes that place for a state machine that must be opened later, on its own
-//! thread.
+//! A server is configured with a [`StateMachine`] value, whose construction gets no directory and
+//! cannot fail. That does not suit a state machine that must be opened later, on its own thread.
+//! [`Unopened`] is the placeholder for such a state machine: it implements `StateMachine`, and
+//! gives the server the *opener* that opens the real one.
 
 use std::cell::OnceCell;
 use std::marker::PhantomData;
@@ -25,10 +26,13 @@ use crate::machine::factory::MachineFactory;
 pub struct Unopened<M> {
     opener: Arc<dyn MachineOpener>,
     controls: Arc<Controls>,
+    /// The copy that serves direct calls, such as `apply` and `query`. The first such call opens
+    /// it.
     copy: OnceCell<TemporaryCopy>,
     machine: PhantomData<fn() -> M>,
 }
 
+/// An open state machine with its temporary directory, which is kept as long as the machine lives.
 struct TemporaryCopy {
     machine: Box<dyn OpenMachine>,
     _directory: Box<dyn AsRef<Path>>,
@@ -39,12 +43,13 @@ impl<M: AnyMachine> Unopened<M> {
         Self::with(factory.controls.clone(), M::opener(factory))
     }
 
-    /// Returns a state machine with a custom opener, which must wrap the opener of a factory with
-    /// these controls.
+    /// Creates a placeholder with a custom opener. `opener` must wrap the opener of a
+    /// `MachineFactory`, and `controls` must be the controls of that same factory.
     pub fn with(controls: Arc<Controls>, opener: Arc<dyn MachineOpener>) -> Self {
         Self { opener, controls, copy: OnceCell::new(), machine: PhantomData }
     }
 
+    /// Returns the temporary copy, and opens it first if necessary.
     fn copy(&self) -> &dyn OpenMachine {
         &*self.copy.get_or_init(|| self.open_copy()).machine
     }
@@ -82,6 +87,7 @@ impl<M: AnyMachine> StateMachine for Unopened<M> {
     }
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Bytes {
+        // `OnceCell::get_or_init` gives no mutable access, so take the copy out and put it back.
         let mut copy = self.copy.take().unwrap_or_else(|| self.open_copy());
         let outcome = or_panic(copy.machine.apply(index, entry));
         self.copy = copy.into();

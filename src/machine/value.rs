@@ -30,19 +30,23 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     }
 }
 
-/// Why postcard cannot read some types, and what to do.
+/// The error message for a type that needs a self-describing format, which postcard is not.
 pub(crate) const NOT_SELF_DESCRIBING: &str = "it needs a self-describing format, as \
     `#[serde(flatten)]`, `untagged`, `tag`, `serde_json::Value` and some decimal types do; use \
     plain structs and enums, or keep the JSON or the decimal in a `String`";
 
-/// Encodes a value, and checks that it is read back unchanged. The error names its type.
+/// Encodes a value, and checks that decoding the result gives the same value. An error message
+/// includes the name of the type `T`.
 pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(
     value: &T,
 ) -> Result<Vec<u8>, String> {
     const ASYMMETRIC: &str = "use no attribute that affects only one direction, such as \
         `skip_serializing` or `deserialize_with`, and put skipped variants last";
-    let (hash, skipped) = StateHash::with_skipped_field(value);
-    let checked = encode(value).and_then(|bytes| match (skipped, decode::<T>(&bytes)) {
+
+    // `T` need not implement `PartialEq`, so the value and its decoded copy are compared by their
+    // hashes. Hashing also detects a field that serde leaves out because of `skip_serializing_if`.
+    let (hash, skipped_field) = StateHash::with_skipped_field(value);
+    let checked = encode(value).and_then(|bytes| match (skipped_field, decode::<T>(&bytes)) {
         (Some(field), _) => Err(format!(
             "postcard stores no field names, so it cannot leave out the field `{field}`; remove \
              its `skip_serializing_if`"
@@ -67,7 +71,7 @@ where
     check_size(&bytes).map(|()| bytes)
 }
 
-/// Checks that this program can read a command or a query that it has encoded.
+/// Checks that an encoded command or query can be decoded as a `T`.
 pub(crate) fn check_readable<T: DeserializeOwned>(bytes: &[u8]) -> Result<(), Error> {
     decode::<T>(bytes).map(|_| ()).map_err(Error::Unsupported)
 }
@@ -79,6 +83,7 @@ pub(crate) fn check_size(value: &[u8]) -> Result<(), Error> {
     }
 }
 
+/// Converts an error of postcard into a message for the developer of the application.
 #[cold]
 fn explain(error: postcard::Error) -> String {
     use postcard::Error::{SerializeSeqLengthUnknown, WontImplement};
@@ -88,13 +93,13 @@ fn explain(error: postcard::Error) -> String {
     }
 }
 
-/// Encodes the value that the JSON stands for.
+/// Parses JSON as a command or query of type `T`, and encodes that value with postcard.
 pub(crate) fn from_json<T: Serialize + DeserializeOwned>(json: &str) -> Result<Bytes, String> {
     let value: T = serde_json::from_str(json).map_err(|error| error.to_string())?;
     encode_request(&value, true).map(Bytes::from).map_err(|error| error.to_string())
 }
 
-/// Shows an encoded value as JSON, or by its size if it has no such form.
+/// Converts an encoded value to JSON. If that fails, returns a JSON string with the value's size.
 pub(crate) fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
     let json = decode::<T>(bytes).ok().and_then(|value| serde_json::to_string(&value).ok());
     json.unwrap_or_else(|| format!("\"{} B that are not JSON\"", bytes.len()))

@@ -1,10 +1,15 @@
 //! The catalogue defines every [`Bug`] of the museum, ordered by topic. Each entry says what goes
 //! wrong, in which crate, where the bug was seen, and which property it violates.
+//!
+//! The doc comment of an entry is also the description that users see, as `BugInfo::what`. The
+//! source of a bug is a section of the Raft paper ("Raft 5.1") or of the Raft thesis, or a commit
+//! or issue of an implementation. "TRAPS 8" refers to item 8 in `docs/traps.md`.
 
 use super::{BugInfo, FOUND_BY_TEST};
 
-/// Defines `Bug` from entries of the form `/// what goes wrong` `Name: module, source, property;`.
-/// An entry has no property if only the simulation of the whole server can show its bug.
+/// Defines the enum `Bug`. Each entry is a doc comment that says what goes wrong, followed by
+/// `Name: module, source, property;`. The property is omitted if only the simulation of whole
+/// servers (`jangada sim --whole`) can show the bug.
 macro_rules! catalogue {
     ($(
         $(#[doc = $what:literal])+
@@ -21,23 +26,25 @@ macro_rules! catalogue {
             /// Every bug of the museum.
             pub const ALL: &[Bug] = &[$(Bug::$bug),+];
 
-            /// The catalogue's entry for the bug.
+            /// Returns the catalogue's entry for the bug.
             pub const fn info(self) -> BugInfo {
                 match self {
                     $(Bug::$bug => BugInfo {
                         what: concat!($($what),+).trim_ascii_start(),
                         module: $module,
                         source: $source,
+                        // The entry's property if it has one, and otherwise `FOUND_BY_TEST`.
                         breaks: [$($breaks,)? FOUND_BY_TEST][0],
                     },)+
                 }
             }
 
-            /// Whether the bug is in code that no sandbox runs, so that only `jangada sim --whole`
-            /// can show it.
+            /// Returns whether the bug is in code that no sandbox runs, so that only
+            /// `jangada sim --whole` can show it.
             #[inline(always)]
             pub const fn needs_whole_server(self) -> bool {
                 match self {
+                    // The text is empty exactly if the entry has no property.
                     $(Bug::$bug => const { concat!($($breaks)?).is_empty() },)+
                 }
             }
@@ -225,6 +232,7 @@ catalogue! {
     ConditionTakesLaterRevisions: "files", "compare-and-set", "linearizable";
     /// Restoring a snapshot resets the revision of every file to 1.
     RestoreForgetsRevisions: "files", "Raft 7; TRAPS 66", "state_hash";
+
     // Snapshots on disks.
 
     /// A snapshot is saved before all of its chunks are on disk.
@@ -282,7 +290,8 @@ catalogue! {
     /// The ACL `public-read` makes a file public although its bucket does not allow that.
     AclIgnoresBucket: "files", "S3, IgnorePublicAcls", "linearizable";
 
-    // Founding, salvage and restore. From here on, each source is the commit that mended the bug.
+    // Bootstrap, salvage and restore. From here on, a source such as "jangada 7a4c8ca5" is the
+    // commit that fixed the bug in jangada itself.
 
     /// The servers of a cluster that is founded again mix their log with that of the old ones.
     FoundingsMerge: "net", "jangada 7a4c8ca5";

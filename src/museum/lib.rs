@@ -15,8 +15,8 @@
 //! The museum also has bugs that jangada itself has had in HTTP, S3 and the operator's tools. No
 //! sandbox runs that code, so these are compiled in only with the feature `museum`.
 //!
-//! [`Bug`] lists the bugs. "TRAPS 8" refers to a known mistake of other implementations, which the
-//! tests named `trap_08_...` would catch.
+//! [`Bug`] lists the bugs. In the source of a bug, "TRAPS 8" refers to item 8 in `docs/traps.md`: a
+//! known mistake of other implementations, which the tests named `trap_08_...` would catch.
 
 #![forbid(unsafe_code)]
 
@@ -45,25 +45,27 @@ pub struct BugInfo {
     pub breaks: &'static str,
 }
 
-/// Stands for the property of a bug that the simulation does not look for.
+/// The value of `BugInfo::breaks` for a bug that the simulation of a sandbox is not expected to
+/// find.
 pub const FOUND_BY_TEST: &str = "a test";
 
-/// There is no bug of this name.
+/// The error for a name that matches no bug in the museum.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("there is no bug `{0}` in the museum; docs/museum.md lists them")]
 pub struct UnknownBug(pub String);
 
-/// The warning to show if `JANGADA_BUG` is set but this build ignores it: otherwise, the
-/// simulation would seem to miss it.
+/// Returns a warning if `JANGADA_BUG` is set but this build ignores the variable. Without the
+/// warning, the user would think that the simulation had failed to find the bug.
 pub fn unavailable() -> Option<&'static str> {
-    let asked = std::env::var_os("JANGADA_BUG").is_some_and(|name| !name.is_empty());
-    (asked && !cfg!(feature = "museum")).then_some(
+    let is_requested = std::env::var_os("JANGADA_BUG").is_some_and(|name| !name.is_empty());
+    (is_requested && !cfg!(feature = "museum")).then_some(
         "JANGADA_BUG is set, but this program has bugs only for the order `bug`: build it with \
          `cargo build --release --features museum`, or run `unset JANGADA_BUG`",
     )
 }
 
-/// Whether this bug is enabled outside a sandbox, which takes the feature `museum`.
+/// Returns whether this bug is enabled outside a sandbox. Without the feature `museum`, the answer
+/// is always `false`.
 #[cfg(not(feature = "museum"))]
 #[inline(always)]
 pub const fn enabled(_: Bug) -> bool {
@@ -77,10 +79,12 @@ mod switch {
     use super::Bug;
 
     thread_local! {
+        /// The bug that is enabled for the whole thread.
         static ON: Cell<Option<Bug>> = Cell::new(from_environment());
     }
 
-    /// Whether this bug is enabled.
+    /// Returns whether this bug is enabled. If the current sandbox run has a bug, that bug
+    /// overrides the bug of the thread.
     #[inline]
     pub fn enabled(bug: Bug) -> bool {
         crate::run::OF_RUN.get().or(ON.get()) == Some(bug)
@@ -111,7 +115,7 @@ mod switch {
 pub use switch::{enabled, switch_off, switch_on};
 
 impl Bug {
-    /// The name as users type it: `votes-twice`.
+    /// Returns the name that users type, such as `votes-twice` for `VotesTwice`.
     pub fn name(self) -> String {
         let mut name = String::new();
         for letter in format!("{self:?}").chars() {

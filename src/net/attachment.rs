@@ -1,6 +1,8 @@
-//! Servers send each other more than the messages of the Raft core. An [`Attachment`] carries the
-//! entries or the snapshot data that such a message only names. [`Audit`] messages compare states,
-//! report full disks, and repair lost chunks.
+//! This module defines what servers send each other besides the messages of the Raft core.
+//!
+//! A Raft message refers to log entries or snapshot data, but does not contain them. They travel
+//! with the message as an [`Attachment`]. [`Audit`] messages are not part of Raft: they compare the
+//! servers' states, report full disks, and repair lost snapshot chunks.
 
 use std::sync::Arc;
 
@@ -25,23 +27,25 @@ pub enum Attachment {
 pub enum Audit {
     /// The hash of the sender's state after an entry.
     State {
-        /// The entry.
+        /// The index of the entry.
         index: Index,
         /// The hash of the state.
         hash: u64,
         /// Whether the receiver must answer even if it has the same state.
         vote: bool,
     },
-    /// The sender has the same state after this entry.
+    /// Answers `State`: after the entry at this index, the sender's state has the same hash.
     Same(Index),
-    /// The sender has another state. The message has the hashes of its state after each of its
-    /// latest entries, and the index of the first of these.
+    /// Answers `State`: the sender's state has a different hash. The fields are an index, and the
+    /// sender's state hashes after consecutive recent entries, beginning at that index.
     Differs(Index, Arc<[u64]>),
-    /// From this entry on, a majority has another state than the receiver.
+    /// The leader tells the receiver that, from this entry on, the receiver's state differs from
+    /// the state of a majority.
     Outvoted(Index),
     /// The sender's disk is full, except for the space that it keeps in reserve.
     DiskFull,
-    /// A majority of the disks is full, so the log may use the reserved space up to this entry.
+    /// A majority of the disks is full, so the leader allows the receiver to use its reserved disk
+    /// space for the log entries up to this index.
     SpendReserve(Index),
     /// Asks for a chunk of the sender's snapshot, which the sender's disk has lost.
     ChunkWanted(ChunkId),
@@ -52,7 +56,7 @@ pub enum Audit {
     /// Asks for the list of chunks in the receiver's latest snapshot. The sender must replace its
     /// own snapshot, because its disk has lost a chunk that no other server has.
     SnapshotWanted {
-        /// The snapshot has to cover this entry.
+        /// The receiver's snapshot must include the entry at this index.
         covers: Index,
         /// The number of the requested page of the list.
         page: u32,

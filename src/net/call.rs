@@ -15,11 +15,12 @@ pub enum Request {
     Read(Bytes, Consistency),
 }
 
-/// How recent the state is that a read sees.
+/// How up to date the state that a read sees must be.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
 )]
-// The names are for the query parameters of HTTP. Frames have the number of the variant.
+// The snake_case names appear in HTTP query parameters. The native protocol encodes the number of
+// the variant instead.
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
     /// The read sees every write that was acknowledged before it began, regardless of any clock
@@ -59,10 +60,10 @@ pub enum CallError {
     Unknown,
 }
 
-/// The methods of [`Request`] that are for the other crates, and not for programs.
+/// The methods of [`Request`] that only the other crates of the workspace may use.
 #[ext(RequestExt)]
 pub impl Request {
-    /// The size of the command or query, in bytes.
+    /// Returns the size of the command or query, in bytes.
     fn size(&self) -> usize {
         match self {
             Request::Write(bytes) | Request::Read(bytes, _) => bytes.len(),

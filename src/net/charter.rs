@@ -1,7 +1,10 @@
 //! A cluster that is bootstrapped a second time has the same UUID, certificates and settings as
 //! before. Its [`Charter`] distinguishes the two bootstraps. Each initial member (or *founder*)
-//! draws a random number for its disk, and the charter lists these disk numbers. This module has
-//! the data types, and `peers/bootstrap/` says how servers agree on a charter.
+//! draws a random UUID for its disk, called its *disk number*. The charter lists these disk
+//! numbers, and the bootstrap ID is derived from them.
+//!
+//! This module has the data types, and `peers/bootstrap/` says how servers agree on a charter. An
+//! *end* is the server or client at one end of a connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,15 +16,16 @@ use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The disk number that stands for a disk which an older release has formatted or uses. Such a
-/// release knows nothing of charters.
+/// The placeholder for the disk number of a disk that an older release has formatted or uses. Such
+/// a release has no charters, and draws no disk number.
 pub(crate) const OLD_DISK: Uuid = Uuid::nil();
 
 /// The initial members that may take part in the first election, each with its disk number. A
-/// charter of a later round replaces one that was not used. A cluster that an older release has
-/// bootstrapped has the empty charter.
+/// cluster that an older release has bootstrapped has the empty charter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Charter {
+    /// The sequence number of the charter, which increases whenever the list of disks changes. A
+    /// charter with a higher round replaces an earlier charter that has not been used.
     pub(crate) round: u32,
     pub(crate) disks: BTreeMap<ServerId, Uuid>,
 }
@@ -44,13 +48,16 @@ pub(crate) enum Stage {
     /// The end must keep its charter, because it has already used it: for log entries, in an
     /// election, or in an answer.
     Final,
-    /// The end has announced no status, like the servers of older releases. Its log may be empty or
-    /// not.
+    /// The end has announced no status, like the servers of older releases. It is unknown whether
+    /// its log is empty.
     Unannounced,
 }
 
-/// What a server keeps on its disk about its bootstrap. As text, it is `DISK ROUND N=DISK,...`,
-/// with `-` for a disk without a number and for a charter without disks.
+/// What a server keeps on its disk about its bootstrap: its own disk number and its charter.
+///
+/// The text form is `DISK ROUND ID=DISK,ID=DISK,...`: the own disk number, the charter's round, and
+/// the charter's disk number for each server ID. A `-` replaces a missing own disk number, and an
+/// empty list of disks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Record {
     pub(crate) disk: Option<Uuid>,
@@ -58,37 +65,43 @@ pub(crate) struct Record {
 }
 
 impl Charter {
-    /// The bootstrap ID: a random UUID, which changes if any of the disks is replaced. A cluster
-    /// has no ID if an older release took part in bootstrapping it, because that release could not
-    /// store one.
+    /// Returns the bootstrap ID. It is a UUID made from the XOR of all disk numbers, so it changes
+    /// if any of the disks is replaced.
+    ///
+    /// Returns `None` if an older release took part in bootstrapping the cluster, because that
+    /// release could not store an ID.
     pub(crate) fn id(&self) -> Option<Uuid> {
-        let has_id = !self.disks.is_empty() && !self.names(OLD_DISK);
+        if self.disks.is_empty() || self.names(OLD_DISK) {
+            return None;
+        }
         let bits = self.disks.values().fold(0, |bits, disk| bits ^ disk.as_u128());
-        has_id.then(|| uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
+        Some(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
     }
 
-    /// Whether the charter lists this disk number.
+    /// Returns whether the charter lists this disk number.
     pub(crate) fn names(&self, disk: Uuid) -> bool {
         self.disks.values().any(|named| *named == disk)
     }
 }
 
 impl BootstrapStatus {
-    /// The status that is assumed for a server that announces none.
+    /// Returns the status that is assumed for a server that announces none.
     pub(crate) fn unannounced() -> Self {
         Self { disk: Some(OLD_DISK), charter: Some(Charter::default()), stage: Stage::Unannounced }
     }
 
+    /// Returns the bootstrap ID, or `None` if this end has no charter or its charter has no ID.
     pub(crate) fn id(&self) -> Option<Uuid> {
         self.charter.as_ref()?.id()
     }
 
+    /// Returns whether this end may still change its charter.
     pub(crate) fn is_open(&self) -> bool {
         self.stage == Stage::Open
     }
 
-    /// Whether the two ends belong to different bootstraps, and neither can still change its
-    /// charter.
+    /// Returns whether the two ends belong to different bootstraps, and neither can still change
+    /// its charter.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         if is_on(Bug::FoundingsMerge) {
             return false;
@@ -96,15 +109,17 @@ impl BootstrapStatus {
         !self.is_open() && !other.is_open() && self.id() != other.id()
     }
 
-    /// Whether the two ends may vote for each other in the first election. They must have the same
-    /// charter, which lists both of their disks, or else both have a charter without a bootstrap
-    /// ID.
+    /// Returns whether the two ends may vote for each other in the first election. They must have
+    /// the same charter, which lists both of their disks, or else both have a charter without a
+    /// bootstrap ID.
     pub(crate) fn bootstraps_with(&self, other: &Self) -> bool {
-        let (Some(own), Some(others)) = (&self.charter, &other.charter) else { return false };
-        let is_named = |end: &Self| end.disk.is_some_and(|disk| own.names(disk));
-        match own.id() {
-            Some(_) => own == others && is_named(self) && is_named(other),
-            None => others.id().is_none(),
+        let (Some(own_charter), Some(other_charter)) = (&self.charter, &other.charter) else {
+            return false;
+        };
+        let is_listed = |end: &Self| end.disk.is_some_and(|disk| own_charter.names(disk));
+        match own_charter.id() {
+            Some(_) => own_charter == other_charter && is_listed(self) && is_listed(other),
+            None => other_charter.id().is_none(),
         }
     }
 }
@@ -124,13 +139,13 @@ impl FromStr for Record {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let [disk, round, disks] = text.split(' ').collect::<Vec<_>>()[..] else { return Err(()) };
-        let named = |part: &str| {
+        let parse_member = |part: &str| {
             let (id, disk) = part.split_once('=')?;
             Some((ServerId(id.parse().ok()?), disk.parse().ok()?))
         };
         let disks = match disks {
             "-" => BTreeMap::new(),
-            list => list.split(',').map(named).collect::<Option<_>>().ok_or(())?,
+            list => list.split(',').map(parse_member).collect::<Option<_>>().ok_or(())?,
         };
         let disk = match disk {
             "-" => None,

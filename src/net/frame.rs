@@ -7,16 +7,18 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 
-/// The largest frame. An `AppendEntries` carries at most 256 KiB of payload, or one larger entry; a
-/// part of a snapshot at most 1 MiB.
+/// The maximum size of a frame. For comparison, an `AppendEntries` carries at most 256 KiB of
+/// payload, or one larger entry. A part of a snapshot has at most 1 MiB.
 pub const MAX_FRAME: usize = 8 << 20;
 /// The largest frame during the handshake.
 pub(super) const MAX_HANDSHAKE_FRAME: usize = 4 << 10;
 /// The size of a new read buffer, and the most that is read at a time.
 const READ_BYTES: usize = 64 << 10;
-/// A buffer with less spare capacity than this is replaced. Commands in the log share the memory of
-/// the buffer they were read into, and keep all of it alive, unused capacity included.
+/// A read buffer is reused until it has less spare capacity than this, and is then replaced. The
+/// limit is low, to waste little memory: commands in the log share the buffer that they were read
+/// into, and keep all of it allocated, unused capacity included.
 const MIN_SPARE_CAPACITY: usize = 4 << 10;
+/// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
 
 /// Appends one frame to `out`; `body` appends its contents.
@@ -27,24 +29,27 @@ pub fn write_frame(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     });
 }
 
-/// Appends the beginning of a frame to `out`. `front` writes the first part of the contents, and
-/// returns the remaining bytes. This function returns those bytes, so that the caller can send them
-/// without a copy.
+/// Appends the beginning of a frame to `out`, so that a large payload at its end need not be
+/// copied.
+///
+/// `front` writes the first part of the contents, and returns the payload. The length prefix counts
+/// both. This function returns the payload, which the caller must send directly after `out`.
 pub(super) fn write_frame_front<'a>(
     out: &mut Vec<u8>,
     front: impl FnOnce(&mut Vec<u8>) -> &'a [u8],
 ) -> &'a [u8] {
-    let at = out.len();
+    // Reserve space for the length, and fill it in after the contents are written.
+    let start = out.len();
     out.extend([0; LENGTH_BYTES]);
     let rest = front(out);
-    let length = u32::try_from(out.len() - at - LENGTH_BYTES + rest.len());
+    let length = u32::try_from(out.len() - start - LENGTH_BYTES + rest.len());
     let length = length.expect("invariant: what is sent is bounded by its queue");
-    out[at..at + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+    out[start..start + LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
     rest
 }
 
-/// Whether this is the error for a frame that is larger than allowed. The `ErrorKind` does not
-/// tell, because TLS errors have the same kind.
+/// Returns whether this is the error for a frame that is larger than allowed. Checking the
+/// `ErrorKind` would not suffice, because TLS errors have the same kind.
 pub(super) fn is_too_large(error: &io::Error) -> bool {
     matches!(error.get_ref(), Some(source) if source.is::<LengthDelimitedCodecError>())
 }
@@ -54,7 +59,8 @@ pub(super) fn is_too_large(error: &io::Error) -> bool {
 pub struct FrameReader {
     codec: LengthDelimitedCodec,
     buffer: BytesMut,
-    /// Whether the last frame was larger than a new buffer.
+    /// Whether the last frame was larger than `READ_BYTES`. If so, the next frame is expected to be
+    /// large too.
     was_large: bool,
 }
 
@@ -87,34 +93,42 @@ impl FrameReader {
         Ok(frame)
     }
 
-    /// The number of bytes received of an incomplete frame, after [`next_frame`](Self::next_frame)
-    /// has returned `None`. The buffer may have capacity for the whole frame, but the unwritten
-    /// rest takes no physical memory yet.
+    /// Returns how many bytes of an incomplete frame have been received. Call this after
+    /// [`next_frame`](Self::next_frame) has returned `None`.
+    ///
+    /// This is also the physical memory that the frame uses. The buffer may have capacity for the
+    /// whole frame, but the unwritten rest takes no physical memory yet.
     pub(super) fn pending_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Whether the received bytes look like the beginning of an HTTP request.
+    /// Returns whether the received bytes look like the beginning of an HTTP request.
     pub(super) fn is_http(&self) -> bool {
         self.buffer.windows(8).any(|it| it == b" HTTP/1.")
     }
 
-    /// Reads some more bytes. Returns how many; 0 at the end of the stream.
+    /// Reads once from `stream` into the buffer. Returns the number of bytes read, which is 0 at
+    /// the end of the stream.
     pub(super) async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
-        // Growing the buffer copies its contents. The codec reserves space for a whole frame as
-        // soon as it knows the length. So if the next frame is likely to be large, read only a
-        // little before that happens. And near the end of a large frame, use up the spare capacity
-        // instead of growing the buffer.
+        // Growing the buffer copies its contents, so avoid growing it while it holds many bytes. In
+        // particular, near the end of a large frame, use up even a small spare capacity.
         let pending = self.buffer.len();
         let spare = self.buffer.capacity() - self.buffer.len();
-        if spare == 0 || spare.max(pending) < MIN_SPARE_CAPACITY {
-            self.buffer.reserve(if self.was_large { MIN_SPARE_CAPACITY } else { READ_BYTES });
+        let is_nearly_full = spare < MIN_SPARE_CAPACITY;
+        let is_cheap_to_copy = pending < MIN_SPARE_CAPACITY;
+        if spare == 0 || (is_nearly_full && is_cheap_to_copy) {
+            // The codec grows the buffer to fit a whole frame as soon as it knows the length. If
+            // the next frame is likely to be large, read only a little, so that little is copied
+            // then.
+            let additional = if self.was_large { MIN_SPARE_CAPACITY } else { READ_BYTES };
+            self.buffer.reserve(additional);
         }
+
         let mut free = BufMut::limit(&mut self.buffer, READ_BYTES);
         Ok(stream.read_buf(&mut free).await? as u64)
     }
 
-    /// Reads the next frame; `None` at the end of the stream.
+    /// Reads the next frame. Returns `None` if the stream ends between two frames.
     pub(super) async fn read_frame(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
@@ -123,9 +137,12 @@ impl FrameReader {
             if let Some(frame) = self.next_frame()? {
                 return Ok(Some(frame));
             }
-            if self.fill(stream).await? == 0 {
-                let cut_off = || io::Error::from(io::ErrorKind::UnexpectedEof);
-                return if self.buffer.is_empty() { Ok(None) } else { Err(cut_off()) };
+            let bytes_read = self.fill(stream).await?;
+            if bytes_read == 0 {
+                if self.buffer.is_empty() {
+                    return Ok(None);
+                }
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
             }
         }
     }

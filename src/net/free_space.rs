@@ -3,12 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How many bytes of large writes fit on a disk.
+/// The space that a server's disk has left for large writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct FreeSpace {
     /// The bytes that fit now.
     pub bytes: u64,
-    /// At most this many more bytes will fit within seconds, when the space of deleted data is
-    /// freed.
+    /// An upper bound on the additional bytes that will fit within seconds, once the space of
+    /// deleted data has been reclaimed.
     pub freeing: u64,
 }

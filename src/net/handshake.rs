@@ -7,18 +7,19 @@
 //! little-endian. Up to here, a greeting is the same in every version. The rest of a greeting is a
 //! [`Hello`], and the rest of a reply is a [`Reply`], both in postcard's wire format.
 //!
-//! Optional fields follow, in this order. Later versions may append more, which this one ignores.
+//! Optional fields follow, in the order below. Later releases may append more fields, which this
+//! release ignores. Fields 2 to 4 form the `Appendix`.
 //!
 //! 1. **The initial members** of the cluster, in the greeting of a server that knows them. The list
-//!    is empty if the sender knows none, but more fields follow.
+//!    is empty if the sender does not know them but has further fields to send.
 //! 2. **The newest feature level** that the sender understands (`peers/level.rs`). A welcome is
 //!    followed by the level of the accepting server.
 //! 3. **The name of the state machine** (`peers/machine.rs`). A client that works with any state
-//!    machine sends an empty name. If the greeting has a name, then a welcome, or a refusal because
-//!    of the state machine, is followed by a level and a name, too.
-//! 4. **The bootstrap status** (`peers/bootstrap/`). If the greeting has one, so may the welcome; a
-//!    refusal because of the bootstrap ID always has one. A sender with a status but without a name
-//!    puts bytes that are not UTF-8 in the name's place.
+//!    machine sends an empty name. If the greeting has a name, the reply has a level and a name
+//!    too, provided that it is a welcome or a refusal because of the state machine.
+//! 4. **The bootstrap status** (`peers/bootstrap/`). A welcome may have a status only if the
+//!    greeting has one. A refusal because of the bootstrap ID always has a status. A sender with a
+//!    status but without a name fills the name's field with bytes that are not UTF-8.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -45,29 +46,30 @@ const NO_NAME: &[u8] = &[0xff];
 /// The greeting, sent by the end that connects.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// Who connects.
+    /// The identity of the sender.
     pub from: Role,
-    /// The server it expects at the other end.
+    /// The server that the sender expects at the other end.
     pub to: ServerId,
-    /// The cluster it belongs to.
+    /// The cluster that the sender belongs to.
     pub cluster: Uuid,
     /// What the connection is for.
     pub lane: Lane,
-    /// Where the connecting end can be reached itself.
+    /// The addresses at which the sender accepts connections.
     pub advertise: AdvertisedAddresses,
     /// A client's token, for a client that is not authenticated by a certificate.
     pub token: Option<String>,
     /// The initial members of the sender's cluster, as recorded on its disk; empty if unknown.
+    /// Serde skips this field because it is optional on the wire, and is encoded separately.
     #[serde(skip)]
     pub founders: Vec<ServerId>,
 }
 
-/// What one end of a connection is.
+/// The identity of one end of a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Role {
     /// A server of the cluster.
     Server(ServerId),
-    /// A client, with the name in its certificate, or none.
+    /// A client, with the name in its certificate. The string is empty if the client has no name.
     Client(String),
 }
 
@@ -90,7 +92,7 @@ pub struct AdvertisedAddresses {
     pub http: Option<String>,
 }
 
-/// What one end says about its state machine.
+/// Which state machine one end of a connection declares in the handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Claim {
     /// The end names no machine, as in release 0.1.0 (2026-12-25).
@@ -98,6 +100,7 @@ pub(super) enum Claim {
     /// The end is a client that accepts any state machine. It checks the server's name for each
     /// call instead.
     Any,
+    /// The end works only with the state machine of this name.
     Machine(MachineName),
 }
 
@@ -106,6 +109,7 @@ pub(super) enum Claim {
 pub(super) struct Appendix {
     /// The newest feature level that the sender understands.
     pub(super) level: u32,
+    /// The state machine that the sender declares.
     pub(super) claim: Claim,
     pub(super) status: BootstrapStatus,
 }
@@ -134,10 +138,10 @@ pub enum ConnectionRefused {
         /// The latest version that the refusing end speaks.
         latest: u16,
     },
-    /// The refusing end belongs to this other cluster.
+    /// The refusing end belongs to a different cluster, whose UUID is given.
     #[error("it belongs to cluster {0}: check the addresses, and the data directory's cluster")]
     Cluster(Uuid),
-    /// The refusing end is this other server.
+    /// The refusing end is not the server that the greeting expects. Its actual ID is given.
     #[error("it is server {}: check the addresses of the peers", .0.0)]
     Server(ServerId),
     /// Both ends claim to be the same server.
@@ -202,13 +206,13 @@ impl AdvertisedAddresses {
     /// Replaces unspecified addresses (such as `0.0.0.0`) by the source address of the connection.
     /// A process that listens on all its addresses does not know which of them others can reach.
     pub(super) fn resolve_unspecified(self, from: SocketAddr) -> Self {
-        let reached = |address: String| match address.parse::<SocketAddr>() {
-            Ok(any) if any.ip().is_unspecified() => {
-                SocketAddr::new(from.ip().to_canonical(), any.port()).to_string()
+        let resolve = |address: String| match address.parse::<SocketAddr>() {
+            Ok(parsed) if parsed.ip().is_unspecified() => {
+                SocketAddr::new(from.ip().to_canonical(), parsed.port()).to_string()
             }
             _ => address,
         };
-        Self { peers: self.peers.map(reached), http: self.http.map(reached) }
+        Self { peers: self.peers.map(resolve), http: self.http.map(resolve) }
     }
 }
 
@@ -222,6 +226,7 @@ impl Claim {
 }
 
 impl Appendix {
+    /// Appends the fields to `out`. Trailing fields without a value are left out.
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend(to_postcard(&self.level));
         let has_status = self.status.stage != Stage::Unannounced;
@@ -236,7 +241,7 @@ impl Appendix {
         }
     }
 
-    /// Decodes the fields. Those that an older sender has left out get their defaults.
+    /// Decodes the fields. A field that an older sender has left out gets its default value.
     fn decode(bytes: &[u8]) -> Result<Self, HandshakeError> {
         let (level, rest) = postcard::take_from_bytes(bytes).unwrap_or((FIRST_LEVEL, &[]));
         let (name, rest) = postcard::take_from_bytes(rest).unwrap_or((NO_NAME, &[]));
@@ -256,11 +261,15 @@ impl Hello {
         self.encode_with(None, out);
     }
 
+    /// Appends the encoded greeting to `out`, followed by its optional fields.
     pub(super) fn encode_with(&self, appendix: Option<Appendix>, out: &mut Vec<u8>) {
         out.extend(MAGIC);
         out.extend(OLDEST_VERSION.to_le_bytes());
         out.extend(WIRE_VERSION.to_le_bytes());
         out.extend(to_postcard(self));
+
+        // The optional fields are identified by their position, so even an empty list of initial
+        // members must be written if an appendix follows.
         if !self.founders.is_empty() || appendix.is_some() {
             out.extend(to_postcard(&self.founders));
         }
@@ -269,14 +278,15 @@ impl Hello {
         }
     }
 
-    /// Decodes a greeting, and chooses the latest wire version that both ends speak.
+    /// Decodes a greeting. Also returns the latest wire version that both ends speak.
     ///
     /// # Errors
-    /// If `bytes` is no greeting, or the ends have no version in common.
+    /// If `bytes` is not a greeting, or the ends have no version in common.
     pub fn decode(bytes: &Bytes) -> Result<(Self, u16), HandshakeError> {
         Self::decode_with_appendix(bytes).map(|(hello, version, _)| (hello, version))
     }
 
+    /// Decodes a greeting as `decode` does, and also returns its appendix.
     pub(super) fn decode_with_appendix(
         bytes: &Bytes,
     ) -> Result<(Self, u16, Appendix), HandshakeError> {
@@ -287,6 +297,7 @@ impl Hello {
         if version < oldest.max(OLDEST_VERSION) {
             return Err(HandshakeError::Version { oldest, latest });
         }
+
         let hello = postcard::take_from_bytes::<Self>(rest);
         let (hello, rest) = hello.map_err(|_| HandshakeError::Malformed)?;
         let (founders, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
@@ -303,7 +314,7 @@ pub fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
 /// Decodes a reply.
 ///
 /// # Errors
-/// If `bytes` is no reply.
+/// If `bytes` is not a reply.
 pub fn decode_reply(bytes: &Bytes) -> Result<Reply, HandshakeError> {
     decode_reply_with_appendix(bytes).map(|(reply, _)| reply)
 }

@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// Maps all addresses of a host to one: an IPv6 host usually has a whole /64.
+/// Returns the address that represents the host of `address`. An IPv6 host usually has a whole /64
+/// network, so the low 64 bits of an IPv6 address are cleared. An IPv4 address represents itself.
 pub fn host_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

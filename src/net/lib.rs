@@ -11,13 +11,14 @@
 //!
 //! - Sending never blocks, and any message may be lost.
 //! - A heartbeat never waits behind a snapshot, and never overtakes the entries sent before it.
-//!   Both ends know while a large frame is arriving, so that no election timer fires for a
-//!   heartbeat that waits behind it.
+//!   A heartbeat may therefore wait behind a large frame of entries. Both ends can tell that such a
+//!   frame is still in transit, so that the delay does not make an election timer fire.
 //! - A client's call has exactly one outcome: a response, a refusal, or *unknown*.
 //! - A server announces its feature level before it sends anything else, and the receiver stores
 //!   that level on its disk before it reads further. Older binaries are refused at that point, so
-//!   none ever has an entry that it does not understand.
-//! - Both ends name their state machine, as each data directory does, and refuse another one.
+//!   no binary ever receives an entry that it does not understand.
+//! - Both ends send the name of their state machine, which each data directory also records. They
+//!   refuse the connection if the names differ.
 //! - The initial members of a cluster agree on a random ID before the first vote. Only pre-votes
 //!   pass between servers that do not have the same ID, so Raft never sees the log of a cluster
 //!   that was bootstrapped again.
@@ -60,5 +61,3 @@ pub use peers::{
 };
 #[cfg(feature = "tcp")]
 pub use stream::ByteStream;
-
-// The items below serve the other crates of the workspace, and are not part of the public API.

@@ -9,11 +9,11 @@ use jangada_raft::RandomSource;
 /// The rule of one directed link. The default delivers every message at once.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct LinkRule {
-    /// Every message is dropped.
+    /// Whether the link drops every message.
     pub cut: bool,
-    /// Every message takes this long.
+    /// The fixed delay of every message.
     pub latency: Duration,
-    /// Random extra delay of each message, at most this. Messages stay in order.
+    /// The maximum of a random extra delay for each message. Jitter does not reorder messages.
     pub jitter: Duration,
     /// The probability that a message is lost.
     pub loss: f64,
@@ -32,7 +32,7 @@ pub enum LinkOutcome {
     Delivered {
         /// How long the message takes.
         delay: Duration,
-        /// Later messages may overtake it.
+        /// Whether later messages may overtake this message.
         reordered: bool,
         /// How long a second copy takes, if there is one.
         duplicate: Option<Duration>,
@@ -42,22 +42,22 @@ pub enum LinkOutcome {
 /// The most that a reordered message or a second copy is delayed beyond the link's latency.
 const MAX_EXTRA_DELAY: Duration = Duration::from_millis(100);
 
-/// The methods of [`LinkRule`] that are for the other crates, and not for programs.
+/// The methods of [`LinkRule`] that only the other crates of the workspace may use.
 #[ext(LinkRuleExt)]
 pub impl LinkRule {
-    /// Whether the link delivers every message at once.
+    /// Returns whether the link delivers every message at once.
     fn is_clear(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The longest possible delay of a message.
+    /// Returns the longest possible delay of a message.
     fn max_delay(&self) -> Duration {
-        let delayed = if self.reorder > 0.0 || self.duplicate > 0.0 {
+        let extra_delay = if self.reorder > 0.0 || self.duplicate > 0.0 {
             MAX_EXTRA_DELAY
         } else {
             Duration::ZERO
         };
-        self.latency.saturating_add(self.jitter).saturating_add(delayed)
+        self.latency.saturating_add(self.jitter).saturating_add(extra_delay)
     }
 
     /// Decides at random what happens to one message. It draws no random numbers for the faults
@@ -69,19 +69,24 @@ pub impl LinkRule {
         if random_bool(self.loss, rng) {
             return LinkOutcome::Dropped("lost on the way");
         }
-        let on_the_way = self.latency.saturating_add(random_duration(self.jitter, rng));
+
+        let base_delay = self.latency.saturating_add(random_duration(self.jitter, rng));
         let reordered = random_bool(self.reorder, rng);
-        let delayed = |rng: &mut dyn RandomSource| {
-            on_the_way.saturating_add(random_duration(MAX_EXTRA_DELAY, rng))
+        let with_extra_delay = |rng: &mut dyn RandomSource| {
+            base_delay.saturating_add(random_duration(MAX_EXTRA_DELAY, rng))
         };
-        let delay = if reordered { delayed(rng) } else { on_the_way };
-        let duplicate = random_bool(self.duplicate, rng).then(|| delayed(rng));
+        let delay = if reordered { with_extra_delay(rng) } else { base_delay };
+
+        let is_duplicated = random_bool(self.duplicate, rng);
+        let duplicate = if is_duplicated { Some(with_extra_delay(rng)) } else { None };
         LinkOutcome::Delivered { delay, reordered, duplicate }
     }
 }
 
+/// Returns `true` with the given probability. Draws no random number if the probability is 0.
 fn random_bool(probability: f64, rng: &mut dyn RandomSource) -> bool {
-    // f64 holds 53 bits exactly, so the result is the same on every machine.
+    // Compare 53 random bits with `probability * 2^53`. An `f64` holds 53 bits exactly, so the
+    // result is the same on every machine.
     probability > 0.0 && ((rng.next_u64() >> 11) as f64) < probability * (1u64 << 53) as f64
 }
 

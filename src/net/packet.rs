@@ -1,13 +1,15 @@
 //! After the handshake, each frame of a connection holds a [`Packet`] or a keepalive. This module
 //! encodes and decodes them in wire version 1.
 //!
-//! A frame holds a header in postcard's wire format, followed by raw bytes.
+//! A frame holds a header in postcard's wire format, followed by raw bytes. The header's first
+//! byte is the number of its variant. `Frame::decode` handles variants 0 to 10; the modules named
+//! in the table handle 11 and 12.
 //!
 //! | variant | header | raw bytes |
 //! |---|---|---|
 //! | 0, 1 | ping, pong: a number; from 2^60 on, it may encode a message (`peers/pings.rs`) | |
 //! | 2 | a Raft message | |
-//! | 3 | a Raft message, the number of entries | of each entry its term, kind and command |
+//! | 3 | a Raft message, the number of entries | each entry's term, kind and command |
 //! | 4 | a Raft message | a part of a snapshot |
 //! | 5 | an [`Audit`] | |
 //! | 6 | a write: the call's number | the command |
@@ -48,7 +50,7 @@ pub enum Packet {
     PeerAddresses(Vec<(ServerId, String)>),
     /// A call from a client, or from a server on behalf of its client.
     Call {
-        /// Chosen by the sender, repeated in the answer.
+        /// The number that identifies the call. The sender chooses it, and the answer repeats it.
         number: u64,
         /// The command or query.
         request: Request,
@@ -79,7 +81,7 @@ pub enum PacketError {
     /// The header cannot be decoded.
     #[error("a frame of {0} B is not valid in wire version {WIRE_VERSION}")]
     Header(usize),
-    /// More entries than any server sends.
+    /// The frame announces more entries than any server sends.
     #[error("a frame has {0} entries; the limit is {MAX_ENTRIES}")]
     TooManyEntries(u32),
     /// An entry is truncated or of an unknown kind.
@@ -103,7 +105,9 @@ enum Header {
     Ping(u64),
     Pong(u64),
     Message(Message),
+    /// A Raft message, and the number of entries that follow.
     Entries(Message, u32),
+    /// A Raft message that is followed by a part of a snapshot.
     Part(Message),
     Audit(Audit),
     Write(u64),
@@ -113,18 +117,19 @@ enum Header {
     PeerAddresses(Vec<(ServerId, String)>),
 }
 
+/// The kind of an entry in a frame. It is encoded after the entry's term.
 #[derive(Serialize, Deserialize)]
 enum EntryHeader {
     NoOp,
-    /// A command; its bytes, this many, follow the header.
+    /// A command of this length. Its bytes follow the header.
     Command(u32),
     Configuration(Arc<Configuration>),
 }
 
-/// The methods of [`Packet`] that are for the other crates, and not for programs.
+/// The methods of [`Packet`] that only the other crates of the workspace may use.
 #[ext(PacketExt)]
 pub impl Packet {
-    /// The connection on which the packet travels between servers.
+    /// Returns the connection on which the packet travels between servers.
     fn lane(&self) -> Lane {
         match self {
             Packet::Message { attachment: Attachment::SnapshotData(_), .. }
@@ -135,7 +140,7 @@ pub impl Packet {
         }
     }
 
-    /// The approximate memory that the packet takes, for the limits of queues.
+    /// Returns the approximate memory that the packet takes. Queues use it to enforce their limits.
     fn size(&self) -> usize {
         let payload = match self {
             Packet::Message { attachment, .. } => match attachment {
@@ -187,6 +192,7 @@ impl Frame {
     /// check comes before decoding, because other headers can be as long as the frame, and take up
     /// to 0.2 s to decode.
     pub(super) fn may_be_from_client(bytes: &[u8]) -> bool {
+        // These are the variant numbers of `Ping`, `Pong`, `Write` and `Read` in `Header`.
         matches!(bytes, [0 | 1 | 6 | 7, ..])
     }
 
@@ -240,8 +246,8 @@ impl Packet {
             Packet::Message { message, attachment: Attachment::Entries(entries) } => {
                 let count = u32::try_from(entries.len()).expect("invariant: a batch is bounded");
                 write_postcard(out, &Header::Entries(*message, count));
-                // Each command is copied only when a further entry follows it. The last one is
-                // returned.
+                // Each iteration copies the command of the previous entry, and then writes the next
+                // header. The command of the last entry stays in `rest`, and is returned uncopied.
                 for entry in entries.iter() {
                     out.extend_from_slice(rest);
                     rest = write_entry_header(out, entry);
@@ -261,9 +267,9 @@ impl Packet {
                 write_postcard(out, &Header::Read(*number, *consistency));
                 rest = query;
             }
-            Packet::Answer { number, answer: Ok(answered) } => {
-                write_postcard(out, &Header::Response(*number, answered.index));
-                rest = &answered.answer;
+            Packet::Answer { number, answer: Ok(response) } => {
+                write_postcard(out, &Header::Response(*number, response.index));
+                rest = &response.answer;
             }
             Packet::Answer { number, answer: Err(error) } => {
                 write_postcard(out, &Header::NoAnswer(*number, *error));
@@ -295,18 +301,20 @@ fn decode_entries(frame: &Bytes, mut rest: &[u8], count: u32) -> Result<Entries,
     // cannot cause a large allocation.
     let mut entries = Vec::with_capacity((count as usize).min(rest.len() / 2));
     for number in 0..count {
-        let cut_off = PacketError::MalformedEntry(number);
-        let Ok(((term, head), behind)) = postcard::take_from_bytes::<(Term, EntryHeader)>(rest)
-        else {
-            return Err(cut_off);
+        let malformed = PacketError::MalformedEntry(number);
+        let decoded = postcard::take_from_bytes::<(Term, EntryHeader)>(rest);
+        let Ok(((term, head), after_header)) = decoded else {
+            return Err(malformed);
         };
-        rest = behind;
+        rest = after_header;
+
         let payload = match head {
             EntryHeader::NoOp => Payload::NoOp,
             EntryHeader::Configuration(configuration) => Payload::Configuration(configuration),
             EntryHeader::Command(length) => {
-                let (command, behind) = rest.split_at_checked(length as usize).ok_or(cut_off)?;
-                rest = behind;
+                let (command, after_command) =
+                    rest.split_at_checked(length as usize).ok_or(malformed)?;
+                rest = after_command;
                 Payload::Command(frame.slice_ref(command))
             }
         };
@@ -315,7 +323,7 @@ fn decode_entries(frame: &Bytes, mut rest: &[u8], count: u32) -> Result<Entries,
     all_consumed(rest, entries.into())
 }
 
-/// Returns `value` if `rest` is empty.
+/// Returns `value` if no bytes are left in `rest`, and the error `TrailingBytes` otherwise.
 fn all_consumed<T>(rest: &[u8], value: T) -> Result<T, PacketError> {
     if rest.is_empty() { Ok(value) } else { Err(PacketError::TrailingBytes(rest.len())) }
 }

@@ -1,9 +1,14 @@
-//! This module defines the bytes that the clients of a state machine send, and that its servers
-//! return. Entries are kept in logs, and outcomes in snapshots.
+//! This module defines the wire format of a custom state machine. A client sends a *message*, which
+//! is either a log entry or a query, and a server returns an *outcome*. Both contain *items*: the
+//! application's encoded commands, queries, replies and answers. The format is also stored on disk,
+//! because entries are kept in logs, and outcomes in snapshots.
 //!
 //! Format 2 adds entries for times and versions; all other messages keep format 1. So binaries of
 //! release 0.1.0 (2026-12-26) understand a state machine that uses neither times nor versions. They
 //! stop at the first entry of format 2.
+//!
+//! Every message and outcome begins with three bytes: the magic 0x7f, the format and the *kind*.
+//! Kinds 0, 4 and 5 of format 2 are prefixes, which wrap another message.
 //!
 //! ```text
 //! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
@@ -48,16 +53,19 @@ use crate::error::MAX_VALUE_BYTES;
 use crate::value;
 
 const MAGIC: u8 = 0x7f;
+/// The format of outcomes and of most messages.
 const FORMAT: u8 = 1;
+/// The format of the entries that carry a time, a version, an index or an edition.
 const SECOND_FORMAT: u8 = 2;
 /// The entry that a leader proposes when the alarm of its machine is due.
 pub(crate) const TICK: Bytes = Bytes::from_static(&[MAGIC, SECOND_FORMAT, 1, 0]);
-/// The entry at which nodes hash their records, to compare them. It changes no state, so earlier
-/// releases may ignore it.
+/// The entry at which each node hashes the records of its state machine on disk, so that the nodes
+/// can compare their states. The entry changes no state, so earlier releases may ignore it.
 pub const AUDIT: Bytes = Bytes::from_static(&[MAGIC, FORMAT, 7]);
 /// The prefix of the queries that nodes send each other. The state machine does not handle them.
 pub const FOR_THE_NODE: [u8; 3] = [MAGIC, FORMAT, 3];
-/// The most bytes before the first item of an entry or an outcome.
+/// The maximum number of bytes before the first item of an entry or an outcome: the magic, the
+/// format, the kind, and two varints of up to 10 bytes each.
 pub(crate) const MAX_HEAD_BYTES: usize = 23;
 /// The maximum size of the length prefix of an item.
 pub(crate) const MAX_ITEM_HEAD_BYTES: usize = 4;
@@ -90,15 +98,15 @@ pub enum Message<'a> {
     },
     /// An entry that only carries the leader's time, so that a due alarm wakes the state machine.
     Tick,
-    /// An entry that raises the active version to this one.
+    /// An entry that raises the active version of the state machine to this version.
     Raise(u32),
 }
 
 /// A server's response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome<'a> {
-    /// The request was carried out. There is a reply for each command that was applied; any further
-    /// commands were not.
+    /// The request was carried out. There is a reply for each command that was applied. If there
+    /// are fewer replies than commands, the remaining commands were not applied.
     Done {
         /// The entry at which the request was first applied; 0 for a query.
         index: Index,
@@ -137,55 +145,66 @@ impl<'a> Message<'a> {
         let bytes = split_index(bytes).map_or(bytes, |(_, message)| message);
         let bytes = split_time(bytes).map_or(bytes, |(_, message)| message);
         let bytes = split_edition(bytes).map_or(bytes, |(_, message)| message);
+
+        // Every body begins with a number. Depending on the kind, it is a session ID, a version,
+        // the length of a name, or the 0 of a tick.
         let [MAGIC, format, kind, body @ ..] = bytes else { return None };
-        let (first, rest) = take_number(body)?;
-        let version = || u32::try_from(first).ok();
+        let (first_number, rest) = take_number(body)?;
+        let version = || u32::try_from(first_number).ok();
+
         match (*format, kind) {
             (FORMAT, 0) => {
-                take_name(body).map(|(machine, _)| Self::Open { machine, bootstraps_at: None })
+                let (machine, _) = take_name(body)?;
+                Some(Self::Open { machine, bootstraps_at: None })
             }
-            (FORMAT, 1) => take_number(rest).map(|(serial, commands)| Self::Request {
-                session: first,
-                serial,
-                commands: Items(commands),
-            }),
+            (FORMAT, 1) => {
+                let (serial, commands) = take_number(rest)?;
+                Some(Self::Request { session: first_number, serial, commands: Items(commands) })
+            }
             (FORMAT, 2) => {
-                take_name(body).map(|(machine, query)| Self::Query { machine, query: Items(query) })
+                let (machine, query) = take_name(body)?;
+                Some(Self::Query { machine, query: Items(query) })
             }
             (SECOND_FORMAT, 1) => Some(Self::Tick),
             (SECOND_FORMAT, 2) => version().map(Self::Raise),
             (SECOND_FORMAT, 3) => {
-                Some(Self::Open { machine: take_name(rest)?.0, bootstraps_at: Some(version()?) })
+                let (machine, _) = take_name(rest)?;
+                Some(Self::Open { machine, bootstraps_at: Some(version()?) })
             }
             _ => None,
         }
     }
 }
 
+/// Reads a name with its length prefix. Returns the name and the remaining bytes.
 fn take_name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = take_number(bytes)?;
     rest.split_at_checked(usize::try_from(length).ok()?)
 }
 
+/// Splits an entry into its time and the wrapped message. Returns `None` if the entry does not
+/// begin with a time prefix.
 #[inline]
 fn split_time(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let [MAGIC, SECOND_FORMAT, 0, rest @ ..] = bytes else { return None };
     take_number(rest)
 }
 
-/// Splits an entry that makes `Context::index` jump into the new index and the rest.
+/// Splits an entry that makes `Context::index` jump into the new index and the wrapped
+/// message. Returns `None` if the entry does not begin with an index prefix.
 #[inline]
 pub(crate) fn split_index(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let [MAGIC, SECOND_FORMAT, 4, rest @ ..] = bytes else { return None };
     take_number(rest)
 }
 
-/// Returns an entry from which `Context::index` is at least `index`.
+/// Wraps `entry` in an index prefix. From this entry on, `Context::index` is at least `index`.
 pub(crate) fn renumbered(index: u64, entry: &[u8]) -> Bytes {
-    second(4, index, entry)
+    encode_second_format(4, index, entry)
 }
 
-/// Splits a message that raises the edition into the new edition and the rest.
+/// Splits a message that raises the edition into the new edition and the wrapped message.
+/// Returns `None` if the message does not begin with an edition prefix.
 #[inline]
 fn split_edition(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let [MAGIC, SECOND_FORMAT, 5, rest @ ..] = bytes else { return None };
@@ -193,16 +212,17 @@ fn split_edition(bytes: &[u8]) -> Option<(u32, &[u8])> {
     Some((u32::try_from(edition).ok()?, message))
 }
 
-/// Returns the edition that an entry names, after its time, if it has one.
+/// Returns the edition in an entry's edition prefix, or `None` if there is no such prefix. A time
+/// prefix may come before it.
 #[inline]
 pub(crate) fn edition_of(entry: &[u8]) -> Option<u32> {
     let message = split_time(entry).map_or(entry, |(_, message)| message);
     split_edition(message).map(|(edition, _)| edition)
 }
 
-/// Returns an entry from which this edition is active.
+/// Wraps `entry` in an edition prefix. From this entry on, `edition` is active.
 pub(crate) fn with_edition(edition: u32, entry: &[u8]) -> Bytes {
-    second(5, edition.into(), entry)
+    encode_second_format(5, edition.into(), entry)
 }
 
 /// Returns the entry that raises the active edition.
@@ -210,9 +230,12 @@ pub fn raise_edition(edition: u32) -> Bytes {
     with_edition(edition, &TICK)
 }
 
-/// Returns the reason in the outcome of a migration that was refused.
+/// Returns the reason why a migration was refused, or `None` if `outcome` is not such a refusal. A
+/// refusal is encoded as `Outcome::NotUnderstood`, followed by the text of the reason.
 pub fn refusal_of(outcome: &[u8]) -> Option<&str> {
-    str::from_utf8(outcome.strip_prefix(&[MAGIC, FORMAT, 3])?).ok().filter(|it| !it.is_empty())
+    let text = outcome.strip_prefix(&[MAGIC, FORMAT, 3])?;
+    let reason = str::from_utf8(text).ok()?;
+    if reason.is_empty() { None } else { Some(reason) }
 }
 
 /// Returns the time of an entry, in milliseconds since the Unix epoch, if it has one.
@@ -221,14 +244,14 @@ pub fn time_of(entry: &[u8]) -> Option<u64> {
     split_time(entry).map(|(time, _)| time)
 }
 
-/// Returns an entry with a time.
+/// Wraps `entry` in a prefix with the leader's time, in milliseconds since the Unix epoch.
 pub fn timed(milliseconds: u64, entry: &[u8]) -> Bytes {
-    second(0, milliseconds, entry)
+    encode_second_format(0, milliseconds, entry)
 }
 
 /// Returns the entry that raises the active version.
 pub fn raise(version: u32) -> Bytes {
-    second(2, version.into(), &[])
+    encode_second_format(2, version.into(), &[])
 }
 
 /// Returns an entry that opens a session. If that is the cluster's first session, the cluster
@@ -237,28 +260,32 @@ pub(crate) fn found(machine: &[u8], version: u32) -> Bytes {
     let mut name = Vec::new();
     put_number(machine.len() as u64, &mut name);
     name.extend_from_slice(machine);
-    second(3, version.into(), &name)
+    encode_second_format(3, version.into(), &name)
 }
 
 /// Encodes a message of format 2, which consists of a kind, a number and further bytes.
-fn second(kind: u8, number: u64, rest: &[u8]) -> Bytes {
+fn encode_second_format(kind: u8, number: u64, rest: &[u8]) -> Bytes {
     // Allocate the exact size, so that `Bytes` can take the vector over without allocating again.
-    let digits = (u64::BITS - (number | 1).leading_zeros()).div_ceil(7) as usize;
-    let mut bytes = Vec::with_capacity(3 + digits + rest.len());
+    // A varint holds 7 bits in each byte, and even the number 0 takes one byte.
+    let significant_bits = u64::BITS - (number | 1).leading_zeros();
+    let varint_length = significant_bits.div_ceil(7) as usize;
+    let mut bytes = Vec::with_capacity(3 + varint_length + rest.len());
+
     bytes.extend([MAGIC, SECOND_FORMAT, kind]);
     put_number(number, &mut bytes);
     bytes.extend_from_slice(rest);
     bytes.into()
 }
 
-/// Whether bytes that cannot be parsed are a message of a later release.
+/// Returns whether a message that `Message::parse` has rejected comes from a later release, judging
+/// by its format number.
 pub(crate) fn is_newer(bytes: &[u8]) -> bool {
     matches!(bytes, [MAGIC, format, ..] if *format > FORMAT)
 }
 
 /// Returns the entry that opens a session, whose ID is the index of that entry.
 pub fn open(machine: &str) -> Bytes {
-    named(0, machine).into()
+    begin_named_message(0, machine).into()
 }
 
 /// Returns an entry with commands.
@@ -267,9 +294,11 @@ pub fn request<'a>(
     serial: u64,
     commands: impl Iterator<Item = Item<'a>> + Clone,
 ) -> Bytes {
-    let length = |item| if let Item::Value(value) = item { value.len() } else { 0 };
-    let length: usize = commands.clone().map(|item| MAX_ITEM_HEAD_BYTES + length(item)).sum();
-    let mut bytes = Vec::with_capacity(MAX_HEAD_BYTES + length);
+    let value_length = |item| if let Item::Value(value) = item { value.len() } else { 0 };
+    let max_items_length: usize =
+        commands.clone().map(|item| MAX_ITEM_HEAD_BYTES + value_length(item)).sum();
+    let mut bytes = Vec::with_capacity(MAX_HEAD_BYTES + max_items_length);
+
     bytes.extend([MAGIC, FORMAT, 1]);
     put_number(session, &mut bytes);
     put_number(serial, &mut bytes);
@@ -281,27 +310,29 @@ pub fn request<'a>(
 
 /// Encodes a query. Without a value, the query only checks that the cluster can be read.
 pub fn query(machine: &str, query: Option<&[u8]>) -> Bytes {
-    let mut bytes = named(2, machine);
+    let mut bytes = begin_named_message(2, machine);
     if let Some(query) = query {
         Item::Value(query).put(&mut bytes);
     }
     bytes.into()
 }
 
-/// Returns a query that is to run on a thread of its own.
+/// Encodes a *long* query, which the server runs on a separate thread. A zero byte after the value
+/// marks the query as long.
 pub(crate) fn long_query(machine: &str, value: &[u8]) -> Bytes {
     [&query(machine, Some(value))[..], &[0]].concat().into()
 }
 
-/// Whether a query is [long](long_query).
+/// Returns whether a query is [long](long_query).
 pub(crate) fn is_long(query: &[u8]) -> bool {
-    // A long query has an extra item, a zero byte, after its value.
+    // A long query has an extra item, a zero byte, after its value. The value of an ordinary query
+    // can end with a zero byte too, so the items must also be counted.
     query.ends_with(&[0])
         && matches!(Message::parse(query), Some(Message::Query { query, .. }) if query.count() > 1)
 }
 
 /// Begins a message of format 1 with its kind and the name of the state machine.
-fn named(kind: u8, machine: &str) -> Vec<u8> {
+fn begin_named_message(kind: u8, machine: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(64);
     bytes.extend([MAGIC, FORMAT, kind]);
     put_number(machine.len() as u64, &mut bytes);
@@ -310,12 +341,14 @@ fn named(kind: u8, machine: &str) -> Vec<u8> {
 }
 
 impl<'a> Outcome<'a> {
-    /// Returns the outcome that these bytes encode, if they are one.
+    /// Decodes an outcome. Returns `None` if the bytes are not a valid outcome.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let [MAGIC, FORMAT, kind, rest @ ..] = bytes else { return None };
         match kind {
-            0 => take_number(rest)
-                .map(|(index, rest)| Self::Done { index: Index(index), results: Items(rest) }),
+            0 => {
+                let (index, results) = take_number(rest)?;
+                Some(Self::Done { index: Index(index), results: Items(results) })
+            }
             1 => Some(Self::Expired),
             2 => Some(Self::WrongMachine),
             3 => Some(Self::NotUnderstood),
@@ -328,6 +361,7 @@ impl<'a> Outcome<'a> {
         Self::Done { index, results: Items::default() }
     }
 
+    /// Appends the encoded outcome to `bytes`.
     pub(crate) fn put(self, bytes: &mut Vec<u8>) {
         bytes.extend([MAGIC, FORMAT]);
         match self {
@@ -344,6 +378,8 @@ impl<'a> Outcome<'a> {
 }
 
 impl Item<'_> {
+    /// Appends the encoded item to `bytes`. The numbers 0 to 2 stand for the variants without a
+    /// value, so the prefix of a value is its length plus 3.
     #[inline]
     pub(crate) fn put(self, bytes: &mut Vec<u8>) {
         match self {
@@ -358,23 +394,27 @@ impl Item<'_> {
     }
 }
 
-/// Appends a reply or an answer as an item.
+/// Appends a reply or an answer as an item. If the value is too large or cannot be encoded, this
+/// appends `Item::TooLarge` or `Item::Unwritable` instead.
 pub(crate) fn put_result(result: &impl Serialize, bytes: &mut Vec<u8>) {
     let start = bytes.len();
     // Reserve one byte for the length, which is enough for most values, and encode the value in
     // place.
     bytes.push(0);
     let written = value::append(result, bytes).map(|()| bytes.len() - start - 1);
+
     let failure = match written {
         // The prefix is 3 + length, and a varint below 128 takes one byte.
         Ok(length @ ..125) => {
             bytes[start] = 3 + length as u8;
             return;
         }
+        // The prefix needs several bytes, which replace the reserved byte.
         Ok(length @ ..=MAX_VALUE_BYTES) => {
-            let mut head = Vec::new();
-            put_number(3 + length as u64, &mut head);
-            return drop(bytes.splice(start..=start, head));
+            let mut prefix = Vec::new();
+            put_number(3 + length as u64, &mut prefix);
+            bytes.splice(start..=start, prefix);
+            return;
         }
         Ok(_) => Item::TooLarge,
         Err(_) => Item::Unwritable,
@@ -395,8 +435,10 @@ impl<'a> Iterator for Items<'a> {
             0 => Some((Item::Unreadable, rest)),
             1 => Some((Item::TooLarge, rest)),
             2 => Some((Item::Unwritable, rest)),
+            // Any other number is the length of a value, plus 3.
             _ => {
-                let (value, rest) = rest.split_at_checked(usize::try_from(number - 3).ok()?)?;
+                let length = usize::try_from(number - 3).ok()?;
+                let (value, rest) = rest.split_at_checked(length)?;
                 Some((Item::Value(value), rest))
             }
         });
@@ -406,6 +448,7 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
+/// Appends a varint: 7 bits in each byte, lowest first, with the high bit set if more bytes follow.
 #[inline]
 fn put_number(mut number: u64, bytes: &mut Vec<u8>) {
     while number >= 0x80 {
@@ -415,6 +458,7 @@ fn put_number(mut number: u64, bytes: &mut Vec<u8>) {
     bytes.push(number as u8);
 }
 
+/// Reads a varint. Returns its value and the remaining bytes.
 #[inline]
 fn take_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
     match bytes {

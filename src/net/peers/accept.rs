@@ -1,6 +1,11 @@
-//! A server accepts connections from other servers and from clients. This module limits the pending
-//! handshakes, decides from each greeting whether to admit its sender, and delivers the packets
-//! that follow.
+//! A server accepts connections from other servers and from clients. `Peers` runs `accept_loop` as
+//! a task, and each connection goes through these steps:
+//!
+//! 1. `accept_loop` accepts the connection, which is *pending* until its handshake ends. The number
+//!    of pending connections is limited, because anyone can open them without credentials.
+//! 2. `handshake` reads the other end's *greeting*, and `admit` checks it. The reply is either a
+//!    *welcome* or a refusal.
+//! 3. `run_connection` delivers the packets that arrive, until the connection ends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -37,8 +42,8 @@ use crate::stream::ByteStream;
 use crate::tls::{certificate_name, explain};
 use crate::version::WIRE_VERSION;
 
-/// The most connections whose handshake is pending; more are not accepted until one of these is
-/// done.
+/// The maximum number of connections whose handshake is pending. At this limit, no further
+/// connection is accepted until a handshake ends.
 const MAX_PENDING: usize = 64;
 /// The most pending connections from one host. Anyone can connect again and again without a
 /// certificate, so some slots are kept for other hosts, such as the servers of the cluster.
@@ -78,20 +83,22 @@ enum AcceptError {
 /// The sender of a greeting, which is yet to be accepted or refused.
 struct Applicant<'a> {
     hello: Hello,
+    /// The optional fields of the greeting.
     appendix: &'a Appendix,
     address: SocketAddr,
     certificate: Option<&'a CertificateDer<'a>>,
-    /// What this end says about its state machine.
+    /// The state machine that this server declares in the handshake.
     own_claim: Claim,
 }
 
 /// An accepted connection: who made it, and what for.
 struct Admission {
     hello: Hello,
-    /// The state machine that this end has claimed in the handshake.
+    /// The state machine that this server has declared in the handshake.
     claim: Claim,
     /// The server that connected; `None` for a client.
     peer: Option<Arc<Peer>>,
+    /// The feature levels of the connection; `None` for a client.
     level: Option<LinkLevel>,
     /// The bootstrap at the other end; `None` for a client of an older release.
     bootstrap: Option<LinkBootstrap>,
@@ -101,6 +108,7 @@ struct Admission {
 
 /// The connections whose handshake is pending.
 struct PendingConnections {
+    /// The `MAX_PENDING` slots. Each pending connection holds one.
     permits: Arc<Semaphore>,
     /// The pending connections, oldest first.
     queue: VecDeque<PendingConnection>,
@@ -110,7 +118,7 @@ struct PendingConnections {
 struct PendingConnection {
     since: Instant,
     host: IpAddr,
-    /// Dropping it evicts the connection.
+    /// Dropping this sender evicts the connection, which means that its task closes it.
     evict_on_drop: oneshot::Sender<()>,
 }
 
@@ -119,17 +127,20 @@ impl PendingConnections {
         Self { permits: Arc::new(Semaphore::new(MAX_PENDING)), queue: VecDeque::new() }
     }
 
-    /// Waits for a slot. If none is free by the time that the oldest pending connection has had
-    /// `MIN_HANDSHAKE_TIME`, that connection is evicted. Otherwise a few silent connections could
-    /// lock out the servers of the cluster.
+    /// Waits for a free slot. If all slots are still taken when the oldest pending connection is
+    /// `MIN_HANDSHAKE_TIME` old, that connection is evicted. Without eviction, connections that
+    /// never send a greeting could lock out the servers of the cluster.
     async fn acquire(&mut self) -> OwnedSemaphorePermit {
-        self.remove_identified();
-        let first = self.queue.front().map_or_else(Instant::now, |connection| connection.since);
+        self.remove_finished();
+        let oldest_since =
+            self.queue.front().map_or_else(Instant::now, |connection| connection.since);
+
         let mut permit = pin!(self.permits.clone().acquire_owned());
-        let in_time = timeout_at(first + MIN_HANDSHAKE_TIME, permit.as_mut()).await;
+        let in_time = timeout_at(oldest_since + MIN_HANDSHAKE_TIME, permit.as_mut()).await;
         let permit = match in_time {
             Ok(permit) => permit,
             Err(_) => {
+                // Evict the oldest connection. Its task then releases its slot.
                 self.queue.pop_front();
                 permit.await
             }
@@ -144,28 +155,30 @@ impl PendingConnections {
     /// younger than `MIN_HANDSHAKE_TIME`, the new connection is rejected instead, and this returns
     /// `None`.
     fn register(&mut self, host: IpAddr) -> Option<oneshot::Receiver<()>> {
-        self.remove_identified();
-        let mut same_host = self.queue.iter().enumerate().filter(|(_, other)| other.host == host);
-        if let Some((first, PendingConnection { since, .. })) = same_host.next()
-            && same_host.count() + 1 >= MAX_PENDING_PER_HOST
+        self.remove_finished();
+
+        let count_from_host = self.queue.iter().filter(|other| other.host == host).count();
+        if count_from_host >= MAX_PENDING_PER_HOST
+            && let Some(oldest) = self.queue.iter().position(|other| other.host == host)
         {
-            if since.elapsed() < MIN_HANDSHAKE_TIME {
+            if self.queue[oldest].since.elapsed() < MIN_HANDSHAKE_TIME {
                 return None;
             }
-            self.queue.remove(first);
+            self.queue.remove(oldest);
         }
+
         let (evict_on_drop, evicted) = oneshot::channel();
         self.queue.push_back(PendingConnection { since: Instant::now(), host, evict_on_drop });
         Some(evicted)
     }
 
     /// Removes the connections whose handshake is over.
-    fn remove_identified(&mut self) {
+    fn remove_finished(&mut self) {
         self.queue.retain(|connection| !connection.evict_on_drop.is_closed());
     }
 }
 
-/// Accepts connections until it is aborted.
+/// Accepts connections, and spawns a task for each one. Runs until its own task is aborted.
 pub(super) async fn accept_loop(shared: Arc<Shared>, mut listener: Box<dyn Listener>) {
     let mut pending = PendingConnections::new();
     let mut connections = JoinSet::new();
@@ -173,6 +186,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, mut listener: Box<dyn Liste
         let accept = async { (pending.acquire().await, listener.accept().await) };
         let (permit, accepted) = tokio::select! {
             biased;
+            // Remove the tasks of connections that have ended.
             Some(_) = connections.join_next() => continue,
             accepted = accept => accepted,
         };
@@ -193,6 +207,9 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, mut listener: Box<dyn Liste
 }
 
 /// Performs the handshake of an accepted stream, and then serves the connection until it ends.
+///
+/// `permit` is the connection's slot among the pending connections, and is released after the
+/// handshake. If `evicted` resolves before then, the connection is closed.
 async fn serve(
     shared: Arc<Shared>,
     stream: Box<dyn ByteStream>,
@@ -202,13 +219,14 @@ async fn serve(
 ) {
     let handshake = handshake(&shared, stream, address);
     let handshake = tokio::time::timeout(CONNECT_TIMEOUT, handshake);
-    let greeted = tokio::select! {
+    let handshake_result = tokio::select! {
         biased;
-        greeted = handshake => greeted.unwrap_or(Err(AcceptError::Timeout)),
+        result = handshake => result.unwrap_or(Err(AcceptError::Timeout)),
         _ = evicted => Err(AcceptError::Timeout),
     };
     drop(permit);
-    match greeted {
+
+    match handshake_result {
         Ok((admission, stream, frames)) => {
             let from = admission.hello.from.clone();
             let lane = admission.hello.lane;
@@ -220,7 +238,9 @@ async fn serve(
     }
 }
 
-/// Reads the greeting, and replies whether the connection is accepted.
+/// Reads the greeting, and replies whether the connection is accepted. On success, returns the
+/// admission, the stream (wrapped in TLS if that is configured), and the frame reader, which may
+/// already hold bytes that follow the greeting.
 async fn handshake(
     shared: &Arc<Shared>,
     stream: Box<dyn ByteStream>,
@@ -245,8 +265,8 @@ async fn handshake(
         greeting => greeting?.ok_or(AcceptError::Closed)?,
     };
 
-    let (hello, version, other) = match Hello::decode_with_appendix(&greeting) {
-        Ok(hello) => hello,
+    let (hello, version, appendix) = match Hello::decode_with_appendix(&greeting) {
+        Ok(decoded) => decoded,
         Err(error) => {
             // Reply only to a version mismatch. An end that speaks another protocol would not
             // understand a reply.
@@ -260,50 +280,56 @@ async fn handshake(
     };
 
     // Decide whether to admit the sender.
-    let own = shared.machines.claim();
+    let own_claim = shared.machines.claim();
     let certificate = certificate.as_ref();
-    let applicant = Applicant { hello, appendix: &other, address, certificate, own_claim: own };
+    let applicant = Applicant { hello, appendix: &appendix, address, certificate, own_claim };
     let admission = admit(shared, applicant);
-    send_verdict(shared, &mut stream, &admission, version, own, &other).await?;
+    send_welcome_or_refusal(shared, &mut stream, &admission, version, own_claim, &appendix).await?;
 
     Ok((admission?, stream, frames))
 }
 
-/// Sends the welcome or the refusal. `own` is this end's claim, and `other` has the optional fields
-/// of the greeting. The reply has only those optional fields that the other end is known to
-/// understand.
-async fn send_verdict(
+/// Replies to a greeting with a welcome or a refusal, depending on `admission`.
+///
+/// `own_claim` is the state machine that this server declares, and `greeting` has the optional
+/// fields of the greeting. These fields show what the other end understands, and the reply has no
+/// other optional fields.
+async fn send_welcome_or_refusal(
     shared: &Shared,
     stream: &mut Box<dyn ByteStream>,
     admission: &Result<Admission, AcceptError>,
     version: u16,
-    own: Claim,
-    other: &Appendix,
+    own_claim: Claim,
+    greeting: &Appendix,
 ) -> io::Result<()> {
-    let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
-    let appendix = |claim, status| Appendix { level: NEWEST_LEVEL, claim, status };
+    // Name this server's state machine only if the greeting has such a field, too.
+    let claim = if greeting.claim == Claim::Nothing { Claim::Nothing } else { own_claim };
+    let has_claim = claim != Claim::Nothing;
+    let new_appendix = |claim, status| Appendix { level: NEWEST_LEVEL, claim, status };
+
     match admission {
         Ok(Admission { peer, bootstrap, .. }) => {
-            let knows_bootstraps = other.status.stage != Stage::Unannounced;
+            let knows_bootstraps = greeting.status.stage != Stage::Unannounced;
             let bootstrap = if knows_bootstraps { bootstrap.as_ref() } else { None };
-            let knows_levels = peer.is_some() && other.level > FIRST_LEVEL;
-            let knows_any = knows_levels || claim != Claim::Nothing || bootstrap.is_some();
+            let knows_levels = peer.is_some() && greeting.level > FIRST_LEVEL;
+            let needs_appendix = knows_levels || has_claim || bootstrap.is_some();
+
             let status = bootstrap.map_or_else(BootstrapStatus::unannounced, LinkBootstrap::told);
-            let appendix = knows_any.then(|| appendix(claim, status));
+            let appendix = needs_appendix.then(|| new_appendix(claim, status));
             reply(stream, &Ok(Welcome { version }), appendix).await?;
         }
         Err(AcceptError::Machine { why, .. }) => {
-            let named =
-                (claim != Claim::Nothing).then(|| appendix(claim, BootstrapStatus::unannounced()));
-            reply(stream, &Err(why.refusal()), named).await?;
+            let appendix = has_claim.then(|| new_appendix(claim, BootstrapStatus::unannounced()));
+            reply(stream, &Err(why.refusal()), appendix).await?;
         }
         Err(AcceptError::Bootstrap { why, .. }) => {
-            let appendix =
-                appendix(Claim::Nothing, BootstrapStatus::clone(&shared.bootstrap.status()));
+            let status = BootstrapStatus::clone(&shared.bootstrap.status());
+            let appendix = new_appendix(Claim::Nothing, status);
             reply(stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
         }
-        // The levels are reported as wire versions. Of the refusals that release 0.1.0 (2026-12-25)
-        // can decode, that is the one that tells its operator to upgrade.
+        // There is no refusal for feature levels, so report the levels as if they were wire
+        // versions. Release 0.1.0 (2026-12-25) can decode the refusal `Version`, whose message
+        // tells the operator to upgrade.
         Err(AcceptError::LevelTooLow { why, .. }) => {
             let oldest = why.current as u16;
             let latest = NEWEST_LEVEL as u16;
@@ -381,7 +407,9 @@ fn admit(shared: &Arc<Shared>, applicant: Applicant<'_>) -> Result<Admission, Ac
 }
 
 impl Applicant<'_> {
-    /// A server must prove its ID, and be compatible with this one.
+    /// Decides whether to admit the server `id`, and registers it as a peer if so. With TLS, its
+    /// certificate must prove its ID. Its initial members, state machine, feature level and
+    /// bootstrap must be compatible with this server's.
     fn admit_as_server(self, shared: &Arc<Shared>, id: ServerId) -> Result<Admission, AcceptError> {
         let config = &shared.config;
         if let Security::Tls(tls) = &config.security
@@ -391,11 +419,14 @@ impl Applicant<'_> {
             return Err(self.refusal(ConnectionRefused::Certificate(name)));
         }
 
-        let own = &config.founders;
-        let others = &self.hello.founders;
-        if !own.is_empty() && !others.is_empty() && own != others {
-            return Err(self.refusal(ConnectionRefused::Founders(own.clone(), others.clone())));
+        let own_founders = &config.founders;
+        let other_founders = &self.hello.founders;
+        let are_both_known = !own_founders.is_empty() && !other_founders.is_empty();
+        if are_both_known && own_founders != other_founders {
+            let why = ConnectionRefused::Founders(own_founders.clone(), other_founders.clone());
+            return Err(self.refusal(why));
         }
+
         self.compare_machines(shared, Some(id))?;
         let level = shared.levels.admit(self.appendix.level);
         let level = level.map_err(|why| AcceptError::LevelTooLow { from: id, why })?;
@@ -419,8 +450,8 @@ impl Applicant<'_> {
         })
     }
 
-    /// A client proves its identity with a certificate or a token. Without TLS, it needs a token
-    /// only if the server checks tokens.
+    /// Decides whether to admit a client. A client proves its identity with a certificate or a
+    /// token. Without TLS, it needs a token only if the server checks tokens.
     fn admit_as_client(mut self, shared: &Shared) -> Result<Admission, AcceptError> {
         let config = &shared.config;
         if self.hello.lane != Lane::Bulk {
@@ -431,11 +462,12 @@ impl Applicant<'_> {
             Security::Tls(tls) => tls.is_for(self.certificate, &self.hello.from),
             Security::Insecure => config.token_check.is_none(),
         };
-        let admits = |token| config.token_check.as_ref().is_some_and(|check| check(token));
+        let is_valid_token = |token| config.token_check.as_ref().is_some_and(|check| check(token));
         if needs_no_token {
-            // A token is kept only if the connection depends on it.
+            // Discard any token. `run_connection` treats a remaining token as the credential that
+            // has admitted the client.
             self.hello.token = None;
-        } else if !self.hello.token.as_deref().is_some_and(admits) {
+        } else if !self.hello.token.as_deref().is_some_and(is_valid_token) {
             return Err(self.refusal(ConnectionRefused::Token));
         }
 
@@ -461,20 +493,23 @@ impl Applicant<'_> {
         })
     }
 
+    /// Checks that the applicant is for the same state machine. `id` is `None` for a client.
     fn compare_machines(&self, shared: &Shared, id: Option<ServerId>) -> Result<(), AcceptError> {
         let admitted = shared.machines.admit(self.own_claim, id, self.appendix.claim.name());
         admitted.map_err(|why| AcceptError::Machine { from: self.hello.from.clone(), why })
     }
 
+    /// Checks that the applicant does not belong to another bootstrap, and returns the bootstrap
+    /// state for the connection. `id` is `None` for a client.
     fn compare_bootstraps(
         &self,
         shared: &Shared,
         id: Option<ServerId>,
     ) -> Result<LinkBootstrap, AcceptError> {
-        let status = &self.appendix.status;
-        let own = shared.bootstrap.compare(id, status);
-        let admitted = own.and_then(|own| shared.bootstrap.admit(id, own, status.clone()));
-        admitted.map_err(|why| AcceptError::Bootstrap { from: self.hello.from.clone(), why })
+        let refusal = |why| AcceptError::Bootstrap { from: self.hello.from.clone(), why };
+        let other_status = &self.appendix.status;
+        let own_status = shared.bootstrap.compare(id, other_status).map_err(refusal)?;
+        shared.bootstrap.admit(id, own_status, other_status.clone()).map_err(refusal)
     }
 
     fn refusal(&self, why: ConnectionRefused) -> AcceptError {
@@ -482,7 +517,7 @@ impl Applicant<'_> {
     }
 }
 
-/// Serves an accepted connection until it breaks.
+/// Serves an accepted connection until it ends, and returns the reason why it ended.
 async fn run_connection(
     shared: &Arc<Shared>,
     admission: Admission,
@@ -500,16 +535,18 @@ async fn run_connection(
     let counters =
         peer.as_ref().map(|peer| peer.incoming(lane).counters.clone()).unwrap_or_default();
 
-    // If a server connects again, close its older connection, which is dead but has not timed out
-    // yet.
-    let (end, ended) = oneshot::channel();
+    // Register a channel through which this connection can be closed. If the peer still has an
+    // older connection on this lane, close that one: it is dead, but has not timed out yet.
+    let (close, close_requested) = oneshot::channel();
     if let Some(peer) = &peer
-        && let Some(before) = lock(&peer.incoming(lane).close).replace(end)
+        && let Some(close_older) = lock(&peer.incoming(lane).close).replace(close)
     {
         // Fails if the older connection has ended by now.
-        let _ = before.send(Some(address));
+        let _ = close_older.send(Some(address));
     }
 
+    // Only clients are limited in their large frames. Only servers have a tracked link load and
+    // reports, so a client gets placeholders for these.
     let large_frames = peer.is_none().then(|| shared.large_frames.clone());
     let load = peer.as_ref().map(|peer| peer.load.clone()).unwrap_or_default();
     let reports = peer.as_ref().map(|peer| peer.reports.clone()).unwrap_or_default();
@@ -534,24 +571,27 @@ async fn run_connection(
     };
     let from =
         Arc::new(Origin { role: from, address: address.ip(), proof, is_expelled: false.into() });
-    let take = |packet| handle_packet(shared, &from, &outbox, packet);
+    let on_packet = |packet| handle_packet(shared, &from, &outbox, packet);
 
-    // Serve the connection until it breaks or is replaced. It is also closed when this server first
-    // names its state machine, so that a new handshake compares the names.
+    // Serve the connection until it breaks or is replaced. If this server had no name for its state
+    // machine at the handshake, also close the connection once the name is set, so that a new
+    // handshake compares the names.
     let began = Instant::now();
     let broken = tokio::select! {
         biased;
         () = shared.machines.named_since(claim) => ConnectionError::Named,
-        broken = connection.run(KEEPALIVE_TIMEOUT, take) => broken,
-        Ok(successor) = ended => {
+        broken = connection.run(KEEPALIVE_TIMEOUT, on_packet) => broken,
+        Ok(successor) = close_requested => {
             // A server reconnects only after its connection has timed out. A new connection that
             // comes sooner may be from another process with the same ID.
             if let (Some(peer), Some(successor)) = (&peer, successor)
                 && began.elapsed() < KEEPALIVE_TIMEOUT
-                && lock(&peer.duplicate).note_superseded(Instant::now())
             {
-                lock(&shared.duplicates).insert(peer.id);
-                warn_of_duplicate_server(peer, address, successor);
+                let is_duplicate = lock(&peer.duplicate).note_superseded(Instant::now());
+                if is_duplicate {
+                    lock(&shared.duplicates).insert(peer.id);
+                    warn_of_duplicate_server(peer, address, successor);
+                }
             }
             ConnectionError::Superseded
         }
@@ -561,7 +601,8 @@ async fn run_connection(
     broken
 }
 
-/// Delivers a packet, if its sender may send such packets.
+/// Delivers a received packet to this process. Returns an error, which closes the connection, if
+/// the sender may not send this kind of packet.
 fn handle_packet(
     shared: &Arc<Shared>,
     from: &Arc<Origin>,

@@ -16,6 +16,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// Exponential backoff with jitter, so that servers do not retry in lockstep.
 pub(super) struct Backoff {
     max: Duration,
+    /// The current backoff, before it is capped at `max` and before jitter is applied.
     next: Duration,
     rng: ChaCha8Rng,
 }

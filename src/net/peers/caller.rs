@@ -17,7 +17,9 @@ use crate::{CallError, Response};
 /// that the outcome is unknown.
 pub struct Caller {
     from: Arc<Origin>,
+    /// The number of the call, which the answer repeats.
     number: u64,
+    /// The send queue of the call's connection; `None` once the call has been answered.
     outbox: Option<Arc<Outbox>>,
     is_revoked: Option<RevocationCheck>,
 }
@@ -47,7 +49,7 @@ pub enum Proof {
     Nothing,
 }
 
-/// The methods of [`Caller`] that are for the other crates, and not for programs.
+/// The methods of [`Caller`] that only the other crates of the workspace may use.
 #[ext(CallerExt)]
 pub impl Caller {
     /// Returns what is known of the sender.
@@ -56,6 +58,7 @@ pub impl Caller {
     }
 
     /// Withholds the response to a read if `is_revoked` returns `true` when the response is ready.
+    /// The sender then gets `CallError::Unreachable` instead.
     fn withhold_if(&mut self, is_revoked: RevocationCheck) {
         self.is_revoked = Some(is_revoked);
     }
@@ -72,7 +75,7 @@ impl Caller {
         Self { from, number, outbox: Some(outbox), is_revoked: None }
     }
 
-    /// Who sent the call.
+    /// Returns the identity of the call's sender.
     pub fn from(&self) -> &Role {
         &self.from.role
     }

@@ -1,6 +1,9 @@
 //! After its handshake, a [`Connection`] runs three loops until one of them fails. One reads
-//! frames, one writes what is queued, and one sends pings and detects when the other end falls
-//! silent.
+//! frames, one writes what is queued, and one sends pings and times out if no traffic comes
+//! from the other end. `accept.rs` and `dial.rs` create the connections and run them.
+//!
+//! Most pings are keepalives, which the other end echoes in a pong. Some pings instead encode a
+//! small message in their number, such as a feature level (see `pings.rs`).
 
 use std::io;
 use std::sync::Arc;
@@ -26,7 +29,7 @@ use crate::stream::ByteStream;
 
 /// How often each end sends a ping.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a connection may be silent before it is closed.
+/// How long a connection may go without traffic from the other end before it is closed.
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The keepalive timeout grows to four round trips on a link with long queues, but not beyond this.
 const MAX_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -88,13 +91,16 @@ pub(super) struct Connection {
     pub(super) frames: FrameReader,
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
+    /// Tracks whether a large frame is in transit to or from the other server.
     pub(super) load: Arc<LinkLoad>,
+    /// Stores the reports that the other server sends, such as its free space.
     pub(super) reports: Arc<ReceivedReports>,
     /// The feature level of the link; `None` unless both ends are servers.
     pub(super) level: Option<LinkLevel>,
     /// The bootstrap at the other end; `None` if that is a client of an older release.
     pub(super) bootstrap: Option<LinkBootstrap>,
-    /// If the other end is a client, it needs one of these slots for the rest of a large frame.
+    /// The slots for large frames, which all clients share. A client's connection must hold a slot
+    /// while it reads a large frame. This is `None` unless the other end is a client.
     pub(super) large_frames: Option<Arc<Semaphore>>,
 }
 
@@ -106,7 +112,8 @@ const LARGE_FRAME: usize = 320 << 10;
 /// How long the rest of a large frame may take. Otherwise slow clients could keep all slots.
 const LARGE_FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The progress of reading and writing, as the keepalive loop sees it.
+/// The state that the three loops of a connection share. The keepalive loop uses its byte counts to
+/// see whether reading and writing make progress.
 struct Activity {
     /// When the connection began.
     start: Instant,
@@ -114,7 +121,7 @@ struct Activity {
     received: AtomicU64,
     /// Bytes sent.
     sent: AtomicU64,
-    /// Reading is suspended.
+    /// Whether reading is suspended, to wait for space in the outbox or for a large-frame slot.
     paused: AtomicBool,
     /// The latest round-trip time in nanoseconds, including the time spent in queues.
     round_trip: AtomicU64,
@@ -144,42 +151,48 @@ impl Activity {
         }
     }
 
-    /// Records the feature level that the other end has announced, once that end is known to be of
-    /// the same bootstrap. The level of another bootstrap must not spread through a server that is
-    /// connected to both.
-    fn take_level(&self, told: &mut Option<u32>) -> Result<(), ConnectionError> {
-        if told.is_none() {
+    /// Raises this server's feature level to `pending_level`, the level that the other end has
+    /// announced, and clears `pending_level`.
+    ///
+    /// The level stays pending until both ends are known to belong to the same bootstrap.
+    /// Otherwise, a server that is connected to two bootstraps could carry the level of one into
+    /// the other.
+    fn adopt_pending_level(&self, pending_level: &mut Option<u32>) -> Result<(), ConnectionError> {
+        let Some(announced) = *pending_level else { return Ok(()) };
+        let is_same_bootstrap = self.bootstrap.as_ref().is_none_or(LinkBootstrap::is_joined);
+        if !is_same_bootstrap {
             return Ok(());
         }
-        let is_joined = self.bootstrap.as_ref().is_none_or(LinkBootstrap::is_joined);
-        if is_joined
-            && let Some(announced) = told.take()
-            && let Some(level) = &self.level
-        {
+
+        *pending_level = None;
+        if let Some(level) = &self.level {
             level.take(announced)?;
         }
         Ok(())
     }
 
-    /// Handles a ping, which is not always a keepalive. `told_level` holds a feature level that the
-    /// other end has announced, until it can be recorded.
-    fn take_ping(
+    /// Handles a ping, which is either a keepalive or a message encoded in `number`.
+    /// `pending_level` holds a feature level that the other end has announced, until it can be
+    /// adopted.
+    fn handle_ping(
         &self,
         number: u64,
         outbox: &Outbox,
-        told_level: &mut Option<u32>,
+        pending_level: &mut Option<u32>,
     ) -> Result<(), ConnectionError> {
         match Ping::decode(number) {
             Ping::Busy(time) => self.load.take_notice(time),
             Ping::Report(report) => self.reports.record(report),
             Ping::RosterPart(part) => self.reports.record_part(part),
             Ping::Level(level) if self.level.as_ref().is_some_and(LinkLevel::is_announced) => {
-                *told_level = Some(level);
-                self.take_level(told_level)?;
+                *pending_level = Some(level);
+                self.adopt_pending_level(pending_level)?;
             }
+            // If the other end does not announce levels, a number that looks like a level is only a
+            // keepalive.
             Ping::Level(_) | Ping::Keepalive => {
                 outbox.pong(number);
-                self.take_level(told_level)?;
+                self.adopt_pending_level(pending_level)?;
             }
         }
         Ok(())
@@ -189,7 +202,8 @@ impl Activity {
         Duration::from_nanos(self.round_trip.load(Ordering::Relaxed))
     }
 
-    /// The time since the connection began, in nanoseconds.
+    /// Returns the time since the connection began, in nanoseconds. A keepalive ping has this time
+    /// as its number, so its pong gives the round-trip time.
     fn nanos(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -204,12 +218,14 @@ impl Activity {
 }
 
 impl Connection {
-    /// Reads and writes until the connection breaks, or is silent for `timeout`. Returns why.
-    /// `take` gets every packet.
+    /// Reads and writes until the connection breaks, or the other end sends nothing for `timeout`.
+    /// Returns the reason why the connection ended.
+    ///
+    /// `on_packet` is called for every received packet. If it fails, the connection ends.
     pub(super) async fn run(
         self,
         timeout: Duration,
-        take: impl FnMut(Packet) -> Result<(), ConnectionError>,
+        on_packet: impl FnMut(Packet) -> Result<(), ConnectionError>,
     ) -> ConnectionError {
         let Self {
             stream,
@@ -224,24 +240,26 @@ impl Connection {
         } = self;
         let (reader, writer) = tokio::io::split(stream);
         let activity = Activity::begin(load, reports, level, bootstrap);
+
         let slots = large_frames.as_deref();
-        let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, take);
+        let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, on_packet);
         let broken = tokio::select! {
             biased;
             broken = reading => broken,
             broken = write_loop(writer, &outbox, &counters, &activity) => broken,
             broken = keepalive_loop(&outbox, &activity, timeout) => broken,
         };
+
         activity.load.clear();
         activity.reports.clear();
         broken.expect_err("invariant: a connection is used until it breaks")
     }
 }
 
-/// The loops below end only with an error.
+/// The result of the read, write and keepalive loops, which end only with an error.
 type LoopResult = Result<std::convert::Infallible, ConnectionError>;
 
-/// Reads frames and passes their packets to `take`. Only the connections of clients have
+/// Reads frames and passes their packets to `on_packet`. Only the connections of clients have
 /// `large_frames`, which limits how many large frames they may send at a time.
 async fn read_loop(
     mut reader: ReadHalf<Box<dyn ByteStream>>,
@@ -250,14 +268,15 @@ async fn read_loop(
     counters: &Counters,
     activity: &Activity,
     large_frames: Option<&Semaphore>,
-    mut take: impl FnMut(Packet) -> Result<(), ConnectionError>,
+    mut on_packet: impl FnMut(Packet) -> Result<(), ConnectionError>,
 ) -> LoopResult {
     frames.set_limit(MAX_FRAME);
     // The permit for a large frame, and the deadline by which that frame must be complete.
     let mut slot = None;
     let mut watch = FrameWatch::default();
     let is_client = large_frames.is_some();
-    let mut told_level = None;
+    // A feature level that the other end has announced, but that this server has not adopted yet.
+    let mut pending_level = None;
 
     loop {
         // Handle the complete frames in the buffer.
@@ -270,21 +289,24 @@ async fn read_loop(
                 outbox,
                 counters,
                 activity,
-                &mut told_level,
-                &mut take,
+                &mut pending_level,
+                &mut on_packet,
             )?;
 
             // Stop reading calls while too many responses are outstanding.
-            if is_call && !outbox.begin_call() {
-                activity.pause(outbox.wait_for_room()).await;
+            if is_call {
+                let may_read_more = outbox.begin_call();
+                if !may_read_more {
+                    activity.pause(outbox.wait_for_room()).await;
+                }
             }
         }
 
         // While a frame is arriving slowly, tell the other end that the link is busy, not down.
         if frames.pending_bytes() > 0
-            && let Some(time) = watch.frame_continues(&activity.load, activity.round_trip())
+            && let Some(busy_for) = watch.frame_continues(&activity.load, activity.round_trip())
         {
-            outbox.notice(pings::encode_busy(time));
+            outbox.notice(pings::encode_busy(busy_for));
         }
 
         // A client needs a permit for a large frame, which bounds the memory of all clients.
@@ -299,7 +321,7 @@ async fn read_loop(
 
         // Read more input.
         let filled = match &slot {
-            Some((_, end)) => timeout_at(*end, frames.fill(&mut reader))
+            Some((_, deadline)) => timeout_at(*deadline, frames.fill(&mut reader))
                 .await
                 .map_err(|_| ConnectionError::SlowFrame)?,
             None => frames.fill(&mut reader).await,
@@ -314,24 +336,26 @@ async fn read_loop(
     }
 }
 
-/// Handles one received frame, and passes its packet to `take` if it has one. Returns whether the
-/// frame was a call. `told_level` holds a feature level that the other end has announced, until it
-/// can be recorded.
+/// Handles one received frame, and passes its packet to `on_packet` if it has one. Returns whether
+/// the frame was a call. `pending_level` holds a feature level that the other end has announced,
+/// until it can be adopted.
 fn handle_frame(
     bytes: &Bytes,
     is_client: bool,
     outbox: &Outbox,
     counters: &Counters,
     activity: &Activity,
-    told_level: &mut Option<u32>,
-    take: &mut impl FnMut(Packet) -> Result<(), ConnectionError>,
+    pending_level: &mut Option<u32>,
+    on_packet: &mut impl FnMut(Packet) -> Result<(), ConnectionError>,
 ) -> Result<bool, ConnectionError> {
-    // A bootstrap status and a report are frames that `Frame::decode` does not know.
+    // `Frame::decode` does not know the frames of a bootstrap status and of a report, so handle
+    // these first.
     let bootstrap = activity.bootstrap.as_ref();
-    if let Some(bootstrap) = bootstrap
-        && bootstrap.take_notice(bytes)?
-    {
-        return Ok(false);
+    if let Some(bootstrap) = bootstrap {
+        let was_bootstrap_status = bootstrap.take_notice(bytes)?;
+        if was_bootstrap_status {
+            return Ok(false);
+        }
     }
     if is_client && !Frame::may_be_from_client(bytes) {
         return Err(ConnectionError::Forbidden("a client may only send calls"));
@@ -344,20 +368,27 @@ fn handle_frame(
     }
 
     match Frame::decode(bytes)? {
-        Frame::Ping(number) => activity.take_ping(number, outbox, told_level)?,
-        // An older server sends back the pings that it does not understand.
+        Frame::Ping(number) => activity.handle_ping(number, outbox, pending_level)?,
+        // An older server echoes even the pings that encode a message. The number of such a pong is
+        // not a time, so ignore it.
         Frame::Pong(number) if Ping::decode(number) != Ping::Keepalive => {}
-        Frame::Pong(sent) => {
-            let round_trip = activity.nanos().saturating_sub(sent);
+        Frame::Pong(sent_at) => {
+            let round_trip = activity.nanos().saturating_sub(sent_at);
             counters.record_round_trip(round_trip);
             activity.round_trip.store(round_trip, Ordering::Relaxed);
         }
         Frame::Packet(packet) => {
             let is_call = matches!(packet, Packet::Call { .. });
-            if bootstrap.map_or(Ok(true), |it| it.may_deliver(&packet))? {
-                activity.take_level(told_level)?;
-                take(packet)?;
+            let may_deliver = match bootstrap {
+                Some(bootstrap) => bootstrap.may_deliver(&packet)?,
+                None => true,
+            };
+
+            if may_deliver {
+                activity.adopt_pending_level(pending_level)?;
+                on_packet(packet)?;
             } else if let Packet::Call { number, .. } = packet {
+                // Other packets may be dropped silently, but every call needs an answer.
                 outbox.push_answer(number, Err(CallError::Unreachable));
             }
             return Ok(is_call);
@@ -379,15 +410,21 @@ async fn write_loop(
     loop {
         outbox.next_batch(&mut batch).await;
 
-        // Check the bootstrap status and the feature level only after taking the batch: either may
-        // have changed just before the batch's last frame was queued.
-        if let Some(status) = activity.bootstrap.as_ref().map_or(Ok(None), LinkBootstrap::notice)? {
+        // A new bootstrap status or feature level must be announced ahead of the frames that depend
+        // on it. Check for both only after taking the batch: either may have changed just before
+        // the batch's last frame was queued.
+        if let Some(bootstrap) = &activity.bootstrap
+            && let Some(status) = bootstrap.notice()?
+        {
             write_frame(&mut buffer, |out| out.extend(status));
         }
-        if let Some(level) = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)? {
+        if let Some(link_level) = &activity.level
+            && let Some(level) = link_level.notice()?
+        {
             write_ping(&mut buffer, pings::encode_level(level));
         }
 
+        // An older server cannot read the frame of a report, so it gets reports encoded as pings.
         for report in batch.reports.drain(..) {
             if reads_reports {
                 write_frame(&mut buffer, |out| report.encode(out));
@@ -420,7 +457,7 @@ fn write_ping(buffer: &mut Vec<u8>, number: u64) {
     write_frame(buffer, |out| Frame::Ping(number).encode(out));
 }
 
-/// Writes these bytes, and counts them as they go.
+/// Writes all of `bytes`, and updates the byte counters after each partial write.
 async fn write_all(
     writer: &mut WriteHalf<Box<dyn ByteStream>>,
     mut bytes: impl Buf,
@@ -444,31 +481,37 @@ const MIN_UNCOPIED: usize = 64 << 10;
 /// A larger write buffer is shrunk to this after use.
 const MAX_RETAINED_BUFFER: usize = 1 << 20;
 
-/// Sends pings, and fails when the other end has been silent for too long. It counts its own ticks
-/// instead of measuring time, so that a process that was itself suspended does not close its
-/// connections.
+/// Sends pings, and fails when the other end has shown no sign of life for `timeout`, or for longer
+/// on a link with slow round trips.
+///
+/// The loop counts its own ticks instead of reading the clock. Otherwise, a process that was itself
+/// suspended would close all of its connections when it resumes.
 async fn keepalive_loop(outbox: &Outbox, activity: &Activity, timeout: Duration) -> LoopResult {
     let mut ticks = tokio::time::interval(PING_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Whether reading was paused, and the byte count that was observed. Any change is a sign of
     // life.
     let mut last_progress = (false, 0);
-    let mut silent = Duration::ZERO;
+    let mut time_without_progress = Duration::ZERO;
+
     loop {
         ticks.tick().await;
         outbox.ping(activity.nanos());
+
         let paused = activity.paused.load(Ordering::Relaxed);
         // While reading is suspended, bytes that the other end accepts show that it is alive.
         let counter = if paused { &activity.sent } else { &activity.received };
         let progress = (paused, counter.load(Ordering::Relaxed));
-        let timeout = timeout.max((4 * activity.round_trip()).min(MAX_KEEPALIVE_TIMEOUT));
+
+        let slow_link_timeout = (4 * activity.round_trip()).min(MAX_KEEPALIVE_TIMEOUT);
+        let timeout = timeout.max(slow_link_timeout);
         if progress != last_progress {
             last_progress = progress;
-            silent = Duration::ZERO;
-        } else if silent >= timeout {
+            time_without_progress = Duration::ZERO;
+        } else if time_without_progress >= timeout {
             return Err(ConnectionError::Timeout(timeout));
         }
-        silent += PING_INTERVAL;
+        time_without_progress += PING_INTERVAL;
     }
 }
 

@@ -1,5 +1,7 @@
 //! Each outgoing connection has a task that connects to its server, performs the handshake, and
-//! connects again whenever the connection breaks.
+//! connects again whenever the connection breaks. The task is `keep_connected`, and `Peers` spawns
+//! it for each lane of each known server. A *lane* is one of the two kinds of connection: for Raft
+//! messages, or for bulk data and calls.
 
 use std::io;
 use std::sync::Arc;
@@ -64,7 +66,8 @@ impl From<io::Error> for DialError {
 }
 
 impl DialError {
-    /// The error, if the server was reached but the handshake failed.
+    /// Returns the error message if the server was reached but the handshake failed. Returns `None`
+    /// if the server could not be reached, or did not respond in time.
     fn refusal(&self) -> Option<String> {
         match self {
             Self::Connect(_) | Self::Timeout => None,
@@ -76,6 +79,7 @@ impl DialError {
 /// Keeps one lane (the connection for Raft messages, or that for bulk data) to a server connected,
 /// until the task is aborted.
 pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
+    // Derive a different seed for each peer and lane, so that their retries are not in lockstep.
     let seed = shared.config.seed ^ (peer.id.0 << 8) ^ ((lane as u64) << 1);
     let mut backoff = Backoff::new(shared.config.max_backoff, seed);
     let mut limiter = LogLimiter::default();
@@ -87,13 +91,19 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
     loop {
         let retry_now = &peer.lane(lane).retry_now;
         let Some(address) = lock(&peer.address).clone() else {
+            // Wait until the peer's address becomes known.
             retry_now.notified().await;
             continue;
         };
 
         let claim = shared.machines.claim();
         let dialed = dial(&shared, &peer, lane, &address, claim).await;
-        *lock(&peer.lane(lane).refusal) = dialed.as_ref().err().and_then(DialError::refusal);
+        let refusal = match &dialed {
+            Ok(_) => None,
+            Err(error) => error.refusal(),
+        };
+        *lock(&peer.lane(lane).refusal) = refusal;
+
         match dialed {
             Ok(connection) => {
                 backoff.reset();
@@ -119,12 +129,12 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
 
                 // If the connection was closed and the port now refuses connections, the peer's
                 // process has probably ended. Report that without waiting for a timeout.
-                if let DialError::Connect(error) = &error
-                    && std::mem::take(&mut closed_by_peer)
-                    && lane == Lane::Consensus
-                    && error.kind() == io::ErrorKind::ConnectionRefused
-                {
-                    (shared.inbound)(Delivery::Gone { from: peer.id });
+                if let DialError::Connect(cause) = &error {
+                    let is_port_closed = cause.kind() == io::ErrorKind::ConnectionRefused;
+                    if closed_by_peer && is_port_closed && lane == Lane::Consensus {
+                        (shared.inbound)(Delivery::Gone { from: peer.id });
+                    }
+                    closed_by_peer = false;
                 }
 
                 // A repeated error is logged once.
@@ -151,6 +161,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
     }
 }
 
+/// Makes one attempt to connect to `address` and to complete the handshake. `claim` is the state
+/// machine that this process declares in the handshake.
 async fn dial(
     shared: &Shared,
     peer: &Peer,
@@ -183,9 +195,10 @@ async fn handshake(
 
     // Send the greeting.
     let mut greeting = Vec::new();
-    let told = shared.bootstrap.status();
-    let own = Some(Appendix { level: NEWEST_LEVEL, claim, status: BootstrapStatus::clone(&told) });
-    write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with(own, out));
+    let own_status = shared.bootstrap.status();
+    let appendix =
+        Some(Appendix { level: NEWEST_LEVEL, claim, status: BootstrapStatus::clone(&own_status) });
+    write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with(appendix, out));
     stream.write_all(&greeting).await?;
     stream.flush().await?;
 
@@ -197,45 +210,44 @@ async fn handshake(
         Err(error) if is_too_large(&error) => return Err(HandshakeError::UnknownProtocol.into()),
         reply => reply?.ok_or(DialError::Closed)?,
     };
-    let (reply, Appendix { level: understands, claim: other, status }) =
+    let (reply, Appendix { level: peer_level, claim: peer_claim, status: peer_status }) =
         decode_reply_with_appendix(&reply)?;
 
-    // Turn a refusal into a precise error where possible. A refusal carries a bootstrap status only
-    // if that status is its reason.
-    if reply.is_err() && status.stage != Stage::Unannounced {
-        shared.bootstrap.compare(Some(peer.id), &status)?;
+    // A refusal carries a bootstrap status only if the bootstraps conflict. In that case, repeat
+    // the comparison here, which gives a more precise error than the refusal itself.
+    if reply.is_err() && peer_status.stage != Stage::Unannounced {
+        shared.bootstrap.compare(Some(peer.id), &peer_status)?;
     }
-    // Likewise, it carries the name of a state machine only if the state machine is its reason.
-    if reply.is_ok() || other != Claim::Nothing {
-        shared.machines.admit(claim, Some(peer.id), other.name())?;
+    // Compare the state machines after every welcome. Also compare them after a refusal that names
+    // a state machine, because a refusal does so only if the state machines differ.
+    if reply.is_ok() || peer_claim != Claim::Nothing {
+        shared.machines.admit(claim, Some(peer.id), peer_claim.name())?;
     }
     reply.map_err(DialError::Refused)?;
 
     // The peer has accepted. Check its feature level and its bootstrap status on this end too.
-    shared.levels.remember(peer.id, understands);
+    shared.levels.remember(peer.id, peer_level);
     let is_server = matches!(shared.config.role, Role::Server(_));
-    let level = if is_server { Some(shared.levels.admit(understands)?) } else { None };
-    let bootstrap = Some(shared.bootstrap.admit(Some(peer.id), told, status)?);
+    let level = if is_server { Some(shared.levels.admit(peer_level)?) } else { None };
+    let bootstrap = Some(shared.bootstrap.admit(Some(peer.id), own_status, peer_status)?);
 
     let outgoing = peer.lane(lane);
-    let outbox = outgoing.outbox.clone();
-    let counters = outgoing.counters.clone();
-    let load = peer.load.clone();
-    let reports = peer.reports.clone();
     Ok(Connection {
         stream,
         frames,
-        outbox,
-        counters,
-        load,
-        reports,
+        outbox: outgoing.outbox.clone(),
+        counters: outgoing.counters.clone(),
+        load: peer.load.clone(),
+        reports: peer.reports.clone(),
         level,
         bootstrap,
         large_frames: None,
     })
 }
 
-/// Uses a connection until it breaks, or until the server's address changes.
+/// Uses a connection until it breaks or becomes obsolete, and returns the reason. It becomes
+/// obsolete if the server's address changes, or if this server sets the name of its state machine
+/// after a handshake without a name.
 async fn run_connection(
     shared: &Shared,
     peer: &Peer,
@@ -257,18 +269,19 @@ async fn run_connection(
     }
 
     // Deliver responses until the connection breaks or becomes obsolete.
-    let take = |packet| match packet {
+    let on_packet = |packet| match packet {
         Packet::Answer { number, answer } => {
             // Ignore a response that no call is waiting for. It may belong to a call of an earlier
             // connection.
-            if outgoing.outbox.complete_call(number) {
+            let was_awaited = outgoing.outbox.complete_call(number);
+            if was_awaited {
                 deliver(number, answer);
             }
             Ok(())
         }
         _ => Err(ConnectionError::Forbidden("only responses may come back over this connection")),
     };
-    let moved = async {
+    let address_changed = async {
         loop {
             outgoing.retry_now.notified().await;
             if lock(&peer.address).as_deref() != Some(address) {
@@ -279,8 +292,8 @@ async fn run_connection(
     let broken = tokio::select! {
         biased;
         () = shared.machines.named_since(claim) => ConnectionError::Named,
-        broken = connection.run(KEEPALIVE_TIMEOUT, take) => broken,
-        broken = moved => broken,
+        broken = connection.run(KEEPALIVE_TIMEOUT, on_packet) => broken,
+        broken = address_changed => broken,
     };
 
     // Fail the calls that are still queued or unanswered.

@@ -29,15 +29,19 @@ impl DuplicateDetector {
     /// Records that a connection was superseded before it could time out. Returns whether to warn.
     pub(super) fn note_superseded(&mut self, now: Instant) -> bool {
         // A series continues if its last event was less than a keepalive timeout ago.
-        let series = self.series.filter(|(_, last)| now - *last < KEEPALIVE_TIMEOUT);
-        let first = series.map_or(now, |(first, _)| first);
-        self.series = Some((first, now));
-        let warns = now - first >= MIN_DURATION
-            && self.warned_at.is_none_or(|at| now - at >= WARNING_INTERVAL);
-        if warns {
+        let series_start = match self.series {
+            Some((first, last)) if now - last < KEEPALIVE_TIMEOUT => first,
+            _ => now,
+        };
+        self.series = Some((series_start, now));
+
+        let is_long_series = now - series_start >= MIN_DURATION;
+        let has_warned_recently = self.warned_at.is_some_and(|at| now - at < WARNING_INTERVAL);
+        let should_warn = is_long_series && !has_warned_recently;
+        if should_warn {
             self.warned_at = Some(now);
         }
-        warns
+        should_warn
     }
 }
 

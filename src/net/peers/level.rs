@@ -46,15 +46,15 @@ pub(super) struct LevelTooLow {
 /// The feature levels on one connection between servers.
 pub(super) struct LinkLevel {
     levels: Arc<Levels>,
-    /// The level that the other end understands.
+    /// The newest level that the other end understands.
     understands: u32,
     /// The level that was last announced to the other end.
-    told: AtomicU32,
+    last_announced: AtomicU32,
 }
 
 impl Levels {
-    /// Begins at level `current`, which must be recorded already. `record` durably stores each
-    /// higher level.
+    /// Creates the state of a server at the level `current`, which must be on its disk already.
+    /// `record` is called to durably store each higher level.
     pub fn new(
         current: u32,
         record: impl FnMut(u32) -> Result<(), String> + Send + 'static,
@@ -63,12 +63,13 @@ impl Levels {
         Arc::new(Self { current: current.into(), record, understood: Mutex::default() })
     }
 
-    /// The level that other servers must understand.
+    /// Returns this server's current level, which other servers must understand.
     pub fn current(&self) -> u32 {
         self.current.load(Ordering::SeqCst)
     }
 
-    /// Raises the current level, unless it is as high already. Blocks until that is recorded.
+    /// Raises the current level to `level`, unless it is at least that high already. Blocks until
+    /// the new level is on the disk.
     pub fn raise(&self, level: u32) -> Result<(), String> {
         let record = &mut *lock(&self.record);
         if level > NEWEST_LEVEL {
@@ -81,11 +82,13 @@ impl Levels {
         Ok(())
     }
 
-    /// The level that a server understood when it was last reached.
+    /// Returns the newest level that a server understood at its latest handshake, or `None` if
+    /// there has been no handshake.
     pub fn understood_by(&self, id: ServerId) -> Option<u32> {
         lock(&self.understood).get(&id).copied()
     }
 
+    /// Stores the newest level that the server `id` understands, as stated in its handshake.
     pub(super) fn remember(&self, id: ServerId, understands: u32) {
         lock(&self.understood).insert(id, understands);
     }
@@ -94,17 +97,18 @@ impl Levels {
         lock(&self.understood).remove(&id);
     }
 
-    /// Returns the current level, or an error if it is higher than what another server
-    /// `understands`.
+    /// Returns the current level. Fails if it is higher than `understands`, the newest level that
+    /// another server understands.
     fn check(&self, understands: u32) -> Result<u32, LevelTooLow> {
         let current = self.current();
         if understands < current { Err(LevelTooLow { understands, current }) } else { Ok(current) }
     }
 
-    /// Admits a connection with a server that understands this level.
+    /// Returns the state for a new connection with a server whose newest level is `understands`.
+    /// Fails if that is below the current level.
     pub(super) fn admit(self: &Arc<Self>, understands: u32) -> Result<LinkLevel, LevelTooLow> {
         self.check(understands)?;
-        Ok(LinkLevel { levels: self.clone(), understands, told: FIRST_LEVEL.into() })
+        Ok(LinkLevel { levels: self.clone(), understands, last_announced: FIRST_LEVEL.into() })
     }
 }
 
@@ -113,16 +117,17 @@ impl LinkLevel {
     /// as announced. The caller must send it before anything that is queued.
     pub(super) fn notice(&self) -> Result<Option<u32>, LevelTooLow> {
         let current = self.levels.check(self.understands)?;
-        let is_news = self.told.swap(current, Ordering::Relaxed) < current;
-        Ok(is_news.then_some(current))
+        let previous = self.last_announced.swap(current, Ordering::Relaxed);
+        Ok(if previous < current { Some(current) } else { None })
     }
 
-    /// Whether the other end announces levels. Otherwise, its pings are only keepalives.
+    /// Returns whether the other end is recent enough to announce its level in pings. If not, its
+    /// pings are only keepalives.
     pub(super) fn is_announced(&self) -> bool {
         self.understands > FIRST_LEVEL
     }
 
-    /// Whether the other end can read the frame of a report.
+    /// Returns whether the other end can decode the frame of a `Report`.
     pub(super) fn reads_reports(&self) -> bool {
         self.understands >= REPORT_LEVEL
     }

@@ -32,6 +32,7 @@ pub(super) struct BusyUntil(Mutex<Option<Instant>>);
 pub(super) struct FrameWatch {
     /// When the incomplete frame began to arrive.
     began: Option<Instant>,
+    /// When the last notice was sent.
     noticed_at: Option<Instant>,
 }
 
@@ -42,18 +43,21 @@ impl LinkLoad {
         *lock(&self.outgoing.0) = None;
     }
 
-    /// Records a notice: a frame is still arriving at the other end, and may take this long.
+    /// Records a notice from the other end, which is still receiving a frame. The outgoing
+    /// direction then counts as busy for `time`.
     pub(super) fn take_notice(&self, time: Duration) {
         self.outgoing.extend(Instant::now(), time);
     }
 }
 
 impl BusyUntil {
-    /// Whether this direction is busy, or was busy at most `within` ago.
+    /// Returns whether this direction is busy, or was busy at most `within` ago.
     pub(super) fn is_within(&self, within: Duration) -> bool {
         lock(&self.0).is_some_and(|until| until.elapsed() <= within)
     }
 
+    /// Marks this direction as busy for `time` from `now`, but for at most a keepalive timeout. An
+    /// existing busy period is never shortened.
     fn extend(&self, now: Instant, time: Duration) {
         let until = &mut *lock(&self.0);
         *until = (*until).max(Some(now + time.min(KEEPALIVE_TIMEOUT)));
@@ -73,13 +77,19 @@ impl FrameWatch {
         round_trip: Duration,
     ) -> Option<Duration> {
         let now = Instant::now();
-        // Estimate the longest pause until the next bytes. TCP delivers nothing while it
-        // retransmits a lost segment, which takes a few round trips. And this frame may have filled
-        // the link's queues, so that a round trip takes as long as the frame has taken so far. On a
-        // fast link, the estimate is close to zero, and delays no failover.
-        let taken = now - *self.began.get_or_insert(now);
-        let pause = (2 * taken + 4 * round_trip).min(KEEPALIVE_TIMEOUT);
+        let began = *self.began.get_or_insert(now);
+        let time_so_far = now - began;
+
+        // The link counts as busy for the longest pause that may pass until the next bytes arrive.
+        // The estimate of that pause has two terms:
+        // - TCP delivers nothing while it retransmits a lost segment, which takes a few round
+        //   trips.
+        // - This frame may have filled the link's queues. A round trip then takes as long as the
+        //   frame has taken so far, and not the `round_trip` that was measured earlier.
+        // On a fast link, both terms are close to zero, so they do not delay a failover.
+        let pause = (2 * time_so_far + 4 * round_trip).min(KEEPALIVE_TIMEOUT);
         load.incoming.extend(now, pause);
+
         if self.noticed_at.is_some_and(|at| now - at < NOTICE_INTERVAL) {
             return None;
         }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The most lines within `TIME`.
+/// At most `LINES` lines are logged in each period of length `TIME`.
 const LINES: u32 = 10;
 const TIME: Duration = Duration::from_secs(10);
-/// How long a line is not repeated by [`LogLimiter::allow_new`].
+/// How long [`LogLimiter::allow_new`] suppresses the repetitions of a line.
 const REPEAT_TIME: Duration = Duration::from_secs(60);
 
-/// Allows 10 lines in 10 s, and counts the others.
+/// Allows 10 log lines in 10 s, and counts the lines that it suppresses.
 #[derive(Debug, Default)]
 pub struct LogLimiter {
     /// The start of the current period of `TIME`.
@@ -26,7 +26,8 @@ pub struct LogLimiter {
 }
 
 impl LogLimiter {
-    /// Returns `None` if the line must be left out, otherwise how many were left out before it.
+    /// Decides whether to log a line. Returns `None` if the limit is reached, and otherwise how
+    /// many lines were left out since the last allowed line.
     pub(super) fn allow(&mut self) -> Option<u64> {
         let now = Instant::now();
         if self.since.is_none_or(|since| now - since >= TIME) {

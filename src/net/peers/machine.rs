@@ -2,6 +2,7 @@
 //! understands the other's commands. [`Machines`] refuses such connections.
 //!
 //! Both ends of a connection say in the handshake which state machine they are for ([`Claim`]).
+//! The table shows how this end decides, depending on the name that the other end gives.
 //!
 //! | this end | the same name | another name | no name |
 //! |---|---|---|---|
@@ -25,6 +26,7 @@ use crate::mutex::lock;
 
 /// The state machine of this process, and what it knows about the machines of the servers.
 pub struct Machines {
+    /// The name of this process's state machine. Connections watch it, to reconnect when it is set.
     own: watch::Sender<Option<MachineName>>,
     is_client: bool,
     servers: Mutex<Servers>,
@@ -54,9 +56,12 @@ pub(super) struct OtherMachine {
 }
 
 impl OtherMachine {
-    /// Returns the refusal to send. If the other end understands names, this end's name follows the
-    /// refusal. An older end can show only the refusals of release 0.1.0 (2026-12-25). Of those,
-    /// only `Certificate` carries free text, so that variant is used.
+    /// Returns the refusal to send to the other end.
+    ///
+    /// The refusal is `Certificate`, although no certificate is at fault. Release 0.1.0
+    /// (2026-12-25) must be able to show the reason, and this is its only refusal with free text.
+    /// The text is worded to fit into that variant's message. A newer end also receives the name of
+    /// this end's state machine after the refusal, and builds its own error from that.
     pub(super) fn refusal(&self) -> ConnectionRefused {
         ConnectionRefused::Certificate(format!(
             "{}, which the other end runs: this program is not for it, and no certificate helps",
@@ -71,7 +76,7 @@ impl Machines {
         Self { own: watch::Sender::new(own), is_client, servers: Mutex::default() }
     }
 
-    /// The machine of this process, if it has named one.
+    /// Returns the name of this process's state machine, or `None` if no name has been set.
     pub fn own(&self) -> Option<MachineName> {
         *self.own.borrow()
     }
@@ -82,30 +87,38 @@ impl Machines {
         self.own.send_replace(Some(machine));
     }
 
-    /// The name that a server gave in its latest handshake; `None` if there was none yet.
+    /// Returns the name that a server gave in its latest handshake. The result is `Some(None)` if
+    /// the server gave no name, and `None` if there has been no handshake yet.
     pub fn of(&self, id: ServerId) -> Option<Option<MachineName>> {
         lock(&self.servers).names.get(&id).copied()
     }
 
-    /// The servers that were accepted although they gave no name.
+    /// Returns the servers that were accepted although they gave no name. Only the state machines
+    /// with the reserved names `files` and `unnamed` accept such servers.
     pub fn nameless(&self) -> Vec<ServerId> {
         let names = &lock(&self.servers).names;
         let nameless = names.iter().filter(|(_, name)| name.is_none()).map(|(id, _)| *id);
         nameless.filter(|_| self.own().is_some_and(|own| own.is_reserved())).collect()
     }
 
-    /// Sets whether the commands of a server that gave no name are for another machine.
+    /// Records the result of inspecting the commands of a server that gave no name. `is_other` says
+    /// whether they belong to another state machine.
     pub fn suspect(&self, id: ServerId, is_other: bool) {
         let suspects = &mut lock(&self.servers).suspects;
         if !is_other {
             suspects.remove(&id);
-        } else if suspects.insert(id) {
+            return;
+        }
+
+        let is_new_suspect = suspects.insert(id);
+        if is_new_suspect {
             // Finding: no_link
             log::error!(peer:% = id; "{id} is refused: {}", self.suspicion());
         }
     }
 
-    /// If a server counts as running another state machine, returns the reason.
+    /// Returns why the server `id` counts as running another state machine, or `None` if it does
+    /// not.
     pub fn mismatch(&self, id: ServerId) -> Option<String> {
         if lock(&self.servers).suspects.contains(&id) {
             return Some(self.suspicion());
@@ -113,12 +126,13 @@ impl Machines {
         self.compare(self.own(), self.of(id)?).err().map(|why| why.to_string())
     }
 
-    /// All servers that count as running another machine, each with the reason.
+    /// Returns all servers that count as running another state machine, each with the reason.
     pub fn mismatches(&self) -> Vec<(ServerId, String)> {
         let all: Vec<_> = lock(&self.servers).names.keys().copied().collect();
         all.into_iter().filter_map(|id| Some((id, self.mismatch(id)?))).collect()
     }
 
+    /// Returns the message that explains why a suspect is refused.
     fn suspicion(&self) -> String {
         format!(
             "it names no state machine, and the commands of its cluster are not for {}, which \
@@ -127,14 +141,15 @@ impl Machines {
         )
     }
 
-    /// What this end says in a greeting.
+    /// Returns the state machine that this end declares in a handshake.
     pub(super) fn claim(&self) -> Claim {
         let unnamed = if self.is_client { Claim::Any } else { Claim::Nothing };
         self.own().map_or(unnamed, Claim::Machine)
     }
 
     /// Decides whether this end, which has claimed `own`, may talk to an end that gave the name
-    /// `other`. If the other end is a server, its name is remembered.
+    /// `other`. `server` is the ID of the other end, or `None` for a client. The name that a server
+    /// gave is remembered, even if the server is refused.
     pub(super) fn admit(
         &self,
         own: Claim,
@@ -142,10 +157,14 @@ impl Machines {
         other: Option<MachineName>,
     ) -> Result<(), OtherMachine> {
         let admitted = self.compare(own.name(), other);
+        let Some(id) = server else { return admitted };
+        let has_changed = self.remember(id, other);
+
         // Warn once about a server that is accepted without a name.
-        if let Some(id) = server
-            && self.remember(id, other)
-            && let (Ok(()), Some(own), None) = (admitted, own.name(), other)
+        let is_accepted_without_name = admitted.is_ok() && other.is_none();
+        if has_changed
+            && is_accepted_without_name
+            && let Some(own) = own.name()
         {
             // Finding: old_version
             log::warn!(
@@ -177,9 +196,15 @@ impl Machines {
         if name.is_some() {
             suspects.remove(&id);
         }
-        // Servers that are refused never become peers, and so need a limit of their own.
-        let has_room = names.len() < 2 * MAX_PEERS || names.contains_key(&id);
-        has_room && names.insert(id, name) != Some(name)
+
+        // The map also has refused servers, which never become peers. So the limit on the number of
+        // peers does not bound the map, and it needs its own limit.
+        let has_space = names.len() < 2 * MAX_PEERS || names.contains_key(&id);
+        if !has_space {
+            return false;
+        }
+        let previous = names.insert(id, name);
+        previous != Some(name)
     }
 
     pub(super) fn forget(&self, id: ServerId) {
@@ -188,8 +213,9 @@ impl Machines {
         suspects.remove(&id);
     }
 
-    /// If this server `claimed` no state machine in a handshake, this completes when it has named
-    /// one. After any other claim, it never completes.
+    /// Waits until a connection's handshake is outdated, because this server has set the name of
+    /// its state machine since. `claimed` is what this end declared in that handshake. Unless it is
+    /// `Claim::Nothing`, the future never completes.
     pub(super) async fn named_since(&self, claimed: Claim) {
         if claimed != Claim::Nothing {
             return std::future::pending().await;

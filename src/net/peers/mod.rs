@@ -2,14 +2,14 @@
 //! clients to a server, and from a client to the servers.
 //!
 //! **Each connection carries the messages and calls of the end that opened it**, and the responses
-//! to these calls. So there are four between two servers: each connects to the other twice, once
-//! for Raft messages and once for bulk data ([`Lane`]). Attempts to reach a server that is down
-//! back off exponentially. When that server connects to this process, the next attempt follows
-//! promptly.
+//! to these calls. So there are four connections between two servers: each connects to the other
+//! twice, once for Raft messages and once for bulk data ([`Lane`]). Attempts to reach a server that
+//! is down back off exponentially. When that server connects to this process, the next attempt
+//! follows promptly.
 //!
 //! **The address of a server** comes from an operator, from the server itself when it connects, or
-//! from another server that knows it. So servers that joined one after the other find each other,
-//! too.
+//! from another server that knows it. So two servers find each other even if no operator has
+//! given either of them the other's address.
 //!
 //! **Sending never blocks.** Packets wait in a bounded queue. When it is full, the oldest messages
 //! are dropped; without a connection, all messages are dropped. Raft allows that. Calls are never
@@ -20,8 +20,9 @@
 //!
 //! Entries and heartbeats share a connection, because a heartbeat that overtook its entries would
 //! look like a loss. On a slow link the heartbeat is therefore late, and [`Peers::is_receiving`]
-//! and [`Peers::is_sending`] distinguish that from a failure. A writer encodes everything in its
-//! queue into one buffer, while the next batch gathers.
+//! and [`Peers::is_sending`] distinguish that from a failure. Writes are batched: a connection's
+//! writer encodes the queued packets into one buffer, and the next batch accumulates while that
+//! buffer is written.
 
 mod accept;
 mod backoff;
@@ -83,10 +84,11 @@ const MAX_PEERS: usize = 128;
 const MAX_CLIENTS: usize = 1024;
 /// The timeout for connecting, and separately for the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The longest address that is learned from others: a host name has at most 253 bytes.
+/// The maximum length of an address that is learned from another server. It allows for a host name
+/// of 253 bytes, which is the limit in DNS, and a port.
 const MAX_ADDRESS_BYTES: usize = 260;
 
-/// Whether a client with this token is accepted.
+/// A function that returns whether a client with the given token is accepted.
 pub type TokenCheck = dyn Fn(&str) -> bool + Send + Sync;
 
 /// The configuration of [`Peers`].
@@ -94,7 +96,7 @@ pub type TokenCheck = dyn Fn(&str) -> bool + Send + Sync;
 pub struct PeersConfig {
     /// The cluster. Connections with other clusters are refused.
     pub cluster: Uuid,
-    /// Who this process is.
+    /// The identity of this process: a server with its ID, or a client.
     pub role: Role,
     /// Where this process listens: `host:port`, port 0 for any free one. `None` for a client.
     pub listen: Option<String>,
@@ -105,13 +107,13 @@ pub struct PeersConfig {
     pub peers: BTreeMap<ServerId, String>,
     /// Whether connections are encrypted.
     pub security: Security,
-    /// Checks the tokens of clients. Without it, a client needs a certificate if there is TLS, and
-    /// nothing otherwise.
+    /// Checks the tokens of clients. If this is `None`, a client needs a certificate when TLS is
+    /// on, and no credentials when TLS is off.
     pub token_check: Option<Arc<TokenCheck>>,
     /// The token that this process sends as a client.
     pub token: Option<String>,
-    /// The founders of the cluster, if this is a server that knows them. Servers that know other
-    /// founders are refused.
+    /// The initial members of the cluster, if this is a server that knows them. A server that
+    /// reports different initial members is refused.
     pub founders: Vec<ServerId>,
     /// The longest delay between attempts to connect.
     pub max_backoff: Duration,
@@ -205,6 +207,7 @@ struct Shared {
     bootstrap: Arc<Bootstrap>,
     machines: Machines,
     runtime: Handle,
+    /// The address that the listener is bound to.
     local: Option<SocketAddr>,
     peers: Mutex<BTreeMap<ServerId, Arc<Peer>>>,
     /// The addresses that an operator has set, including those of servers that were removed since.
@@ -212,6 +215,7 @@ struct Shared {
     operator_addresses: Mutex<BTreeMap<ServerId, String>>,
     /// The servers that seem to have run as two processes since the last call of `take_duplicates`.
     duplicates: Mutex<BTreeSet<ServerId>>,
+    /// The callback that receives everything that arrives over the connections.
     inbound: Box<dyn Fn(Delivery) + Send + Sync>,
     /// Limits what refused connections write to the log.
     rejection_log: Mutex<LogLimiter>,
@@ -238,9 +242,12 @@ struct Peer {
     lanes: [Outgoing; 2],
     /// The connections from the server, indexed by `Lane`.
     incoming: [Incoming; 2],
+    /// Tracks whether a large frame is in transit to or from the server.
     load: Arc<LinkLoad>,
     reports: Arc<ReceivedReports>,
+    /// Detects whether two processes run with the server's ID.
     duplicate: Mutex<duplicate::DuplicateDetector>,
+    /// The tasks that keep the outgoing lanes connected.
     tasks: Mutex<Vec<AbortHandle>>,
 }
 
@@ -249,7 +256,8 @@ struct Peer {
 struct Outgoing {
     outbox: Arc<Outbox>,
     counters: Arc<Counters>,
-    /// Cuts the delay before the next attempt to connect short.
+    /// Wakes the lane's task. The task then ends its backoff early or, if it is connected, checks
+    /// whether the server's address has changed.
     retry_now: Notify,
     /// When the current connection was made.
     connected_since: Mutex<Option<Instant>>,
@@ -266,6 +274,7 @@ struct Incoming {
     close: Mutex<Option<oneshot::Sender<Option<SocketAddr>>>>,
 }
 
+/// Stops the listener and closes all connections when it is dropped.
 struct CloseGuard {
     shared: Arc<Shared>,
     listener: Mutex<Option<JoinHandle<()>>>,
@@ -337,7 +346,7 @@ impl Peers {
         }
     }
 
-    /// The address it listens on.
+    /// Returns the address that this process listens on, if it listens.
     pub fn local_address(&self) -> Option<SocketAddr> {
         self.shared.local
     }
@@ -377,7 +386,8 @@ impl Peers {
         }
     }
 
-    /// Closes the connections with a server and forgets it, until it connects itself. Calls that
+    /// Closes the connections with a server and forgets it, until that server connects to this
+    /// process again. Calls that
     /// were sent to it have an unknown outcome.
     pub fn remove(&self, id: ServerId) {
         let peer = self.shared.peers().remove(&id);
@@ -391,12 +401,13 @@ impl Peers {
         }
     }
 
-    /// All known servers, except this one.
+    /// Returns all known servers, except this one.
     pub fn known(&self) -> Vec<ServerId> {
         self.shared.peers().keys().copied().collect()
     }
 
-    /// The address at which this process connects to a server, and those that it advertises.
+    /// Returns the address at which this process connects to a server, and the addresses that the
+    /// server advertises. Returns `None` if the server or its address is unknown.
     pub fn address(&self, id: ServerId) -> Option<(String, AdvertisedAddresses)> {
         let peer = self.shared.peer(id)?;
         let address = lock(&peer.address).clone()?;
@@ -404,15 +415,17 @@ impl Peers {
         Some((address, advertise))
     }
 
-    /// Statistics of the connections with a server.
+    /// Returns statistics of the connections with a server, or `None` if the server is unknown.
     pub fn stats(&self, id: ServerId) -> Option<PeerStats> {
         let peer = self.shared.peer(id)?;
         let mut stats = PeerStats::default();
         for lane in &peer.lanes {
             lane.counters.add_to(&mut stats);
-            let (waiting, dropped) = lane.outbox.usage();
-            stats.queued_bytes += waiting;
+            let (queued_bytes, dropped) = lane.outbox.usage();
+            stats.queued_bytes += queued_bytes;
             stats.dropped += dropped;
+
+            // Report the age of the first lane that is connected.
             let since = *lock(&lane.connected_since);
             stats.connected = stats.connected.or(since.map(|since| since.elapsed()));
         }
@@ -422,27 +435,27 @@ impl Peers {
         Some(stats)
     }
 
-    /// Whether there is a connection to a server.
+    /// Returns whether there is a connection to a server.
     pub fn is_connected(&self, id: ServerId) -> bool {
         self.stats(id).is_some_and(|stats| stats.connected.is_some())
     }
 
-    /// Whether a large message or answer from a server is still arriving, or was at most `within`
-    /// ago. Everything that the server has sent since is queued behind it.
+    /// Returns whether a large message or answer from a server is still arriving, or was at most
+    /// `within` ago. Everything that the server has sent since is queued behind it.
     pub fn is_receiving(&self, from: ServerId, within: Duration) -> bool {
         self.shared.peer(from).is_some_and(|peer| peer.load.incoming.is_within(within))
     }
 
-    /// Whether a large message or answer to a server is still arriving there, or was at most
-    /// `within` ago. This relies on that server's reports, which release 0.1.0 (2026-12-25) does
-    /// not send.
+    /// Returns whether a large message or answer to a server is still arriving there, or was at
+    /// most `within` ago. This relies on that server's reports, which release 0.1.0 (2026-12-25)
+    /// does not send.
     pub fn is_sending(&self, to: ServerId, within: Duration) -> bool {
         self.shared.peer(to).is_some_and(|peer| peer.load.outgoing.is_within(within))
     }
 
-    /// Why the latest attempt to connect to a server failed although it was reached: one of the two
-    /// refused the other. If the server is taken to run another state machine, this returns the
-    /// reason for that instead.
+    /// Returns the reason if the latest attempt to connect reached the server, but one end refused
+    /// the other. If the server counts as running another state machine, this returns the reason
+    /// for that instead.
     pub fn refusal(&self, id: ServerId) -> Option<String> {
         self.shared.machines.mismatch(id).or_else(|| {
             self.shared.peer(id)?.lanes.iter().find_map(|lane| lock(&lane.refusal).clone())
@@ -450,7 +463,7 @@ impl Peers {
     }
 }
 
-/// The methods of [`Peers`] that are for the other crates, and not for programs.
+/// The methods of [`Peers`] that only the other crates of the workspace may use.
 #[ext(PeersExt)]
 pub impl Peers {
     /// Returns the servers that seem to have run as two processes since the last call.
@@ -488,7 +501,7 @@ pub impl Peers {
             config.advertise.peers = local.map(|address| address.to_string());
         }
 
-        let known = config.peers.clone();
+        let known_addresses = config.peers.clone();
         let shared = Arc::new(Shared {
             clients: Arc::new(Semaphore::new(MAX_CLIENTS)),
             machines: Machines::new(machine, &config.role),
@@ -513,34 +526,35 @@ pub impl Peers {
             listener.map(|listener| tokio::spawn(accept::accept_loop(shared.clone(), listener)));
         let guard = Arc::new(CloseGuard { shared: shared.clone(), listener: Mutex::new(listener) });
         let peers = Self { shared, guard };
-        for (id, address) in known {
+        for (id, address) in known_addresses {
             peers.set_address(id, address);
         }
         Ok(peers)
     }
 
-    /// The feature level of this process, and the levels that its peers understand.
+    /// Returns the feature level of this process, and the levels that its peers understand.
     fn levels(&self) -> &Levels {
         &self.shared.levels
     }
 
-    /// The bootstrap of the cluster that this process belongs to.
+    /// Returns the bootstrap of the cluster that this process belongs to.
     fn bootstrap(&self) -> &Bootstrap {
         &self.shared.bootstrap
     }
 
-    /// The state machine of this process, and the machines that its peers have named.
+    /// Returns the state machine of this process, and the machines that its peers have named.
     fn machines(&self) -> &Machines {
         &self.shared.machines
     }
 
-    /// Tells all servers how much free space this one's disk has. The report may be lost.
+    /// Tells all servers how much free space this server's disk has. The report may be lost.
     fn report_free_space(&self, free_space: FreeSpace) {
         *lock(&self.shared.free_space) = Some(free_space);
         self.shared.report(&Report::FreeSpace(free_space));
     }
 
-    /// The space that this server, or a connected one, has last reported. Servers of releases 0.1.0
+    /// Returns the free space that the server `id` has last reported. It may be this server or a
+    /// connected peer. Servers of releases 0.1.0
     /// (2026-12-25) and 0.1.0 (2026-12-26) report none.
     fn free_space_of(&self, id: ServerId) -> Option<FreeSpace> {
         if self.shared.config.role == Role::Server(id) {
@@ -560,12 +574,12 @@ pub impl Peers {
     /// Returns the date that a server (this one or another) has last reported, and the age of that
     /// report.
     fn date_of(&self, id: ServerId) -> Option<(Duration, Duration)> {
-        let told = if self.shared.config.role == Role::Server(id) {
+        let reported = if self.shared.config.role == Role::Server(id) {
             *lock(&self.shared.date)
         } else {
             self.shared.peer(id)?.reports.date()
         };
-        told.map(ReportedDate::with_age)
+        reported.map(ReportedDate::with_age)
     }
 
     /// Sends all servers a fingerprint of the archive's retention settings. The report may be lost.
@@ -573,13 +587,14 @@ pub impl Peers {
         self.shared.report(&Report::Retention { fingerprint });
     }
 
-    /// Whether another server has reported this fingerprint within the last 10 seconds.
+    /// Returns whether the server `id` has reported this fingerprint of retention settings within
+    /// the last 10 seconds.
     fn has_retention(&self, id: ServerId, fingerprint: u64) -> bool {
         self.shared.peer(id).is_some_and(|peer| peer.reports.confirm_retention(fingerprint))
     }
 
-    /// Sends this server's roster to all others; it may be lost. Returns the latest roster received
-    /// from each.
+    /// Sends this server's roster, which is its view of the membership, to all other servers. The
+    /// report may be lost. Returns the latest roster received from each of these servers.
     fn exchange_rosters(&self, own: &Roster) -> Vec<(ServerId, Roster)> {
         let mut others = Vec::new();
         for (id, peer) in self.shared.peers().iter() {
@@ -589,9 +604,12 @@ pub impl Peers {
         others
     }
 
-    /// Returns the secret for a new ticket. It has all the `random` bits once the cluster refuses
-    /// older servers. Until then, the returning server or a member may be one, whose pings carry
-    /// only 45 bits.
+    /// Turns the bits in `random` into the secret of a new ticket. With a ticket, a server that was
+    /// removed and added again proves that it is a member.
+    ///
+    /// Older servers exchange tickets in pings, which carry only 45 bits of a secret. While the
+    /// cluster's feature level still admits such servers, a ticket may pass through one, so the
+    /// secret is cut to 45 bits. Afterwards it has all 64 bits.
     fn ticket_secret(&self, random: u64) -> u64 {
         let admits_older_servers = self.shared.levels.current() < REPORT_LEVEL;
         if admits_older_servers { pings::short_secret(random) } else { random }
@@ -607,7 +625,8 @@ impl Shared {
         self.peers().get(&id).cloned()
     }
 
-    /// Returns the server, or adds it and begins to connect to it. `None` if there are too many.
+    /// Returns the peer `id`. If it is unknown, this adds it and begins to connect to it. Returns
+    /// `None` if it cannot be added because there are `MAX_PEERS` already.
     fn peer_or_insert(self: &Arc<Self>, id: ServerId) -> Option<Arc<Peer>> {
         let mut peers = self.peers();
         if let Some(peer) = peers.get(&id) {
@@ -616,11 +635,14 @@ impl Shared {
         if peers.len() >= MAX_PEERS {
             return None;
         }
+
         let peer = Arc::new(Peer::new(id));
         // A server that was removed before still has the address that an operator set.
         if let Some(address) = lock(&self.operator_addresses).get(&id) {
             peer.set_address(address.clone());
         }
+
+        // Spawn a task for each lane. A client sends only calls, which use the bulk lane.
         let lanes: &[Lane] = match self.config.role {
             Role::Server(_) => &[Lane::Consensus, Lane::Bulk],
             Role::Client(_) => &[Lane::Bulk],
@@ -634,7 +656,8 @@ impl Shared {
 
     fn send(&self, to: ServerId, lane: Lane, packet: Packet) {
         let Some(peer) = self.peer(to) else { return };
-        if peer.lane(lane).outbox.push_message(packet) {
+        let is_too_large = peer.lane(lane).outbox.push_message(packet);
+        if is_too_large {
             // Finding: lags
             log::error!(
                 peer:% = to;
@@ -650,7 +673,7 @@ impl Shared {
         }
     }
 
-    /// Sends a server the addresses of all others.
+    /// Sends the server `to` the known addresses of all other peers. A client sends nothing.
     fn send_peer_addresses(&self, to: &Peer) {
         let others =
             self.peers().values().filter(|peer| peer.id != to.id).cloned().collect::<Vec<_>>();
@@ -664,9 +687,11 @@ impl Shared {
     /// Stores the addresses that a server advertises. If that changes the address at which this
     /// process connects to the server, the new address is sent to all other servers.
     fn update_advertised(&self, peer: &Peer, advertise: AdvertisedAddresses) {
-        let is_fixed = lock(&self.operator_addresses).contains_key(&peer.id);
-        let has_moved =
-            !is_fixed && advertise.peers.is_some() && *lock(&peer.address) != advertise.peers;
+        // An address that an operator has set takes precedence over the advertised address.
+        let has_operator_address = lock(&self.operator_addresses).contains_key(&peer.id);
+        let has_moved = !has_operator_address
+            && advertise.peers.is_some()
+            && *lock(&peer.address) != advertise.peers;
         if has_moved {
             *lock(&peer.address) = advertise.peers.clone();
         }
@@ -677,26 +702,32 @@ impl Shared {
         }
     }
 
-    /// Switches to another address of a server after a failed attempt at `tried`, provided that the
-    /// server has a connection to this process. The server is then up, so it has probably moved
-    /// since an operator set its address. If its advertised address fails, too, the two addresses
-    /// are tried in turn.
+    /// Switches to another address of a server, after an attempt to connect to `tried` has failed.
+    ///
+    /// A server can have two addresses: one that an operator has set, and one that it advertises.
+    /// The switch happens only if the server has an open connection to this process. That proves
+    /// that the server is up, so it has probably moved since the operator set its address. If both
+    /// addresses fail, they are tried in turn.
     fn try_other_address(&self, peer: &Peer, tried: &str) {
         let is_connected =
             |lane: &Incoming| lock(&lane.close).as_ref().is_some_and(|close| !close.is_closed());
         if !peer.incoming.iter().any(is_connected) {
             return;
         }
-        let set = lock(&self.operator_addresses).get(&peer.id).cloned();
+
+        let from_operator = lock(&self.operator_addresses).get(&peer.id).cloned();
         let advertised = lock(&peer.advertise).peers.clone();
-        let other = [set, advertised].into_iter().flatten().find(|address| address != tried);
+        let other =
+            [from_operator, advertised].into_iter().flatten().find(|address| address != tried);
+
+        // Keep the current address if it was changed during the attempt.
         let mut address = lock(&peer.address);
         if other.is_some() && address.as_deref() == Some(tried) {
             *address = other;
         }
     }
 
-    /// Sends the address of a server to all others.
+    /// Sends the address of the server `moved` to all other connected servers.
     fn broadcast_address(&self, moved: &Peer) {
         let Some(address) = lock(&moved.address).clone() else { return };
         for peer in self.peers().values().filter(|peer| peer.id != moved.id) {
@@ -713,9 +744,9 @@ impl Shared {
     /// attempt to connect.
     fn learn_addresses(self: &Arc<Self>, all: Vec<(ServerId, String)>) {
         for (id, address) in all {
-            let is_possible =
+            let is_valid =
                 ServerId::from_number(id.0).is_some() && address.len() <= MAX_ADDRESS_BYTES;
-            if !is_possible || self.config.role == Role::Server(id) {
+            if !is_valid || self.config.role == Role::Server(id) {
                 continue;
             }
             if let Some(peer) = self.peer_or_insert(id)
@@ -726,7 +757,7 @@ impl Shared {
         }
     }
 
-    /// The greeting for a connection to this server.
+    /// Returns the greeting for a connection to the server `to`.
     fn hello(&self, to: ServerId, lane: Lane) -> Hello {
         Hello {
             from: self.config.role.clone(),

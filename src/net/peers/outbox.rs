@@ -1,5 +1,8 @@
 //! An [`Outbox`] is the send queue of one connection. It is bounded, and adding to it never blocks:
 //! when it is full, the oldest messages are dropped, and new calls are refused.
+//!
+//! The connection's write loop takes batches from the outbox. The outbox also applies backpressure
+//! to the read loop, which stops reading calls while too many answers are waiting to be written.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -26,14 +29,17 @@ const MAX_CALLS: usize = 1 << 16;
 const MAX_CALL_BYTES: usize = 64 << 20;
 /// While this many bytes of answers are queued, no more calls are read.
 const ANSWERS_HIGH_WATER: usize = 1 << 20;
-/// The limit on the bytes of queued answers beyond [`ANSWERS_HIGH_WATER`], for all clients
-/// together. Without it, each client could tie up [`MAX_CALL_BYTES`], by sending many reads and
-/// never receiving the answers.
+/// The memory budget that all clients share for queued answers. Each connection may queue
+/// [`ANSWERS_HIGH_WATER`] bytes for free, and further bytes count against this budget. Without it,
+/// each client could tie up [`MAX_CALL_BYTES`], by sending many reads and never receiving the
+/// answers.
 pub(super) const MAX_CLIENT_ANSWER_BYTES: usize = 256 << 20;
 /// The approximate number of bytes written at once.
 const BATCH_BYTES: usize = 256 << 10;
-/// The bytes reserved in each frame for its header and those of its entries.
+/// The bytes reserved in each frame for its header and for the headers of its entries.
 const FRAME_OVERHEAD: usize = 1 << 20;
+/// The approximate size of the largest packet that fits in a frame.
+const MAX_PACKET_BYTES: usize = MAX_FRAME - FRAME_OVERHEAD;
 
 /// The send queue of one connection. Raft messages have priority over calls and answers.
 #[derive(Debug, Default)]
@@ -43,7 +49,8 @@ pub(super) struct Outbox {
     wake: Notify,
     /// Wakes the reader when there is room for answers again.
     room: Notify,
-    /// Answers to a client beyond [`ANSWERS_HIGH_WATER`] need a permit for each byte.
+    /// The memory budget of all clients; `None` unless the other end is a client. Each byte of
+    /// queued answers beyond [`ANSWERS_HIGH_WATER`] needs one permit.
     answer_memory: Option<Arc<Semaphore>>,
 }
 
@@ -51,25 +58,27 @@ pub(super) struct Outbox {
 struct Queue {
     /// Whether there is a connection.
     open: bool,
+    /// The number of the keepalive ping to send.
     ping: Option<u64>,
+    /// The number of the latest received ping that still needs a pong.
     pong: Option<u64>,
-    /// A ping that says that a frame is arriving (`load.rs`).
+    /// The number of a ping which tells the other end that its frame is still arriving (`load.rs`).
     notice: Option<u64>,
-    /// The latest report of each kind.
+    /// This field and the next three hold the latest report of each kind.
     free_space: Option<Report>,
     retention: Option<Report>,
     roster: Option<Report>,
-    /// The date is kept across reconnections and sent first, so that a new leader has it before any
-    /// vote.
+    /// The report of this server's wall clock. It is kept across reconnections and sent first, so
+    /// that a new leader has received this server's date before any vote from this server.
     date: Option<Report>,
-    /// Whether this connection has carried that date.
+    /// Whether `date` has been sent on the current connection.
     has_sent_date: bool,
     messages: PacketQueue,
     /// Calls, or answers to calls.
     calls: PacketQueue,
     /// Calls that were written but not answered.
     unanswered: BTreeSet<u64>,
-    /// Received calls whose answers were not written yet.
+    /// The number of received calls whose answers were not written yet.
     unsent_answers: usize,
     /// The permits for the answers beyond [`ANSWERS_HIGH_WATER`], if they need any.
     answer_permits: Option<OwnedSemaphorePermit>,
@@ -80,8 +89,9 @@ struct Queue {
 /// What a connection writes at once.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// The reports are written first. An older server may mistake them for keepalives, and it
-    /// answers only the last of several pings, which must be the real keepalive.
+    /// The reports, which are written before the frames. An older server receives reports as pings,
+    /// and may mistake them for keepalives. It answers only the last of several pings, so the real
+    /// keepalive, which is in `frames`, must come later.
     pub(super) reports: Vec<Report>,
     pub(super) frames: Vec<Frame>,
 }
@@ -108,6 +118,12 @@ impl PacketQueue {
         self.snapshot_bytes -= snapshot_bytes(&packet);
         Some((packet, size))
     }
+
+    /// Returns whether the queue has more messages, or more bytes of messages, than are allowed.
+    fn exceeds_message_limits(&self) -> bool {
+        let max_bytes = MAX_MESSAGE_BYTES + self.snapshot_bytes.min(EXTRA_SNAPSHOT_BYTES);
+        self.packets.len() > MAX_MESSAGES || self.bytes > max_bytes
+    }
 }
 
 fn snapshot_bytes(packet: &Packet) -> usize {
@@ -129,13 +145,18 @@ impl Outbox {
         lock(&self.queue).open = true;
     }
 
-    /// Empties the queue after the connection broke. Returns the outcome of all unanswered calls.
+    /// Empties the queue after the connection broke. Returns the number and the error of each
+    /// unanswered call: `Unknown` if the call was written, and `Unreachable` if it was still
+    /// queued.
     pub(super) fn close(&self) -> Vec<(u64, CallError)> {
         let Queue { messages, calls, unanswered, dropped, date, .. } =
             std::mem::take(&mut *lock(&self.queue));
+
+        // Only the date and the count of dropped messages carry over to the next connection.
         lock(&self.queue).date = date;
         lock(&self.queue).dropped = dropped + messages.packets.len() as u64;
         self.room.notify_one();
+
         let unsent = calls.packets.into_iter().filter_map(|(packet, _)| match packet {
             Packet::Call { number, .. } => Some((number, CallError::Unreachable)),
             _ => None,
@@ -148,16 +169,19 @@ impl Outbox {
     pub(super) fn push_message(&self, packet: Packet) -> bool {
         let size = packet.size();
         let mut queue = lock(&self.queue);
-        if !queue.open || size > MAX_FRAME - FRAME_OVERHEAD {
+        if !queue.open {
             queue.dropped += 1;
-            return queue.open;
+            return false;
         }
+        if size > MAX_PACKET_BYTES {
+            queue.dropped += 1;
+            return true;
+        }
+
+        // Add the message, and drop the oldest messages until the queue is within its limits.
         let Queue { messages, dropped, .. } = &mut *queue;
         messages.push(packet, size);
-        while messages.packets.len() > MAX_MESSAGES
-            || messages.bytes
-                > MAX_MESSAGE_BYTES + messages.snapshot_bytes.min(EXTRA_SNAPSHOT_BYTES)
-        {
+        while messages.exceeds_message_limits() {
             messages.pop();
             *dropped += 1;
         }
@@ -174,7 +198,7 @@ impl Outbox {
         if !queue.open {
             return Err(CallError::Unreachable);
         }
-        if size > MAX_FRAME - FRAME_OVERHEAD {
+        if size > MAX_PACKET_BYTES {
             return Err(CallError::Refused(Refusal::TooLarge));
         }
         let waiting = queue.calls.packets.len() + queue.unanswered.len();
@@ -192,7 +216,8 @@ impl Outbox {
         lock(&self.queue).unanswered.remove(&number)
     }
 
-    /// Records a received call. Returns whether the next one may be read.
+    /// Records that a call was received, and will need an answer. Returns whether the next call may
+    /// be read at once. If not, the reader must first await `wait_for_room`.
     pub(super) fn begin_call(&self) -> bool {
         let mut queue = lock(&self.queue);
         queue.unsent_answers += 1;
@@ -206,7 +231,8 @@ impl Outbox {
         }
     }
 
-    /// Queues the answer to a call. One that does not fit is replaced by "outcome unknown".
+    /// Queues the answer to a call. If the answer is too large for a frame or for the remaining
+    /// memory, the error "outcome unknown" is queued instead.
     pub(super) fn push_answer(&self, number: u64, answer: Result<Response, CallError>) {
         let mut packet = Packet::Answer { number, answer };
         let mut size = packet.size();
@@ -214,7 +240,10 @@ impl Outbox {
         if !queue.open {
             return;
         }
-        if size > MAX_FRAME - FRAME_OVERHEAD || !queue.reserve(size, self.answer_memory.as_ref()) {
+
+        let fits_in_frame = size <= MAX_PACKET_BYTES;
+        let is_reserved = fits_in_frame && queue.reserve(size, self.answer_memory.as_ref());
+        if !is_reserved {
             packet = Packet::Answer { number, answer: Err(CallError::Unknown) };
             size = packet.size();
         }
@@ -223,11 +252,14 @@ impl Outbox {
         self.wake.notify_one();
     }
 
+    /// Queues a keepalive ping, which replaces an unsent one.
     pub(super) fn ping(&self, number: u64) {
         lock(&self.queue).ping = Some(number);
         self.wake.notify_one();
     }
 
+    /// Queues a ping which tells the other end that its frame is still arriving. It replaces an
+    /// unsent ping of this kind.
     pub(super) fn notice(&self, number: u64) {
         lock(&self.queue).notice = Some(number);
         self.wake.notify_one();
@@ -244,7 +276,8 @@ impl Outbox {
                 queue.has_sent_date = false;
             }
             Report::Roster(_) => {
-                // A roster is not urgent, so it waits for the next frame.
+                // A roster is not urgent, so do not wake the writer. The next batch will include
+                // it.
                 queue.roster = Some(report);
                 return;
             }
@@ -252,6 +285,7 @@ impl Outbox {
         self.wake.notify_one();
     }
 
+    /// Queues the answer to the ping with this number. It replaces an unsent pong.
     pub(super) fn pong(&self, number: u64) {
         lock(&self.queue).pong = Some(number);
         self.wake.notify_one();
@@ -271,7 +305,9 @@ impl Outbox {
 
         if !queue.has_sent_date {
             queue.has_sent_date = true;
-            reports.extend(queue.date.clone());
+            if let Some(date) = &queue.date {
+                reports.push(date.clone());
+            }
         }
         for report in [&mut queue.free_space, &mut queue.retention, &mut queue.roster] {
             if let Some(report) = report.take() {
@@ -279,9 +315,15 @@ impl Outbox {
             }
         }
 
-        frames.extend(queue.ping.take().map(Frame::Ping));
-        frames.extend(queue.notice.take().map(Frame::Ping));
-        frames.extend(queue.pong.take().map(Frame::Pong));
+        if let Some(number) = queue.ping.take() {
+            frames.push(Frame::Ping(number));
+        }
+        if let Some(number) = queue.notice.take() {
+            frames.push(Frame::Ping(number));
+        }
+        if let Some(number) = queue.pong.take() {
+            frames.push(Frame::Pong(number));
+        }
 
         // Messages take precedence over calls and responses.
         let mut bytes = 0;
@@ -297,9 +339,10 @@ impl Outbox {
             && let Some((packet, size)) = queue.calls.pop()
         {
             bytes += size;
-            match &packet {
-                Packet::Call { number, .. } => drop(queue.unanswered.insert(*number)),
-                _ => queue.unsent_answers -= 1,
+            if let Packet::Call { number, .. } = &packet {
+                queue.unanswered.insert(*number);
+            } else {
+                queue.unsent_answers -= 1;
             }
             frames.push(Frame::Packet(packet));
         }
@@ -312,7 +355,7 @@ impl Outbox {
         !reports.is_empty() || !frames.is_empty()
     }
 
-    /// The number of queued bytes, and of messages dropped so far.
+    /// Returns the number of queued bytes, and the number of messages dropped so far.
     pub(super) fn usage(&self) -> (usize, u64) {
         let queue = lock(&self.queue);
         (queue.messages.bytes + queue.calls.bytes, queue.dropped)
@@ -320,23 +363,26 @@ impl Outbox {
 }
 
 impl Queue {
-    /// Whether there is space for further answers, so that more calls may be read.
+    /// Returns whether there is space for further answers, so that more calls may be read.
     fn has_room(&self) -> bool {
         self.unsent_answers < MAX_CALLS && self.calls.bytes < ANSWERS_HIGH_WATER
     }
 
-    /// Reserves room for an answer of this size. Returns whether there is enough.
+    /// Reserves memory for an answer of `size` bytes, and returns whether that succeeded. For a
+    /// client, the bytes beyond `ANSWERS_HIGH_WATER` are taken from the shared `answer_memory`.
     fn reserve(&mut self, size: usize, answer_memory: Option<&Arc<Semaphore>>) -> bool {
         let bytes = self.calls.bytes + size;
         if bytes > MAX_CALL_BYTES {
             return false;
         }
+
         let Some(memory) = answer_memory else { return true };
         let held = self.answer_permits.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let missing = bytes.saturating_sub(ANSWERS_HIGH_WATER + held);
         if missing == 0 {
             return true;
         }
+
         let Ok(more) = memory.clone().try_acquire_many_owned(missing as u32) else { return false };
         match &mut self.answer_permits {
             Some(permits) => permits.merge(more),
@@ -349,7 +395,8 @@ impl Queue {
     fn release_permits(&mut self) {
         let needed = self.calls.bytes.saturating_sub(ANSWERS_HIGH_WATER);
         if let Some(permits) = &mut self.answer_permits {
-            drop(permits.split(permits.num_permits().saturating_sub(needed)));
+            let surplus = permits.num_permits().saturating_sub(needed);
+            drop(permits.split(surplus));
         }
     }
 }

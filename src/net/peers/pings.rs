@@ -1,5 +1,9 @@
-//! Wire version 1 has no frame that an older server ignores, except for a ping, which it sends back.
-//! So some messages are encoded in the number of a ping. The highest bits say which:
+//! This module encodes small messages in the 64-bit number of a ping, for compatibility with older
+//! servers. An older server closes the connection when it receives an unknown kind of frame. But it
+//! accepts a ping with any number, and merely echoes it in a pong.
+//!
+//! The highest bits of the number are a tag that identifies the message. A number without one of
+//! these tags is an ordinary keepalive.
 //!
 //! | highest bits | message | sent to |
 //! |---|---|---|
@@ -22,15 +26,18 @@ use super::report::Report;
 use super::roster::{Roster, Ticket};
 use crate::free_space::FreeSpace;
 
-/// The other bits are the nanoseconds for which the link counts as busy.
+/// The ping for a busy link. Its value is the nanoseconds for which the link counts as busy.
 const BUSY: Layout = Layout { tag: 1, bits: 63 };
+/// The ping whose value is the sender's current feature level.
 const LEVEL: Layout = Layout { tag: 1 << 30, bits: 32 };
-/// The other bits are the seconds of Unix time.
+/// The ping whose value is the sender's date, in seconds of Unix time.
 const DATE: Layout = Layout { tag: 0b0011, bits: 60 };
-/// The other bits are `freeing` and `bytes`.
+/// The ping for a `FreeSpace`. The upper half of its value is `freeing`, and the lower is `bytes`.
 const FREE_SPACE: Layout = Layout { tag: 0b0010, bits: 2 * SPACE_BITS };
-/// The other bits are the number of the part, and [`PART_BITS`] for its value.
+/// The ping for one part of a roster. Its value is the number of the part, followed by
+/// [`PART_BITS`] bits of content.
 const ROSTER: Layout = Layout { tag: 0x11, bits: 56 };
+/// The ping whose value is the fingerprint of the sender's retention settings.
 const RETENTION: Layout = Layout { tag: 0x10, bits: 56 };
 
 /// The latest date that fits in a ping.
@@ -39,17 +46,21 @@ pub(super) const MAX_SECONDS: u64 = mask(DATE.bits);
 const SPACE_BITS: u32 = 30;
 const SPACE_UNIT: u64 = 64 << 10;
 
-/// The numbers of a roster's parts. There are two parts for the members and two for the removed
-/// servers, with one bit for each server. Then two parts follow for each ticket, with its index and
-/// its secret.
+/// A roster does not fit in one ping, so it is sent in numbered parts:
+///
+/// - Parts 0 and 1 are the lower and the upper half of a bitmap of the members, by server ID.
+/// - Parts 2 and 3 are the same for the removed servers.
+/// - Parts 4 and 5 are sent once for each ticket, with its fields `since` and `secret`.
 const MEMBERS: u64 = 0;
 const REMOVED: u64 = 2;
 const TICKET_SINCE: u64 = 4;
 const TICKET_SECRET: u64 = 5;
+/// The number of bits of content in each part of a roster.
 const PART_BITS: u32 = 52;
 const SERVERS_PER_PART: u64 = PART_BITS as u64;
 const _: () = assert!(ServerId::MAX_NUMBER < 2 * SERVERS_PER_PART);
-/// The size of each field of a ticket. The seven bits above it name the issuer.
+/// The number of bits for a field of a ticket. The remaining seven bits of the part, above the
+/// field, hold the ID of the server that issued the ticket.
 const TICKET_BITS: u32 = 45;
 
 /// The meaning of a ping's number.
@@ -57,8 +68,9 @@ const TICKET_BITS: u32 = 45;
 pub(super) enum Ping {
     /// The sender wants the number back, to measure the round trip.
     Keepalive,
-    /// A frame is arriving at the sender, and may take this long.
+    /// The sender of the ping is still receiving a frame, so the link counts as busy for this long.
     Busy(Duration),
+    /// The sender announces its current feature level.
     Level(u32),
     Report(Report),
     RosterPart(RosterPart),
@@ -68,7 +80,8 @@ pub(super) enum Ping {
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct RosterPart(u64);
 
-/// A number with `tag` in its highest bits, and a value of `bits` bits below that.
+/// The layout of a ping's number: the lowest `bits` bits hold a value, and the bits above hold
+/// `tag`.
 struct Layout {
     tag: u64,
     bits: u32,
@@ -76,7 +89,7 @@ struct Layout {
 
 impl Layout {
     fn encode(&self, value: u64) -> u64 {
-        self.tag << self.bits | value & mask(self.bits)
+        (self.tag << self.bits) | (value & mask(self.bits))
     }
 
     /// Returns the value, if the number has this tag.
@@ -150,8 +163,8 @@ fn encode_roster(roster: &Roster) -> Vec<u64> {
 }
 
 impl RosterPart {
-    /// Replaces this part of a roster. `since` keeps the first half of a ticket until the second
-    /// arrives.
+    /// Updates `roster` with this part. A ticket arrives as two parts, so the caller provides
+    /// `since`, which stores the ticket's index until the part with its secret arrives.
     pub(super) fn apply(self, roster: &mut Roster, since: &mut Index) {
         let part = self.0 >> PART_BITS;
         let value = self.0 & mask(PART_BITS);
@@ -170,11 +183,14 @@ impl RosterPart {
     }
 }
 
-/// Replaces the lower or the upper `half` of a set with the servers whose `bits` are set.
+/// Replaces half of a set of servers with the servers in the bitmap `bits`. `half` is 0 for the IDs
+/// below `SERVERS_PER_PART`, and 1 for the others.
 fn replace_half(set: &mut BTreeSet<ServerId>, half: u64, bits: u64) {
     set.retain(|id| id.0 / SERVERS_PER_PART != half);
     for bit in (0..SERVERS_PER_PART).filter(|bit| bits >> bit & 1 == 1) {
-        set.extend(ServerId::from_number(half * SERVERS_PER_PART + bit));
+        if let Some(id) = ServerId::from_number(half * SERVERS_PER_PART + bit) {
+            set.insert(id);
+        }
     }
 }
 

@@ -1,8 +1,9 @@
 //! Servers send each other [`Report`]s about themselves, outside the Raft protocol. A report may be
 //! lost, and replaces the previous one of its kind.
 //!
-//! A report travels in frame 12, in postcard's wire format. The receiver ignores a report of an
-//! unknown kind, and any bytes after the fields that it knows, so a later release can add both.
+//! A report travels in a frame whose first byte is 12, in postcard's wire format. The receiver
+//! ignores a report of an unknown kind, and any bytes after the fields that it knows, so a later
+//! release can add both.
 //!
 //! A server that does not understand [`REPORT_LEVEL`] would close the connection at that frame. It
 //! gets its reports as [pings](super::pings).
@@ -23,7 +24,8 @@ use crate::mutex::lock;
 pub(super) const REPORT_LEVEL: u32 = 6;
 /// The first byte of the frame.
 const FRAME: u8 = 12;
-/// The largest frame. A roster of 99 servers with all their tickets takes less than 2,300 bytes.
+/// The maximum size of a report's frame. A roster of 99 servers with all their tickets takes less
+/// than 2,300 bytes.
 const MAX_REPORT_BYTES: usize = 4 << 10;
 /// The number of variants of [`Report`].
 const KNOWN_KINDS: u32 = 4;
@@ -63,7 +65,7 @@ pub enum ReportError {
 }
 
 impl Report {
-    /// Whether this frame holds a report.
+    /// Returns whether this frame holds a report.
     pub(super) fn is_in(frame: &[u8]) -> bool {
         frame.first() == Some(&FRAME)
     }
@@ -81,6 +83,8 @@ impl Report {
         }
         let [FRAME, body @ ..] = frame else { return Err(ReportError::Malformed) };
 
+        // Postcard begins an enum with the number of its variant. Read that number alone first, to
+        // distinguish a report of a later release from a malformed report.
         let kind: u32 = postcard::from_bytes(body).map_err(|_| ReportError::Malformed)?;
         if kind >= KNOWN_KINDS {
             return Ok(None);
@@ -125,7 +129,8 @@ struct Latest {
     /// The fingerprint, and when it arrived.
     retention: Option<(u64, Instant)>,
     roster: Roster,
-    /// The first half of a ticket that arrives as two pings.
+    /// An older server sends each ticket of its roster as two pings. This field keeps the index
+    /// from the first ping until the second ping arrives.
     ticket_since: Index,
 }
 
@@ -148,8 +153,9 @@ impl ReceivedReports {
         part.apply(&mut latest.roster, &mut latest.ticket_since);
     }
 
-    /// Forgets the free space and the roster, because a connection has ended. The other reports
-    /// stay, since their age is known.
+    /// Forgets the free space and the roster, because a connection has ended. The date and the
+    /// retention fingerprint are kept: their arrival time is stored, so a reader can tell when they
+    /// are stale.
     pub(super) fn clear(&self) {
         let latest = &mut *lock(&self.0);
         *latest = Latest { date: latest.date, retention: latest.retention, ..Latest::default() };
@@ -167,7 +173,8 @@ impl ReceivedReports {
         lock(&self.0).roster.clone()
     }
 
-    /// Whether the server has recently reported this fingerprint, or the part that fits in a ping.
+    /// Returns whether the server has recently reported this fingerprint of retention settings. An
+    /// older server reports only the bits that fit in a ping, which also count as a match.
     pub(super) fn confirm_retention(&self, fingerprint: u64) -> bool {
         let Some((reported, at)) = lock(&self.0).retention else { return false };
         let matches = reported == fingerprint || reported == pings::short_fingerprint(fingerprint);

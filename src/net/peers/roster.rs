@@ -2,15 +2,17 @@
 //! been removed.
 //!
 //! A roster also carries *tickets*. After each removal, every server issues a new random ticket,
-//! which only members receive. So a server that shows another its current ticket proves that it has
-//! been a member since that removal. `src/host/members/tickets.rs` issues and checks them.
+//! which only members receive. So if S3 can show S1 the ticket that S1 has last issued, this proves
+//! that S3 has been a member at some time after that removal. `src/host/members/tickets.rs` issues
+//! and checks them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangada_raft::{Index, ServerId};
 use serde::{Deserialize, Serialize};
 
-/// A secret that a server has issued for the members of later configurations.
+/// A secret that a server issues after a removal. Only members receive it, so a server that knows
+/// it can prove that it has been a member since then.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ticket {
     /// Only the members of configurations from this log index on may have the ticket.
@@ -41,7 +43,7 @@ impl Roster {
         roster
     }
 
-    /// Whether every ID is one that a server can have.
+    /// Returns whether all server IDs in the roster are in the valid range.
     pub(super) fn has_valid_ids(&self) -> bool {
         let mut ids = self.members.iter().chain(&self.removed).chain(self.tickets.keys());
         ids.all(|id| ServerId::from_number(id.0).is_some())

@@ -25,7 +25,8 @@ pub struct PeerStats {
     pub connections: u64,
 }
 
-/// Counters of one lane in one direction.
+/// The counters for one lane (Raft messages or bulk data) to or from one server. They persist
+/// across reconnections.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) bytes_in: AtomicU64,
@@ -37,6 +38,7 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn record_round_trip(&self, nanos: u64) {
+        // Store at least 1, because 0 means that the time is unknown.
         self.round_trip.store(nanos.max(1), Ordering::Relaxed);
     }
 
@@ -48,11 +50,14 @@ impl Counters {
         self.round_trip.store(0, Ordering::Relaxed);
     }
 
+    /// Adds these counters to `stats`. The round-trip time is set only if `stats` has none yet.
     pub(super) fn add_to(&self, stats: &mut PeerStats) {
         stats.bytes_in += self.bytes_in.load(Ordering::Relaxed);
         stats.bytes_out += self.bytes_out.load(Ordering::Relaxed);
         stats.connections += self.connections.load(Ordering::Relaxed);
         let nanos = self.round_trip.load(Ordering::Relaxed);
-        stats.round_trip = stats.round_trip.or((nanos > 0).then(|| Duration::from_nanos(nanos)));
+        if stats.round_trip.is_none() && nanos > 0 {
+            stats.round_trip = Some(Duration::from_nanos(nanos));
+        }
     }
 }

@@ -19,8 +19,10 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Makes and accepts byte streams.
 pub trait Transport: Debug + Send + Sync {
-    /// Connects to `host:port` within `connect_timeout`. The time for resolving the name, which is
-    /// done on each call, is not included: if the first of several name servers is down, the system
+    /// Connects to `host:port` within `connect_timeout`.
+    ///
+    /// The host name is resolved on each call, and that does not count towards the timeout. Even a
+    /// successful lookup can be slow: if the first of several name servers is down, the system
     /// waits 5 s for it.
     fn connect<'a>(
         &'a self,
@@ -37,10 +39,10 @@ pub trait Listener: Send {
     /// Waits for the next connection. Returns it with the address it comes from.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>>;
 
-    /// The address it listens on.
+    /// Returns the address that the listener is bound to.
     ///
     /// # Errors
-    /// If the system does not know.
+    /// If the operating system cannot report the address.
     fn local_address(&self) -> io::Result<SocketAddr>;
 }
 
@@ -69,12 +71,13 @@ impl Transport for Tcp {
 /// Listens at an address. `[::]` accepts IPv4 connections too, regardless of the system's default.
 async fn bind(address: &str) -> io::Result<TcpListener> {
     match address.parse::<SocketAddrV6>() {
-        Ok(any) if any.ip().is_unspecified() => {
+        Ok(parsed) if parsed.ip().is_unspecified() => {
             let socket = TcpSocket::new_v6()?;
             SockRef::from(&socket).set_only_v6(false)?;
             socket.set_reuseaddr(true)?;
-            socket.bind(any.into())?;
-            socket.listen(1024)
+            socket.bind(parsed.into())?;
+            let backlog = 1024;
+            socket.listen(backlog)
         }
         _ => TcpListener::bind(address).await,
     }
@@ -99,8 +102,8 @@ fn byte_stream(stream: TcpStream) -> io::Result<Box<dyn ByteStream>> {
 }
 
 /// Connects to the first of these addresses that accepts a connection. Each address gets an equal
-/// share of the timeout, because a host that is off, or behind a firewall, does not refuse but
-/// stays silent.
+/// share of the timeout. A host that is off, or behind a firewall, does not respond at all, and
+/// would otherwise use up the whole timeout. If every address fails, returns the last error.
 async fn connect_to_any<S, F: Future<Output = io::Result<S>>>(
     addresses: &[SocketAddr],
     connect_timeout: Duration,
@@ -110,7 +113,8 @@ async fn connect_to_any<S, F: Future<Output = io::Result<S>>>(
     let mut failure =
         io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
     for address in addresses {
-        match timeout(share, connect(*address)).await.unwrap_or_else(|late| Err(late.into())) {
+        match timeout(share, connect(*address)).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
+        {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = error,
         }

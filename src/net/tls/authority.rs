@@ -51,7 +51,7 @@ pub enum CertError {
     /// A file of the authority cannot be read.
     #[error(transparent)]
     Read(TlsError),
-    /// The authority was not made by `jangada cert ca`.
+    /// The CA certificate at this path was not created by `jangada cert ca`.
     #[error("{0} is not a CA certificate created by `jangada cert ca`")]
     Foreign(String),
     /// A name that cannot be in a certificate.
@@ -63,7 +63,7 @@ pub enum CertError {
     /// A host that cannot be in a certificate.
     #[error("{0:?} is neither a host name nor an IP address")]
     Host(String),
-    /// Servers are numbered from 1.
+    /// The server ID is outside the valid range, which begins at 1.
     #[error("the number of a server must be from 1 to {}", ServerId::MAX_NUMBER)]
     Server,
     /// A file or directory cannot be written.
@@ -98,17 +98,19 @@ impl Default for Validity {
 }
 
 impl Authority {
-    /// Makes the authority of a cluster in a directory. If that does not exist, it is made, and
-    /// readable by its owner only. The authority is valid for 20 years.
+    /// Creates the authority of a cluster in `directory`. A missing directory is created, with
+    /// access for its owner only. The authority is valid for 20 years.
     ///
     /// # Errors
     /// If the directory has an authority already, or cannot be written.
     pub fn create(directory: &Path, cluster: Uuid) -> Result<Self, CertError> {
         let key = KeyPair::generate()?;
         let mut params = params(&format!("{COMMON_NAME_PREFIX}{cluster}"), Validity(20 * 365));
+        // A path length of 0 allows no intermediate authorities below this one.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key)?;
+
         make_directory(directory)?;
         write_files(&files_of_authority(directory), &certificate.pem(), &key)?;
         let issuer = Issuer::new(params, key);
@@ -123,10 +125,10 @@ impl Authority {
     /// Opens the authority in a directory.
     ///
     /// # Errors
-    /// If there is none that `jangada cert ca` has made.
+    /// If the directory has no authority that `jangada cert ca` has created.
     pub fn open(directory: &Path) -> Result<Self, CertError> {
         let IdentityFiles { certificate, key } = files_of_authority(directory);
-        let text = |path: &Path| {
+        let read_pem = |path: &Path| {
             files::read(path).map_err(|failure| match &failure {
                 TlsError::Read { error, .. } if error.kind() == io::ErrorKind::NotFound => {
                     CertError::NoAuthority(failure, directory.display().to_string())
@@ -134,29 +136,35 @@ impl Authority {
                 _ => CertError::Read(failure),
             })
         };
-        let pem = text(&certificate)?;
-        let key = KeyPair::from_pem(&text(&key)?)?;
+        let pem = read_pem(&certificate)?;
+        let key = KeyPair::from_pem(&read_pem(&key)?)?;
         let foreign = || CertError::Foreign(certificate.display().to_string());
-        // While a cluster changes its authority, the file has the old and the new certificate.
+
+        // While a cluster changes its authority, the file has the old and the new certificate. Pick
+        // the certificate that belongs to the key.
         let own = files::certificate_for(&key.subject_public_key_info(), &pem);
         let own = own.ok_or_else(foreign)?;
+
+        // `jangada cert ca` creates a CA certificate with the cluster's UUID in its common name.
         let info = files::info(&own).ok_or_else(foreign)?;
         let cluster = info.subject.strip_prefix(COMMON_NAME_PREFIX).and_then(|it| it.parse().ok());
         let cluster = cluster.ok_or_else(foreign)?;
         if !info.is_authority {
             return Err(foreign());
         }
+
         let issuer = Issuer::from_ca_cert_der(&own, key)?;
         Ok(Self { directory: directory.to_owned(), cluster, issuer, certificate: own })
     }
 
-    /// The cluster of this authority.
+    /// Returns the UUID of this authority's cluster.
     pub fn cluster(&self) -> Uuid {
         self.cluster
     }
 
-    /// Makes the certificate of a server or a client. It is also valid for `hosts`, at which HTTPS
-    /// clients reach a server.
+    /// Creates a key and a certificate for a server or a client, writes them to the authority's
+    /// directory, and returns their paths. The certificate is also valid for `hosts`, the names or
+    /// addresses at which HTTPS clients reach a server.
     ///
     /// # Errors
     /// If the certificate exists already, the name or a host is not valid in a certificate, or the
@@ -175,6 +183,7 @@ impl Authority {
         Ok(files)
     }
 
+    /// Signs a certificate for `key` that is valid for `role` and for `hosts`. Returns it as PEM.
     fn sign(
         &self,
         role: &Role,
@@ -186,6 +195,7 @@ impl Authority {
         if let Some(wrong) = hosts.iter().find(|host| !is_host(host) && !is_wildcard(host)) {
             return Err(CertError::Host(wrong.clone()));
         }
+
         let name = certificate_name(role, self.cluster);
         let mut params = params(&name, validity);
         let names = [&[name][..], hosts].concat();
@@ -204,7 +214,7 @@ impl Authority {
     }
 }
 
-/// The methods of [`Authority`] that are for the other crates, and not for programs.
+/// The methods of [`Authority`] that only the other crates of the workspace may use.
 #[ext(AuthorityExt)]
 pub impl Authority {
     /// Returns the short fingerprint by which servers identify this authority in their checkups.
@@ -212,7 +222,8 @@ pub impl Authority {
         super::files::mark(&self.certificate)
     }
 
-    /// Returns a certificate and its key as PEM. The key is that in `key_file`, or else a new one.
+    /// Signs a certificate without writing any file. Returns the certificate and its private key,
+    /// both as PEM. The key is read from `key_file`, or generated if that is `None`.
     fn certify(
         &self,
         role: &Role,
@@ -231,9 +242,9 @@ pub impl Authority {
     /// if the certificate is for another role or cluster.
     fn hosts_in(&self, role: &Role, certificate: &Path) -> Result<Option<Vec<String>>, TlsError> {
         let mut names = files::CertificateInfo::of_file(certificate)?.swap_remove(0).names;
-        let own = names.iter().position(|name| *name == certificate_name(role, self.cluster));
-        let Some(own) = own else { return Ok(None) };
-        names.remove(own);
+        let position = names.iter().position(|name| *name == certificate_name(role, self.cluster));
+        let Some(role_position) = position else { return Ok(None) };
+        names.remove(role_position);
         Ok(Some(names))
     }
 
@@ -251,6 +262,8 @@ fn files_of_authority(directory: &Path) -> IdentityFiles {
     IdentityFiles { certificate: directory.join("ca.pem"), key: directory.join("ca.key") }
 }
 
+/// Returns the parameters of a certificate with the common name `name`, which is valid for `days`
+/// from now.
 fn params(name: &str, Validity(days): Validity) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -270,25 +283,26 @@ fn check_role(role: &Role) -> Result<(), CertError> {
     }
 }
 
-/// Whether this is an address or a host name. A mistyped address, such as `10.0.0.256`, is neither.
-/// A name may have underscores, as those of Docker's services do.
+/// Returns whether `host` is an IP address or a host name. A mistyped address, such as
+/// `10.0.0.256`, is neither. A name may have underscores, as those of Docker's services do.
 pub fn is_host(host: &str) -> bool {
     let is_name =
         host.replace('_', "x").split('.').all(is_label) && DnsName::try_from(host).is_ok();
     is_name || host.parse::<IpAddr>().is_ok()
 }
 
-/// Whether this is `*.` before a domain. Clients accept no wildcard before a single label.
+/// Returns whether `host` is a wildcard name, such as `*.example.com`. The domain must have at
+/// least two labels, because TLS clients reject a wildcard such as `*.com`.
 fn is_wildcard(host: &str) -> bool {
-    let is_domain = |it: &str| it.contains('.') && is_host(it) && it.parse::<IpAddr>().is_err();
-    host.strip_prefix("*.").is_some_and(is_domain)
+    let Some(domain) = host.strip_prefix("*.") else { return false };
+    domain.contains('.') && is_host(domain) && domain.parse::<IpAddr>().is_err()
 }
 
-/// Whether this can be a label of a host name (RFC 1123).
+/// Returns whether `name` is a valid label, which is a part of a host name between dots (RFC 1123).
 fn is_label(name: &str) -> bool {
-    let inner = |c: u8| c.is_ascii_alphanumeric() || c == b'-';
+    let is_allowed = |c: u8| c.is_ascii_alphanumeric() || c == b'-';
     (1..=63).contains(&name.len())
-        && name.bytes().all(inner)
+        && name.bytes().all(is_allowed)
         && !name.starts_with('-')
         && !name.ends_with('-')
 }
@@ -296,26 +310,34 @@ fn is_label(name: &str) -> bool {
 /// Creates a directory and its missing parents, accessible only to the owner, and fsyncs their
 /// entries.
 fn make_directory(path: &Path) -> Result<(), CertError> {
-    let missing = path.ancestors().take_while(|it| !it.exists()).count();
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.and_then(|()| path.ancestors().take(missing).try_for_each(sync_parent))
-        .map_err(|error| CertError::Write { path: path.display().to_string(), error })
+    let write_error = |error| CertError::Write { path: path.display().to_string(), error };
+    let missing_count = path.ancestors().take_while(|ancestor| !ancestor.exists()).count();
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(write_error)?;
+
+    for created in path.ancestors().take(missing_count) {
+        sync_parent(created).map_err(write_error)?;
+    }
+    Ok(())
 }
 
 /// Durably writes the certificate and its key. Neither file may exist yet. On failure, the files
 /// that were created are removed again, because they would block the next attempt.
 fn write_files(files: &IdentityFiles, certificate: &str, key: &KeyPair) -> Result<(), CertError> {
     let shown = |path: &Path| path.display().to_string();
-    if let Some(there) = [&files.certificate, &files.key].into_iter().find(|it| it.exists()) {
-        return Err(CertError::Exists(shown(there)));
+    for path in [&files.certificate, &files.key] {
+        if path.exists() {
+            return Err(CertError::Exists(shown(path)));
+        }
     }
-    let both =
+
+    // The key is readable only by its owner, and the certificate by everyone.
+    let files_to_write =
         [(&files.key, key.serialize_pem(), 0o600), (&files.certificate, certificate.into(), 0o644)];
-    let mut made = Vec::new();
-    let written = both.into_iter().try_for_each(|(path, content, mode)| {
+    let mut created = Vec::new();
+    let written = files_to_write.into_iter().try_for_each(|(path, content, mode)| {
         let mut write = || {
             let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-            made.push(path);
+            created.push(path);
             file.write_all(content.as_bytes())?;
             file.sync_all()?;
             sync_parent(path)
@@ -325,8 +347,9 @@ fn write_files(files: &IdentityFiles, certificate: &str, key: &KeyPair) -> Resul
             _ => CertError::Write { path: shown(path), error },
         })
     });
+
     if written.is_err() {
-        for path in made {
+        for path in created {
             drop(fs::remove_file(path));
         }
     }

@@ -11,15 +11,17 @@ use super::TlsError;
 use super::files::{self, Identity, SECONDS_OF_A_DAY, common_name, parse, seconds};
 use super::verifier::MAX_INTERMEDIATES;
 
-/// A certificate and those of its issuers that are in the files. Other certificates in the files
-/// are not part of it, such as the second CA during a rotation.
+/// The process's own certificate and its issuers, as far as they are found in the process's TLS
+/// files. Unrelated certificates in those files, such as the second CA during a rotation, are not
+/// part of the chain.
 #[derive(Debug)]
 pub(super) struct Chain {
     own: Link,
+    /// The issuer of `own`, then the issuer of that certificate, and so on.
     issuers: Vec<Link>,
     /// The file with the private key.
     key: PathBuf,
-    /// The public key of the last issuer.
+    /// The public key of the last certificate in the chain.
     pub(super) root_key: Vec<u8>,
     /// Descriptions of defects for which some clients refuse the chain, while others accept it.
     pub(super) flaws: Vec<String>,
@@ -34,7 +36,7 @@ struct Link {
     validity: x509_parser::certificate::Validity,
 }
 
-/// With fewer days left than this, there is a warning.
+/// A certificate that expires in fewer days than this causes a warning.
 const EXPIRY_WARNING_DAYS: i64 = 30;
 
 impl Chain {
@@ -47,29 +49,34 @@ impl Chain {
     ) -> Result<Self, TlsError> {
         let path = identity.path.as_str();
         let invalid = || TlsError::Content { path: path.to_owned(), what: "certificate" };
-        let (first, sent) = identity.certificates.split_first().ok_or_else(invalid)?;
-        let mut last = parse(first).ok_or_else(invalid)?;
+        let (leaf, intermediates) = identity.certificates.split_first().ok_or_else(invalid)?;
+        // The last certificate of the chain so far, whose issuer is looked up next.
+        let mut last = parse(leaf).ok_or_else(invalid)?;
         let own = Link::new(path, &last);
         let mut issuers = Vec::new();
         let mut flaws = flaws_of_leaf(path, &last);
 
+        // Collect the possible issuers, each with a flag that says whether it is trusted.
+        let intermediates = intermediates.iter().filter_map(|der| Some((false, parse(der)?)));
+        let trusted = trusted.iter().filter_map(|der| Some((true, parse(der)?)));
+        let candidates: Vec<_> = intermediates.chain(trusted).collect();
+
         // Follow the issuers up to a trusted or self-signed certificate.
-        let sent = sent.iter().filter_map(|it| Some((false, parse(it)?)));
-        let trusted = trusted.iter().filter_map(|it| Some((true, parse(it)?)));
-        let candidates: Vec<_> = sent.chain(trusted).collect();
         while issuers.len() <= MAX_INTERMEDIATES && !has_signed(&last, &last) {
-            // Choose the best of the possible issuers, because a verifier succeeds if any path
-            // does. Prefer one that is valid now, then one that is trusted, then the one that
-            // expires last.
-            let merit = |(is_trusted, it): &&(bool, X509Certificate<'_>)| {
-                (Link::new(path, it).is_valid_at(now), *is_trusted, it.validity().not_after)
+            // Several candidates may have signed the certificate. A verifier accepts it if any path
+            // to a trusted CA is valid, so choose the best issuer. Prefer one that is valid now,
+            // then one that is trusted, then the one that expires last.
+            let rank = |(is_trusted, candidate): &&(bool, X509Certificate<'_>)| {
+                let is_valid_now = Link::new(path, candidate).is_valid_at(now);
+                (is_valid_now, *is_trusted, candidate.validity().not_after)
             };
-            let signers = candidates.iter().filter(|(_, it)| has_signed(it, &last));
-            let Some((is_trusted, issuer)) = signers.max_by_key(merit) else { break };
+            let signers = candidates.iter().filter(|(_, candidate)| has_signed(candidate, &last));
+            let Some((is_trusted, issuer)) = signers.max_by_key(rank) else { break };
 
             let link = Link::new(if *is_trusted { trusted_path } else { path }, issuer);
             let usage = issuer.key_usage().ok().flatten();
-            if !issuer.is_ca() || usage.is_some_and(|it| !it.value.key_cert_sign()) {
+            let usage_forbids_signing = usage.is_some_and(|usage| !usage.value.key_cert_sign());
+            if !issuer.is_ca() || usage_forbids_signing {
                 flaws.push(format!(
                     "the CA {:?} in {} may not sign certificates, so HTTPS clients refuse {path}: \
                      it needs CA:TRUE and the key usage keyCertSign",
@@ -99,7 +106,7 @@ impl Chain {
         })
     }
 
-    /// When the first of the certificates expires, in seconds of Unix time.
+    /// Returns the earliest expiry time of any certificate in the chain, in seconds of Unix time.
     pub(super) fn valid_until(&self) -> i64 {
         self.issuers.iter().map(Link::until).fold(self.own.until(), i64::min)
     }
@@ -107,6 +114,8 @@ impl Chain {
     /// Returns an error for the first certificate of the chain that is not valid now. `make` is the
     /// command that renews the process's own certificate, if jangada has such a command.
     pub(super) fn outdated(&self, now: UnixTime, make: Option<String>) -> Option<TlsError> {
+        // The own certificate is checked first. So if it is invalid, it is the one that is
+        // reported.
         let is_own = !self.own.is_valid_at(now);
         let link =
             std::iter::once(&self.own).chain(&self.issuers).find(|it| !it.is_valid_at(now))?;
@@ -132,19 +141,27 @@ impl Chain {
     pub(super) fn warnings(&self, now: UnixTime) -> Vec<String> {
         let links = std::iter::once((true, &self.own));
         let links = links.chain(self.issuers.iter().map(|link| (false, link)));
-        let expiring = links.filter_map(|(is_own, link)| {
-            let when = match (link.until() - seconds(now)).div_euclid(SECONDS_OF_A_DAY) {
+
+        let mut warnings = Vec::new();
+        for (is_own, link) in links {
+            let days_left = (link.until() - seconds(now)).div_euclid(SECONDS_OF_A_DAY);
+            let when = match days_left {
                 ..0 => "has expired".to_owned(),
                 _ if !link.is_valid_at(now) => "is not valid yet".to_owned(),
                 days @ ..EXPIRY_WARNING_DAYS => format!("expires soon (days left: {days})"),
-                _ => return None,
+                _ => continue,
             };
-            Some(format!("{} in {} {when}: renew it", link.describe(is_own), link.path))
-        });
-        expiring.chain(self.flaws.iter().cloned()).chain(files::exposure(&self.key)).collect()
+            warnings.push(format!("{} in {} {when}: renew it", link.describe(is_own), link.path));
+        }
+
+        warnings.extend_from_slice(&self.flaws);
+        if let Some(warning) = files::exposure(&self.key) {
+            warnings.push(warning);
+        }
+        warnings
     }
 
-    /// The file with the process's own certificate.
+    /// Returns the path of the file with the process's own certificate.
     pub(super) fn path(&self) -> &str {
         &self.own.path
     }
@@ -156,6 +173,7 @@ impl Link {
         Self { path: path.to_owned(), subject, validity: certificate.validity().clone() }
     }
 
+    /// Returns when the certificate expires, in seconds of Unix time.
     fn until(&self) -> i64 {
         self.validity.not_after.timestamp()
     }
@@ -192,8 +210,9 @@ fn flaws_of_leaf(path: &str, leaf: &X509Certificate<'_>) -> Vec<String> {
     flaws
 }
 
-/// Whether `issuer` has signed the certificate. Comparing names is not enough: the old and the new
-/// authority of a cluster have the same name.
+/// Returns whether `issuer` has signed `certificate`. Comparing names is not enough: the old and
+/// the new authority of a cluster have the same name. The names alone decide only if the
+/// signature's algorithm is not supported.
 pub(super) fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     issuer.subject().as_raw() == certificate.issuer().as_raw()
         && matches!(

@@ -75,7 +75,7 @@ pub(super) const SECONDS_OF_A_DAY: i64 = 24 * 60 * 60;
 const MAX_PEM_BYTES: u64 = 4 << 20;
 
 impl TlsFiles {
-    /// The paths that `jangada cert` uses in its directory.
+    /// Returns the paths that `jangada cert` uses for the files of `role` in `directory`.
     pub fn in_directory(directory: &Path, role: &Role) -> Self {
         let name = match role {
             Role::Server(id) => format!("server{}", id.0),
@@ -99,10 +99,11 @@ impl TlsFiles {
     }
 }
 
-/// The methods of [`TlsFiles`] that are for the other crates, and not for programs.
+/// The methods of [`TlsFiles`] that only the other crates of the workspace may use.
 #[ext(TlsFilesExt)]
 pub impl TlsFiles {
-    /// The cluster in the process's own certificate, if it has one that names a cluster.
+    /// Returns the UUID of the cluster that the process's own certificate names. Returns `None` if
+    /// the process has no certificate, or if the certificate names no cluster.
     ///
     /// # Errors
     /// If the certificate cannot be read.
@@ -125,10 +126,10 @@ impl IdentityFiles {
 }
 
 impl CertificateInfo {
-    /// Reads the certificates in a file, at least one.
+    /// Reads the certificates in a PEM file. The result is never empty.
     ///
     /// # Errors
-    /// If the file cannot be read, holds none, or holds an invalid one.
+    /// If the file cannot be read, holds no certificate, or holds an invalid certificate.
     pub fn of_file(path: &Path) -> Result<Vec<Self>, TlsError> {
         let found = certificates(path)?.iter().map(info).collect::<Option<_>>();
         found.ok_or_else(|| TlsError::Content { path: text(path), what: "certificate" })
@@ -178,10 +179,12 @@ fn address(bytes: &[u8]) -> String {
 
 /// Reads the certificates in a PEM file. Fails if there is none, or if one is malformed.
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found =
+    let parsed =
         CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let found = found.ok().filter(|found| !found.is_empty());
-    found.ok_or_else(|| TlsError::Content { path: text(path), what: "certificate" })
+    match parsed {
+        Ok(found) if !found.is_empty() => Ok(found),
+        _ => Err(TlsError::Content { path: text(path), what: "certificate" }),
+    }
 }
 
 /// Returns the certificate in this PEM text that is for this public key.
@@ -190,8 +193,10 @@ pub(super) fn certificate_for(public_key: &[u8], pem: &str) -> Option<Certificat
     all.find(|certificate| parse(certificate).is_some_and(|it| it.public_key().raw == public_key))
 }
 
+/// Reads the private key in a PEM file.
 fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let pem = read(path)?;
+    // An encrypted key cannot be parsed. The error then says that an unencrypted key is needed.
     let what = if pem.contains("ENCRYPTED") { "unencrypted private key" } else { "private key" };
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes());
     key.map_err(|_| TlsError::Content { path: text(path), what })

@@ -7,10 +7,16 @@
 //! store it durably and announce it. A server's status is *open* while it may still sign another
 //! charter, and *final* afterwards.
 //!
-//! A founder that has not voted signs the latest charter that it sees. If it sees a disk that this
-//! charter lacks, it signs a charter of a new round instead. Raft's first election then makes one
-//! charter final, because votes pass only between servers that have signed the same charter and are
-//! listed in it.
+//! The protocol has three phases:
+//!
+//! 1. A founder that has not voted signs the latest charter that it sees. If it sees a disk that
+//!    this charter lacks, it adds the disk and signs the result instead. The new charter has the
+//!    next *round* (a sequence number), so it is later than the old one.
+//! 2. In Raft's first election, votes pass only between servers that have signed the same charter
+//!    and are listed in it. The winner's charter becomes final.
+//! 3. Every other server adopts the final charter from a server that already has it.
+//!
+//! This gives two guarantees.
 //!
 //! **A bootstrap never has two IDs.** The first leader has the votes of a majority under its
 //! charter. A voter keeps that charter unless it sees that no majority can vote under it. That
@@ -33,6 +39,7 @@ pub(super) type Persist = Box<dyn FnMut(&Record) -> Result<(), String> + Send>;
 
 /// What one end knows about the bootstrap of its cluster.
 pub(super) struct Agreement {
+    /// The status that this end announces to others.
     own: Arc<BootstrapStatus>,
     persist: Persist,
     /// This server's ID and the IDs of all founders, if this server is a founder with an empty log.
@@ -62,8 +69,9 @@ impl Agreement {
         }
     }
 
-    /// Makes this server, `server`, one of the `founders`. A sole founder has nobody to agree with,
-    /// so its charter is final at once.
+    /// Makes this server, whose ID is `server`, one of the `founders`. `has_voted` says whether it
+    /// may have voted before this start. A sole founder has nobody to agree with, so its charter is
+    /// final at once.
     pub(super) fn become_founder(
         &mut self,
         server: ServerId,
@@ -84,7 +92,8 @@ impl Agreement {
         &self.own
     }
 
-    /// Records the status of another server, or `None` when the last connection with it has ended.
+    /// Records the status of another server, and signs a new charter if that status calls for one.
+    /// `status` is `None` when the last connection with the server has ended.
     pub(super) fn observe(
         &mut self,
         id: ServerId,
@@ -99,8 +108,11 @@ impl Agreement {
         self.sign_next_charter()
     }
 
-    /// Returns whether this message may be delivered to Raft. Its sender's status must not conflict
-    /// with this server's. A refused message counts as lost.
+    /// Returns whether this message may be delivered to Raft. If not, the message counts as lost.
+    /// This also advances the protocol: it tracks votes, and may sign or adopt a charter.
+    ///
+    /// The caller must have checked that `sender`, the status of the server `from`, does not
+    /// conflict with this server's status.
     pub(super) fn may_deliver(
         &mut self,
         from: ServerId,
@@ -111,8 +123,8 @@ impl Agreement {
         Ok(match message {
             // A server that keeps no record behaves like an older release, and filters nothing.
             _ if self.own.stage == Stage::Unannounced => true,
-            // Pre-votes and refusals are not binding, and Raft needs them to find out whether the
-            // cluster exists.
+            // Requests for pre-votes and refused votes always pass. They are not binding, and Raft
+            // needs them to find out whether the cluster exists.
             Message::RequestVote(request) if request.pre_vote => {
                 // Retry signing here: a full disk may have prevented it, and there may be no
                 // further status change to trigger it. The failure has been reported already.
@@ -123,18 +135,22 @@ impl Agreement {
             // With enough granted pre-votes, a server votes for itself, so it needs a charter
             // first.
             Message::RequestVoteReply(reply) if reply.pre_vote => self.own.charter.is_some(),
-            // In the first election, votes pass only between servers that have signed the same
-            // charter.
+            // A candidate with an empty log is in the first election, in which votes pass only
+            // between servers that have signed the same charter.
             Message::RequestVote(request) if request.last_log == Position::default() => {
                 let may_vote = self.own.bootstraps_with(sender);
                 self.has_voted |= may_vote;
                 may_vote
             }
             Message::RequestVoteReply(reply) if is_open => {
-                self.own.bootstraps_with(sender) && self.count_vote(from, reply.term)
+                if !self.own.bootstraps_with(sender) {
+                    return Ok(false);
+                }
+                self.count_vote(from, reply.term)
             }
             Message::RequestVoteReply(_) if sender.is_open() => self.own.bootstraps_with(sender),
-            // These messages show that the cluster exists, so the sender's final charter applies.
+            // These messages show that the cluster exists. They pass only if the sender's charter
+            // is final, and this server then adopts that charter if it is still open.
             Message::RequestVote(_) | Message::AppendEntries(_) | Message::InstallSnapshot(_) => {
                 self.adopt_final_charter(sender)?
             }
@@ -143,9 +159,11 @@ impl Agreement {
         })
     }
 
-    /// Returns the disconnected founders that this one must wait for. It must wait if it has voted
-    /// under a charter of which too few founders are connected. It cannot abandon that charter,
-    /// because a disconnected founder may have won the election.
+    /// Returns the disconnected founders that this founder must wait for.
+    ///
+    /// A founder must wait if it has voted under a charter, and less than a majority of that
+    /// charter's founders is connected. It cannot abandon the charter, because a disconnected
+    /// founder may have won the election.
     pub(super) fn awaited(&self) -> Vec<ServerId> {
         let (Some((server, _)), Some(charter)) = (&self.founders, &self.own.charter) else {
             return Vec::new();
@@ -153,11 +171,13 @@ impl Agreement {
         let is_present = |id: &ServerId| id == server || self.others.contains_key(id);
         let (present, absent): (Vec<_>, Vec<_>) =
             self.possible_voters(charter).partition(is_present);
-        // A founder with a final charter can tell this one how the election has ended.
+
+        // There is no need to wait if a connected founder has a final charter, because that founder
+        // knows how the election has ended.
         let is_decided = self.others.values().any(|other| !other.is_open());
-        let waits = self.own.is_open() && self.has_voted && !is_decided;
-        let is_needed = present.len() < self.majority() && self.is_viable(charter);
-        if waits && is_needed { absent } else { Vec::new() }
+        let awaits_outcome = self.own.is_open() && self.has_voted && !is_decided;
+        let needs_absent_founders = present.len() < self.majority() && self.is_viable(charter);
+        if awaits_outcome && needs_absent_founders { absent } else { Vec::new() }
     }
 
     /// Adopts the final charter of another end, unless this end's charter is final already. Returns
@@ -176,8 +196,9 @@ impl Agreement {
         Ok(true)
     }
 
-    /// If this end keeps no record of its bootstrap, it adopts the bootstrap ID of the first server
-    /// that announces a final one.
+    /// Adopts the status of `other` if it has a final bootstrap ID, and this end announces no
+    /// status yet. So an end that keeps no record of its bootstrap takes the first final ID that it
+    /// sees.
     pub(super) fn adopt_id_of(&mut self, other: &BootstrapStatus) {
         if self.own.stage == Stage::Unannounced && !other.is_open() && other.id().is_some() {
             self.own = Arc::new(BootstrapStatus { disk: None, ..other.clone() });
@@ -191,6 +212,7 @@ impl Agreement {
             self.vote_term = term;
             self.voters = Some(BTreeSet::new());
         }
+
         let needed = self.majority();
         let Some(voters) = &mut self.voters else { return false };
         if term < self.vote_term {
@@ -204,25 +226,34 @@ impl Agreement {
         true
     }
 
+    /// Signs a new charter, if this founder should change its charter.
     fn sign_next_charter(&mut self) -> Result<(), String> {
-        self.next_charter().map_or(Ok(()), |charter| self.sign(charter))
+        match self.next_charter() {
+            Some(charter) => self.sign(charter),
+            None => Ok(()),
+        }
     }
 
-    /// The charter that this founder is to sign, if that differs from its current one.
+    /// Returns the charter that this founder should sign next. Returns `None` if it should keep its
+    /// current charter, or if it knows the disks of less than a majority.
     fn next_charter(&self) -> Option<Charter> {
         let (server, _) = self.founders.as_ref()?;
-        let own = self.own.charter.as_ref();
+        let own_charter = self.own.charter.as_ref();
+        if !self.own.is_open() {
+            return None;
+        }
 
         // A founder that has voted must keep its charter for as long as a majority is possible
         // under it.
-        if !self.own.is_open() || self.has_voted && own.is_some_and(|it| self.is_viable(it)) {
+        if self.has_voted && own_charter.is_some_and(|charter| self.is_viable(charter)) {
             return None;
         }
+
         // Find the latest charter among the founders that are not final. That includes servers of
         // an older release, because they may be needed for the majority.
         let undecided = || self.others.iter().filter(|(_, other)| other.stage != Stage::Final);
         let signed = undecided().filter_map(|(_, other)| other.charter.as_ref());
-        let latest = signed.chain(own).max().cloned().unwrap_or_default();
+        let latest = signed.chain(own_charter).max().cloned().unwrap_or_default();
 
         // Add the disks that are known now. If that changes anything, a new round begins.
         let mut disks = latest.disks.clone();
@@ -233,34 +264,46 @@ impl Agreement {
         } else {
             Charter { round: latest.round.checked_add(1)?, disks }
         };
+
         let lists_majority = next.disks.len() >= self.majority();
-        (lists_majority && Some(&next) != own).then_some(next)
+        let is_new = Some(&next) != own_charter;
+        if lists_majority && is_new { Some(next) } else { None }
     }
 
-    /// Whether a majority may have voted under a charter, or may still.
+    /// Returns whether a majority may have voted under this charter, or may still do so.
     fn is_viable(&self, charter: &Charter) -> bool {
         self.possible_voters(charter).count() >= self.majority()
     }
 
-    /// The founders that may have voted under a charter, or still may. A founder is ruled out if it
-    /// has lost the disk that the charter lists, or has moved on to another charter. A disconnected
-    /// founder is never ruled out.
+    /// Returns the founders that may have voted under this charter, or may still do so. A founder
+    /// is ruled out if it has lost the disk that the charter lists, or has moved on to another
+    /// charter. A disconnected founder is never ruled out.
     fn possible_voters(&self, charter: &Charter) -> impl Iterator<Item = ServerId> {
-        let stays = move |(id, disk): &(&ServerId, &uuid::Uuid)| {
-            self.others.get(id).is_none_or(|other| match (other.stage, &other.charter) {
-                _ if other.disk != Some(**disk) => false,
-                (Stage::Final, signed) => signed.as_ref() == Some(charter),
-                (_, signed) => signed.as_ref() <= Some(charter),
-            })
+        let is_possible_voter = move |(id, disk): &(&ServerId, &uuid::Uuid)| {
+            let Some(other) = self.others.get(id) else { return true };
+            if other.disk != Some(**disk) {
+                return false;
+            }
+
+            let signed = other.charter.as_ref();
+            if other.stage == Stage::Final {
+                signed == Some(charter)
+            } else {
+                // A founder with no charter or with an earlier charter may still sign this one.
+                signed <= Some(charter)
+            }
         };
-        charter.disks.iter().filter(stays).map(|(id, _)| *id)
+        charter.disks.iter().filter(is_possible_voter).map(|(id, _)| *id)
     }
 
+    /// Returns how many founders form a majority. If this server is not a founder, returns
+    /// `usize::MAX`, which no count reaches.
     fn majority(&self) -> usize {
         self.founders.as_ref().map_or(usize::MAX, |(_, all)| majority(all.len()))
     }
 
-    /// Stores a charter durably and makes it this server's own, unless it is that already.
+    /// Stores a charter durably and makes it this server's charter, which voids the votes received
+    /// so far. Does nothing if the server has this charter already.
     fn sign(&mut self, charter: Charter) -> Result<(), String> {
         if self.own.charter.as_ref() != Some(&charter) {
             let record = Record { disk: self.own.disk, charter };

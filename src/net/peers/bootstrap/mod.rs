@@ -4,15 +4,20 @@
 //!
 //! A cluster that is bootstrapped again has the same uuid, and its log has the same indexes and
 //! terms: Raft would mistake one log for the other. So the initial members agree on a [`Charter`]
-//! before the first vote ([`agreement`]), from which the *bootstrap ID* is derived (`founding` in
-//! public names). Every other server records the charter before it accepts its first entry, and a
-//! client when it gets its first response.
+//! before the first vote ([`agreement`]). The charter lists a random number for each initial
+//! member's disk, and the *bootstrap ID* is derived from these (`founding` in public names).
+//! Every other server records the charter before it accepts its first entry. A client records it
+//! when it gets its first response.
 //!
 //! Both ends of a connection announce their [`BootstrapStatus`] in the handshake. A status is
-//! *open* while its charter may still change, and each change is announced in a frame of its own,
-//! ahead of whatever is sent after it. Ends with different final IDs refuse each other. An end with
-//! an open status may connect to any other. But only pre-votes pass on such a connection, which
-//! Raft needs to find out whether the cluster exists.
+//! *open* while its charter may still change, and *final* afterwards. Each change is announced in a
+//! separate frame, a *notice*, which precedes everything that is sent after the change. Ends with
+//! different final IDs refuse each other. An end with an open status may connect to any other. But
+//! only pre-votes pass on such a connection, which Raft needs to find out whether the cluster
+//! exists.
+//!
+//! `Bootstrap` is the state of the whole process, and `LinkBootstrap` is the state of one
+//! connection.
 //!
 //! A server of an older release announces no status, and counts as a member of a cluster without an
 //! ID.
@@ -64,7 +69,8 @@ struct State {
     /// The servers that were refused for belonging to another bootstrap, with the time and the
     /// reason.
     refused: BTreeMap<ServerId, (Instant, OtherBootstrap)>,
-    /// The disconnected initial members about which a warning has been logged already.
+    /// The disconnected initial members that this server has waited for. The set prevents a second
+    /// warning about the same member.
     awaited: BTreeSet<ServerId>,
 }
 
@@ -80,10 +86,13 @@ pub enum CharterError {
 /// The other end belongs to another bootstrap.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) struct OtherBootstrap {
+    /// This end's bootstrap ID.
     own: Option<Uuid>,
+    /// The other end's bootstrap ID.
     other: Option<Uuid>,
     /// Whether the other end has announced no status.
     is_unannounced: bool,
+    /// Whether one of the two ends is a client.
     is_client: bool,
 }
 
@@ -94,21 +103,25 @@ pub(super) struct LinkBootstrap {
     peer: Option<ServerId>,
     /// Whether both ends have the same final ID, and know it. From then on, only `RequestVote`
     /// messages are checked.
-    is_settled: AtomicBool,
+    are_both_final: AtomicBool,
     ends: Mutex<Ends>,
 }
 
+/// The statuses that the two ends of a connection have exchanged.
 struct Ends {
-    /// The status that was last announced to the other end.
-    told: Arc<BootstrapStatus>,
+    /// The status that this end has last announced to the other end.
+    announced: Arc<BootstrapStatus>,
     /// The status that the other end has last announced.
     other: Arc<BootstrapStatus>,
 }
 
 impl Bootstrap {
-    /// Creates the bootstrap state of a server with a disk. `empty` is the server's Raft state if
-    /// its log has no entries. `persist` durably stores a record, and `record` is the last one that
-    /// it stored.
+    /// Creates the bootstrap state of a server with a disk.
+    ///
+    /// `state_if_empty` is the server's Raft state if its log has no entries, and `None` otherwise.
+    /// A *record* is a line of text with the server's disk number and its charter. `persist`
+    /// durably stores a record, and `record` is the last one that was stored. `new_uuid` draws a
+    /// disk number.
     ///
     /// Before the first record is stored, `record` is `new` for an initial member, and `salvaged`
     /// for the only server of a cluster that begins with a log. It is missing for all other
@@ -118,13 +131,13 @@ impl Bootstrap {
     /// If the record is not valid, or cannot be written.
     pub fn of_server(
         server: ServerId,
-        empty: Option<&PersistentState>,
+        state_if_empty: Option<&PersistentState>,
         record: Option<&str>,
         new_uuid: impl FnOnce() -> Uuid,
         mut persist: impl FnMut(&str) -> Result<(), String> + Send + 'static,
     ) -> Result<Arc<Self>, CharterError> {
         // Find out whether this server still has to take part in the bootstrap.
-        let founders = match (record, empty) {
+        let founders = match (record, state_if_empty) {
             (Some("salvaged"), _) => vec![server],
             (_, Some(state)) => state.snapshot.configuration.voters(),
             (_, None) => Vec::new(),
@@ -132,24 +145,29 @@ impl Bootstrap {
         let is_founder = founders.contains(&server);
 
         let (disk, charter) = match record {
-            // The disk's ID is generated only now, because a data directory that has never run may
-            // have been copied.
+            // Draw the disk number at the first start, not when the data directory is created. A
+            // directory that has never run may have been copied, and copies must not share a
+            // number.
             Some("new" | "salvaged") => (is_founder.then(new_uuid), None),
             Some(text) => {
                 let Record { disk, charter } = text.parse().or(Err(CharterError::Unreadable))?;
                 (disk, Some(charter))
             }
+            // An initial member without a record has a data directory of an older release.
             None => (is_founder.then_some(OLD_DISK), None),
         };
 
-        // An initial member starts with an open status, and keeps a stored charter only if that
-        // names its disk. For any other server, the status is final if its log has entries.
         let own = if is_founder {
-            let charter = charter.filter(|it| disk.is_some_and(|disk| it.names(disk)));
-            BootstrapStatus { disk, charter, stage: Stage::Open }
-        } else if empty.is_some() {
+            // An initial member starts with an open status. It keeps a stored charter only if that
+            // charter lists its disk.
+            let lists_own_disk = |charter: &Charter| disk.is_some_and(|disk| charter.names(disk));
+            BootstrapStatus { disk, charter: charter.filter(lists_own_disk), stage: Stage::Open }
+        } else if state_if_empty.is_some() {
+            // A server that joins with an empty log is open, and has no charter yet.
             BootstrapStatus::default()
         } else {
+            // A server with log entries is final. If it has stored no charter, it gets the empty
+            // charter, which stands for a cluster that an older release has bootstrapped.
             BootstrapStatus {
                 disk,
                 charter: charter.or(Some(Charter::default())),
@@ -157,9 +175,11 @@ impl Bootstrap {
             }
         };
 
-        let mut agreement = Agreement::new(own, Box::new(move |it| persist(&it.to_string())));
+        let mut agreement =
+            Agreement::new(own, Box::new(move |record| persist(&record.to_string())));
         if is_founder {
-            let has_voted = empty.is_some_and(|state| !state.recovering);
+            // Unless its disk is marked as recovering, the server may have voted before this start.
+            let has_voted = state_if_empty.is_some_and(|state| !state.recovering);
             agreement
                 .become_founder(server, founders, has_voted)
                 .map_err(CharterError::Unrecorded)?;
@@ -178,13 +198,17 @@ impl Bootstrap {
     }
 
     fn new(agreement: Agreement, is_client: bool) -> Arc<Self> {
-        let (links, refused, awaited) = Default::default();
-        let state = State { agreement, links, refused, awaited };
+        let state = State {
+            agreement,
+            links: BTreeMap::new(),
+            refused: BTreeMap::new(),
+            awaited: BTreeSet::new(),
+        };
         Arc::new(Self { is_client, id: OnceLock::new(), state: Mutex::new(state) })
     }
 
-    /// The bootstrap ID, once it is final. A cluster that an older release has bootstrapped has
-    /// none.
+    /// Returns the bootstrap ID. Returns `None` until the ID is final, and also if an older release
+    /// has bootstrapped the cluster.
     pub fn id(&self) -> Option<Uuid> {
         if let Some(id) = self.id.get() {
             return *id;
@@ -196,15 +220,15 @@ impl Bootstrap {
         *self.id.get_or_init(|| own.id())
     }
 
-    /// The servers that were recently refused for belonging to another bootstrap, each with the
-    /// reason.
+    /// Returns the servers that were recently refused for belonging to another bootstrap, each with
+    /// the reason.
     pub fn refused_servers(&self) -> Vec<(ServerId, String)> {
         let refused = &lock(&self.state).refused;
         let recent = refused.iter().filter(|(_, (at, _))| at.elapsed() < REFUSAL_RETENTION);
         recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
     }
 
-    /// Whether the server `id` was recently refused for belonging to another bootstrap.
+    /// Returns whether the server `id` was recently refused for belonging to another bootstrap.
     pub fn has_refused(&self, id: ServerId) -> bool {
         lock(&self.state).refused.get(&id).is_some_and(|(at, _)| at.elapsed() < REFUSAL_RETENTION)
     }
@@ -213,8 +237,9 @@ impl Bootstrap {
         lock(&self.state).agreement.own().clone()
     }
 
-    /// Checks that the other end's status does not conflict with this end's, and returns this
-    /// end's. A server that conflicts is remembered as refused.
+    /// Checks that the other end's status does not conflict with this end's status, and returns
+    /// this end's status. `peer` is the server at the other end, or `None` for a client. A server
+    /// that conflicts is remembered as refused.
     pub(super) fn compare(
         &self,
         peer: Option<ServerId>,
@@ -228,11 +253,17 @@ impl Bootstrap {
         if !own.conflicts_with(other) {
             return Ok(own.clone());
         }
-        let is_unannounced = other.stage == Stage::Unannounced;
-        let is_client = self.is_client || peer.is_none();
-        let why = OtherBootstrap { own: own.id(), other: other.id(), is_unannounced, is_client };
+
+        let why = OtherBootstrap {
+            own: own.id(),
+            other: other.id(),
+            is_unannounced: other.stage == Stage::Unannounced,
+            is_client: self.is_client || peer.is_none(),
+        };
+
+        // Remember the refusal. Refused servers never become peers, so the limit on the number of
+        // peers does not bound this map. It needs its own limit.
         refused.retain(|_, (at, _)| at.elapsed() < REFUSAL_RETENTION);
-        // Servers that are refused never become peers, and so need a limit of their own.
         if let Some(id) = peer
             && (refused.len() < MAX_PEERS || refused.contains_key(&id))
         {
@@ -241,12 +272,13 @@ impl Bootstrap {
         Err(why)
     }
 
-    /// Admits a connection to an end whose status is `other`, and to which this end has announced
-    /// the status `told`.
+    /// Registers a new connection, unless the two ends conflict. `announced` is this end's status
+    /// in the handshake, and `other` is the other end's status. `peer` is `None` if the other end
+    /// is a client.
     pub(super) fn admit(
         self: &Arc<Self>,
         peer: Option<ServerId>,
-        told: Arc<BootstrapStatus>,
+        announced: Arc<BootstrapStatus>,
         other: BootstrapStatus,
     ) -> Result<LinkBootstrap, OtherBootstrap> {
         self.compare(peer, &other)?;
@@ -257,9 +289,13 @@ impl Bootstrap {
             state.refused.remove(&id);
             state.observe(id, Some(other.clone()));
         }
-        let is_settled = AtomicBool::new(false);
-        let ends = Mutex::new(Ends { told, other });
-        Ok(LinkBootstrap { bootstrap: self.clone(), peer, is_settled, ends })
+
+        Ok(LinkBootstrap {
+            bootstrap: self.clone(),
+            peer,
+            are_both_final: AtomicBool::new(false),
+            ends: Mutex::new(Ends { announced, other }),
+        })
     }
 }
 
@@ -286,51 +322,67 @@ impl State {
 }
 
 impl LinkBootstrap {
-    /// The status that is announced to the other end in the handshake.
+    /// Returns the status that this end announces to the other end in the handshake.
     pub(super) fn told(&self) -> BootstrapStatus {
-        BootstrapStatus::clone(&lock(&self.ends).told)
+        BootstrapStatus::clone(&lock(&self.ends).announced)
     }
 
-    /// Whether both ends have a final status. They then belong to the same bootstrap, because a
-    /// conflict ends the connection.
+    /// Returns whether both ends have a final status. They then belong to the same bootstrap,
+    /// because a conflict ends the connection.
     pub(super) fn is_joined(&self) -> bool {
-        self.is_settled.load(Relaxed)
-            || !lock(&self.ends).other.is_open() && !self.bootstrap.status().is_open()
+        if self.are_both_final.load(Relaxed) {
+            return true;
+        }
+        let is_other_open = lock(&self.ends).other.is_open();
+        !is_other_open && !self.bootstrap.status().is_open()
     }
 
     /// Returns a frame that announces this end's status, if the status has changed since it was
     /// last announced. The frame must be sent before anything that is queued.
     pub(super) fn notice(&self) -> Result<Option<Vec<u8>>, ConnectionError> {
-        if self.is_settled.load(Relaxed) {
-            return Ok(None);
-        }
-        let Ends { told, other } = &mut *lock(&self.ends);
-        let own = self.bootstrap.compare(self.peer, other)?;
-        let before = std::mem::replace(told, own.clone());
-        self.is_settled.store(own.stage == Stage::Final && !other.is_open(), Relaxed);
-        if before == own {
+        if self.are_both_final.load(Relaxed) {
             return Ok(None);
         }
 
-        // After a handshake without a status, the other end accepts no announcement, so reconnect.
-        if before.stage == Stage::Unannounced {
+        let Ends { announced, other } = &mut *lock(&self.ends);
+        let own = self.bootstrap.compare(self.peer, other)?;
+        let previous = std::mem::replace(announced, own.clone());
+        self.are_both_final.store(own.stage == Stage::Final && !other.is_open(), Relaxed);
+        if previous == own {
+            return Ok(None);
+        }
+
+        // If this end sent no status in the handshake, the other end accepts no notice from it. So
+        // end the connection, and announce the status in a new handshake.
+        if previous.stage == Stage::Unannounced {
             return Err(ConnectionError::Bootstrapped);
         }
-        let frame = || postcard::to_extend(&*own, vec![NOTICE]).expect("invariant: a vector grows");
-        Ok((other.stage != Stage::Unannounced).then(frame))
+        // An end that has announced no status may run an older release, which cannot read a notice.
+        if other.stage == Stage::Unannounced {
+            return Ok(None);
+        }
+
+        let frame = postcard::to_extend(&*own, vec![NOTICE]).expect("invariant: a vector grows");
+        Ok(Some(frame))
     }
 
-    /// Handles a frame from the other end if it announces a status. Returns whether it did.
+    /// Records the other end's new status, if this frame announces one. Returns `false` for any
+    /// other kind of frame, which the caller must then handle itself.
     pub(super) fn take_notice(&self, frame: &[u8]) -> Result<bool, ConnectionError> {
         let [NOTICE, status @ ..] = frame else { return Ok(false) };
         let other = &mut lock(&self.ends).other;
+
+        // Only an end whose status is still open may change it.
         let is_allowed = other.is_open() && frame.len() <= crate::frame::MAX_HANDSHAKE_FRAME;
-        let Some(Ok(status)) = is_allowed.then(|| postcard::from_bytes(status)) else {
+        let decoded: Option<BootstrapStatus> =
+            if is_allowed { postcard::from_bytes(status).ok() } else { None };
+        let Some(status) = decoded else {
             return Err(ConnectionError::Forbidden(
                 "it sent a bootstrap message that is malformed, or sent one after it had finished \
                  bootstrapping",
             ));
         };
+
         *other = Arc::new(status);
         self.bootstrap.compare(self.peer, other)?;
         if let Some(id) = self.peer {
@@ -339,31 +391,34 @@ impl LinkBootstrap {
         Ok(true)
     }
 
-    /// Whether a packet from the other end may be delivered.
+    /// Returns whether a packet from the other end may be delivered. An error ends the connection.
     pub(super) fn may_deliver(&self, packet: &Packet) -> Result<bool, ConnectionError> {
         let asks_for_vote =
             matches!(packet, Packet::Message { message: Message::RequestVote(_), .. });
-        if self.is_settled.load(Relaxed) && !asks_for_vote {
+        if self.are_both_final.load(Relaxed) && !asks_for_vote {
             return Ok(true);
         }
+
         let other = lock(&self.ends).other.clone();
         let own = self.bootstrap.compare(self.peer, &other)?;
         let agreement = &mut lock(&self.bootstrap.state).agreement;
-        // Check again: on a multi-threaded runtime, another connection may have changed the status
-        // since.
+        // Check for a conflict again, because `compare` has released the lock. On a multi-threaded
+        // runtime, another connection may have changed this end's status in the meantime.
         if agreement.own().conflicts_with(&other) {
             return Err(ConnectionError::Bootstrapped);
         }
+
         let passes = match (packet, self.peer) {
             (Packet::Message { message, .. }, Some(id)) => {
                 agreement.may_deliver(id, &other, message)
             }
             (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
-            // An open server refuses calls from a final end, because it may join another bootstrap
-            // before it executes the call.
+            // While this server is open, it refuses calls from an end whose status is final. This
+            // server might join a different bootstrap than the caller's before it executes the
+            // call.
             (Packet::Call { .. }, _) => Ok(!own.is_open() || other.stage != Stage::Final),
             // An answer may open a session, which is valid only in the sender's bootstrap. So the
-            // receiver commits to that bootstrap.
+            // receiver adopts the sender's final charter.
             (Packet::Answer { answer: Ok(_), .. }, _) => {
                 agreement.adopt_final_charter(&other).map(|_| true)
             }
@@ -387,7 +442,9 @@ impl Drop for LinkBootstrap {
 }
 
 impl OtherBootstrap {
-    /// Returns the refusal to send. The bootstrap status follows it, but older releases show only
+    /// Returns the refusal to send to the other end. `ConnectionRefused` has no variant for a
+    /// different bootstrap, so this uses `Cluster`, with the bootstrap ID if there is one. The
+    /// bootstrap status follows the refusal and gives the real reason, but older releases show only
     /// the refusal.
     pub(super) fn refusal(&self, cluster: Uuid) -> ConnectionRefused {
         ConnectionRefused::Cluster(self.own.unwrap_or(cluster))
