@@ -1,5 +1,12 @@
 //! The version of a state machine may be raised only when every member's binary supports it. This
 //! module asks the members for their versions, and proposes the raise.
+//!
+//! The *active* version is the version by which the cluster currently applies its entries. A
+//! state machine on disk also has an *edition*, which numbers the changes to jangada's own rules
+//! for applying entries. A raise of the version raises the edition too.
+//!
+//! A member *serves* requests once it has verified that its binary replays the log correctly. Until
+//! then, the versions that it reports as supported do not count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +24,7 @@ use crate::replay_check::{Answer, Question, ask};
 
 /// How long a raise waits for a member that is starting, and then for its entry to be applied.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The active version of a cluster's state machine, and the version that each member supports.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,7 +35,7 @@ pub struct Versions {
     /// For each member, the [`VERSION`](crate::Machine::VERSION) of its binary; `None` if the
     /// member does not respond, or does not serve yet.
     pub members: BTreeMap<ServerId, Option<u32>>,
-    /// The members whose binary another member has replaced.
+    /// The members that still run a binary from which another member has already upgraded.
     outdated: Vec<ServerId>,
     /// The hashes of each member's migrations.
     migrations: BTreeMap<ServerId, Vec<u64>>,
@@ -39,10 +46,11 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Asks all members for their versions. Call it on the server's thread.
+    /// Asks all members for their versions. Call it on the server's thread. Returns `None` if the
+    /// server stops.
     pub(crate) async fn of(handle: &ReplicaHandle) -> Option<Self> {
         let members = handle.observe().await?.raft.configuration.members().into_iter();
-        let question = |id| {
+        let spawn_request = |id| {
             let handle = handle.clone();
             (id, spawn_local(async move { ask(&handle, id, Question::Version).await }))
         };
@@ -55,27 +63,38 @@ impl Versions {
             editions: BTreeMap::new(),
         };
 
-        // Collecting the tasks starts them all before the first is awaited.
+        // The fingerprint of each member's binary, and the fingerprints of the binaries from which
+        // members have upgraded.
         let mut binaries = Vec::new();
         let mut replaced = Vec::new();
-        for (id, asking) in members.map(question).collect::<Vec<_>>() {
-            let known = match asking.await.ok()? {
+
+        // Collecting the tasks starts them all before the first is awaited.
+        for (id, request) in members.map(spawn_request).collect::<Vec<_>>() {
+            let supported_version = match request.await.ok()? {
                 None => None,
                 // Release 0.1.0 has only version 1.
                 Some(Answer::Old(_)) => Some(1),
                 Some(Answer::StateReport(report)) => {
                     versions.in_force = versions.in_force.max(report.in_force);
-                    binaries.extend(report.fingerprint.map(|binary| (id, binary)));
-                    replaced.extend(report.predecessor);
+                    if let Some(binary) = report.fingerprint {
+                        binaries.push((id, binary));
+                    }
+                    if let Some(binary) = report.predecessor {
+                        replaced.push(binary);
+                    }
                     versions.migrations.insert(id, report.migrations);
                     versions.edition = versions.edition.max(report.editions.active);
+
+                    // `is_proven` means that the member has verified its replay, and so serves.
                     if report.is_proven {
                         versions.editions.insert(id, report.editions.supported);
+                        Some(report.version)
+                    } else {
+                        None
                     }
-                    report.is_proven.then_some(report.version)
                 }
             };
-            versions.members.insert(id, known);
+            versions.members.insert(id, supported_version);
         }
 
         // A member is outdated if another member has upgraded from its binary.
@@ -86,7 +105,7 @@ impl Versions {
 
     /// Returns the active edition, if some member supports a later one.
     pub(crate) fn outdated_edition(&self) -> Option<u32> {
-        self.edition.filter(|active| self.editions.values().any(|it| it > active))
+        self.edition.filter(|active| self.editions.values().any(|supported| supported > active))
     }
 
     /// Returns the newest edition that every member is known to support.
@@ -97,23 +116,26 @@ impl Versions {
 
     /// Describes each member that prevents the cluster from being raised to this version.
     fn obstacles(&self, version: u32) -> Vec<String> {
-        let obstacle = |(id, known): (&ServerId, &Option<u32>)| match known {
+        let obstacle = |(id, supported): (&ServerId, &Option<u32>)| match supported {
             None => Some(format!("{id} does not respond, or does not serve yet")),
-            Some(known) if *known < version => Some(format!("{id} runs version {known}")),
+            Some(supported) if *supported < version => {
+                Some(format!("{id} runs version {supported}"))
+            }
             // The previous binary may have a faulty migration that the new one has corrected.
-            Some(_) => self.outdated.contains(id).then(|| format!("{id} runs the previous binary")),
+            Some(_) if self.outdated.contains(id) => Some(format!("{id} runs the previous binary")),
+            Some(_) => None,
         };
         let mut obstacles: Vec<_> = self.members.iter().filter_map(obstacle).collect();
 
         // Every member must have the same migrations as the first, up to this version.
         if let Some((first, expected)) = self.migrations.first_key_value() {
-            for (id, own) in &self.migrations {
-                let mut pairs = own.iter().zip(expected).take(version as usize);
-                if let Some(place) = pairs.position(|(a, b)| a != b) {
+            for (id, hashes) in &self.migrations {
+                let mut pairs = hashes.iter().zip(expected).take(version as usize);
+                if let Some(index) = pairs.position(|(a, b)| a != b) {
                     obstacles.push(format!(
                         "{} and {id} have different texts of migration {}",
                         first,
-                        place + 1
+                        index + 1
                     ));
                 }
             }
@@ -135,13 +157,14 @@ pub(crate) async fn raise(
     // Wait for members that are still starting, unless another member already rules out the raise.
     let deadline = Instant::now() + TIMEOUT;
     let mut versions = Versions::of(handle).await?;
-    let is_starting = |it: &Versions| {
-        it.members.values().any(Option::is_none)
-            && it.members.values().flatten().all(|it| *it >= version)
+    let is_worth_waiting = |versions: &Versions| {
+        let needs_raise = versions.in_force < version || versions.outdated_edition().is_some();
+        let has_missing_member = versions.members.values().any(Option::is_none);
+        let others_support_version = versions.members.values().flatten().all(|it| *it >= version);
+        needs_raise && has_missing_member && others_support_version
     };
-    let is_due = |it: &Versions| it.in_force < version || it.outdated_edition().is_some();
-    while is_due(&versions) && is_starting(&versions) && Instant::now() < deadline {
-        sleep(ASK_EVERY).await;
+    while is_worth_waiting(&versions) && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
         versions = Versions::of(handle).await?;
     }
 
@@ -165,7 +188,8 @@ pub(crate) async fn raise(
         return Some(Err(missed));
     }
 
-    // Each version has its own entry, so that a failed migration cancels only its own version.
+    // Raise one version at a time, each with its own log entry. If a migration fails, the cluster
+    // keeps the versions before it.
     let client = handle.client_for(machine);
     for next in in_force + 1..=version {
         let missed = match client.repeat(Request::Write(wire::raise(next)), None, TIMEOUT).await {
@@ -218,8 +242,8 @@ async fn raise_edition(
     }
 }
 
-/// Returns the error for a request that got no answer. It is unfinished if an attempt may have been
-/// applied, and refused otherwise.
+/// Returns the error for a request that got no answer: `Unfinished` if an attempt may have been
+/// applied, and `Refused` if nothing has changed.
 fn missed_because(why: String, maybe_applied: bool) -> Missed {
     if maybe_applied { Missed::Unfinished(why) } else { Missed::Refused(why) }
 }
@@ -227,20 +251,21 @@ fn missed_because(why: String, maybe_applied: bool) -> Missed {
 /// Waits until a new member has verified its log replay, and so serves requests. Gives up if the
 /// member does not respond, or there is no leader, for [`TIMEOUT`]. Call it on the server's thread.
 pub(crate) async fn until_serving(handle: &ReplicaHandle, id: ServerId) -> Result<(), Missed> {
-    let mut answered = Instant::now();
-    while answered.elapsed() < TIMEOUT {
+    let mut last_progress = Instant::now();
+    while last_progress.elapsed() < TIMEOUT {
         match ask(handle, id, Question::Version).await {
-            Some(Answer::StateReport(it)) if !it.is_proven => {
-                // The member makes progress only while there is a leader.
+            Some(Answer::StateReport(report)) if !report.is_proven => {
+                // The member is still verifying its replay. It can make progress only while there
+                // is a leader, so restart the timeout only then.
                 let has_leader = handle.cluster_view().leader.is_some();
                 if has_leader {
-                    answered = Instant::now();
+                    last_progress = Instant::now();
                 }
             }
             Some(_) => return Ok(()),
             None => {}
         }
-        sleep(ASK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Err(Missed::Unfinished(format!(
         "{id} is a member now, but does not serve requests. If it has stopped, check its error \

@@ -1,5 +1,5 @@
 //! A [`Configuration`] says which servers belong to the cluster, and which of them vote. Elections,
-//! commits and reads all use it to check for a quorum (sections 5.2 and 6).
+//! commits and reads all use it to check for a quorum (sections 5.2 and 6 of the Raft paper).
 
 use std::fmt;
 
@@ -36,9 +36,11 @@ pub struct Configuration {
 }
 
 /// The default leadership priority of a server. A leader transfers leadership to a voter of a
-/// higher priority that has caught up. Voters of priority 0 never start an election. They do vote,
-/// but not for a candidate whose log is behind their own: if only such a voter has the latest
-/// entries, there is no leader until another server that has them is back.
+/// higher priority that has caught up.
+///
+/// Voters of priority 0 never start an election. They do vote, but like all voters, not for a
+/// candidate whose log is behind their own. So if a voter of priority 0 is the only running server
+/// with the latest entries, there is no leader until another server with those entries is back.
 pub const DEFAULT_PRIORITY: u8 = 1;
 
 impl Configuration {
@@ -118,9 +120,12 @@ impl Configuration {
         given.map_or(DEFAULT_PRIORITY, |(_, priority)| *priority)
     }
 
-    /// Returns the first configuration of the given change: the requested voters become the target,
-    /// and those of them that are new become learners. `was_learner` tells which servers of the
-    /// current target were learners before: they remain members if the change is withdrawn.
+    /// Returns the first configuration of `change`. The requested voters become the target, and the
+    /// servers among them that do not vote yet become learners.
+    ///
+    /// `change` may amend a change in progress, and drop a server from the current target.
+    /// `was_learner` returns whether a server was a learner before it entered the target. Such a
+    /// server remains a learner, whereas a server that joined only to become a voter is removed.
     ///
     /// # Errors
     /// If the change is not possible.
@@ -133,7 +138,8 @@ impl Configuration {
         // it.
         let mut voters = self.future_voters().to_vec();
         let mut next = self.clone();
-        // Learners stay, except those that are learners only in order to become voters.
+        // Drop the learners that joined only to become voters. They are added back below if they
+        // are still in the target.
         next.learners.retain(|it| !self.target.contains(it) || was_learner(*it));
 
         match change {
@@ -171,8 +177,8 @@ impl Configuration {
         }
 
         // New voters catch up as learners first. If the voters stay the same, there is no target.
-        let new = voters.iter().filter(|it| !self.voters.contains(it));
-        next.learners = sorted(next.learners.iter().chain(new).copied());
+        let new_voters = voters.iter().filter(|it| !self.voters.contains(it));
+        next.learners = sorted(next.learners.iter().chain(new_voters).copied());
         next.target = if voters == self.voters { Vec::new() } else { voters };
         Ok(next.normalized())
     }
@@ -185,7 +191,7 @@ impl Configuration {
         next.normalized()
     }
 
-    /// Returns the configuration that a joint one leads to.
+    /// Returns the configuration that follows this joint configuration: the new voters alone.
     pub(super) fn leave_joint(&self) -> Self {
         Self { outgoing: Vec::new(), ..self.clone() }.normalized()
     }
@@ -202,18 +208,21 @@ impl Configuration {
         self
     }
 
-    /// The greatest value that a quorum has reached, given the `value` of each server. For match
-    /// indexes, this is the index that is safely replicated (section 5.3); for votes, whether the
-    /// election is won (section 5.2).
+    /// Returns the greatest value that a quorum has reached, given the `value` of each server. A
+    /// joint configuration needs a majority of both the old and the new voters.
+    ///
+    /// For example, if three voters have the match indexes 9, 7 and 4, the result is 7, the index
+    /// that is safely replicated (section 5.3). If `value` is a `bool` that says whether a server
+    /// has granted its vote, the result says whether the election is won (section 5.2).
     pub fn reached_by_quorum<T: Ord + Copy + Default>(&self, value: impl Fn(ServerId) -> T) -> T {
-        let new = reached_by_majority(&self.voters, &value);
+        let reached_by_incoming = reached_by_majority(&self.voters, &value);
         if is_on(Bug::NewMajorityAloneDecides) {
-            return new;
+            return reached_by_incoming;
         }
         if self.outgoing.is_empty() {
-            new
+            reached_by_incoming
         } else {
-            new.min(reached_by_majority(&self.outgoing, &value))
+            reached_by_incoming.min(reached_by_majority(&self.outgoing, &value))
         }
     }
 }
@@ -221,21 +230,22 @@ impl Configuration {
 /// Methods of [`Configuration`] for the other crates of the workspace. Not part of the public API.
 #[ext(ConfigurationExt)]
 pub impl Configuration {
-    /// Creates a configuration as servers report it: its voters, its learners, during a change the
-    /// future voters, and the priority of each member.
+    /// Creates a configuration from the fields that a server reports. `target` lists the future
+    /// voters during a membership change, and is empty otherwise.
     fn with_target(
         voters: impl IntoIterator<Item = ServerId>,
         learners: impl IntoIterator<Item = ServerId>,
         target: impl IntoIterator<Item = ServerId>,
         priorities: impl IntoIterator<Item = (ServerId, u8)>,
     ) -> Self {
-        let given = priorities.into_iter().filter(|(_, priority)| *priority != DEFAULT_PRIORITY);
+        let non_default =
+            priorities.into_iter().filter(|(_, priority)| *priority != DEFAULT_PRIORITY);
         Self {
             voters: sorted(voters),
             outgoing: Vec::new(),
             learners: sorted(learners),
             target: sorted(target),
-            priorities: given.collect(),
+            priorities: non_default.collect(),
         }
     }
 
@@ -247,15 +257,15 @@ pub impl Configuration {
     /// Renames the members. The explorer (jangada's model checker) uses this to find states that
     /// differ only in the names of servers.
     fn renamed(&self, name: impl Fn(ServerId) -> ServerId) -> Self {
-        let all = |servers: &[ServerId]| sorted(servers.iter().map(|server| name(*server)));
-        let named = |(server, priority): &(ServerId, u8)| (name(*server), *priority);
-        let mut priorities: Vec<_> = self.priorities.iter().map(named).collect();
+        let rename_all = |servers: &[ServerId]| sorted(servers.iter().map(|server| name(*server)));
+        let rename_priority = |(server, priority): &(ServerId, u8)| (name(*server), *priority);
+        let mut priorities: Vec<_> = self.priorities.iter().map(rename_priority).collect();
         priorities.sort_unstable();
         Self {
-            voters: all(&self.voters),
-            outgoing: all(&self.outgoing),
-            learners: all(&self.learners),
-            target: all(&self.target),
+            voters: rename_all(&self.voters),
+            outgoing: rename_all(&self.outgoing),
+            learners: rename_all(&self.learners),
+            target: rename_all(&self.target),
             priorities,
         }
     }
@@ -263,11 +273,12 @@ pub impl Configuration {
     /// Parses the format that `Display` writes, such as `voters S1 S2 learners S3`.
     fn parse(text: &str) -> Option<Configuration> {
         let mut parsed = Self::default();
-        let mut list = "";
+        // The latest word that is not a server ID. It names the list to which the next IDs belong.
+        let mut keyword = "";
         let mut words = text.split_whitespace();
         while let Some(word) = words.next() {
-            match (ServerId::parse(word), list) {
-                (None, _) => list = word,
+            match (ServerId::parse(word), keyword) {
+                (None, _) => keyword = word,
                 (Some(id), "voters") => parsed.voters.push(id),
                 (Some(id), "from") => parsed.outgoing.push(id),
                 (Some(id), "learners") => parsed.learners.push(id),
@@ -276,6 +287,7 @@ pub impl Configuration {
                 (Some(_), _) => return None,
             }
         }
+
         for list in
             [&mut parsed.voters, &mut parsed.outgoing, &mut parsed.learners, &mut parsed.target]
         {
@@ -285,17 +297,20 @@ pub impl Configuration {
     }
 }
 
-/// The greatest value that a majority of `servers` has reached.
+/// Returns the greatest value that a majority of `servers` has reached, or the default value if
+/// there are no servers.
 fn reached_by_majority<T: Ord + Copy + Default>(
     servers: &[ServerId],
     value: impl Fn(ServerId) -> T,
 ) -> T {
     // Avoids an allocation for up to nine servers.
     let mut values: SmallVec<[T; 9]> = servers.iter().map(|server| value(*server)).collect();
-    // In descending order, a majority of the servers has at least the value at this place.
-    values.sort_unstable_by(|one, other| other.cmp(one));
-    let place = majority(servers.len()).checked_sub(1);
-    place.and_then(|place| values.get(place).copied()).unwrap_or_default()
+
+    // Sort in descending order. If a majority is `n` servers, the `n`th value is the answer: the
+    // first `n` servers have all reached it.
+    values.sort_unstable_by(|a, b| b.cmp(a));
+    let nth = majority(servers.len()).checked_sub(1);
+    nth.and_then(|index| values.get(index).copied()).unwrap_or_default()
 }
 
 /// Shows `voters S1 S2 S3`, followed by `from`, `learners`, `to` and `priority` where they apply.
@@ -317,7 +332,8 @@ impl fmt::Display for Configuration {
     }
 }
 
-/// The smallest majority of this many servers (TRAPS 10).
+/// Returns the size of the smallest majority of this many servers. Exactly half is not a majority
+/// (TRAPS 10).
 pub fn majority(servers: usize) -> usize {
     if is_on(Bug::HalfIsAMajority) {
         return servers.div_ceil(2);
@@ -325,6 +341,7 @@ pub fn majority(servers: usize) -> usize {
     servers / 2 + 1
 }
 
+/// Returns the servers sorted by ID, without duplicates.
 fn sorted(servers: impl IntoIterator<Item = ServerId>) -> Vec<ServerId> {
     let mut servers: Vec<_> = servers.into_iter().collect();
     servers.sort_unstable();

@@ -1,6 +1,7 @@
 //! The log consists of [`Entry`] values, which are stored and sent in shared batches ([`Entries`]).
-//! The [`Node`](super::Node) never touches a payload: it refers to entries by index, and the driver
-//! stores them.
+//! The [`Node`](super::Node) never touches a payload: it refers to entries by index, and the
+//! driver, which is the code that runs the node, stores them. Section numbers refer to the Raft
+//! paper.
 
 use std::fmt;
 use std::sync::Arc;
@@ -43,8 +44,9 @@ pub struct EntryMeta {
     pub configuration: Option<Arc<Configuration>>,
 }
 
-/// A contiguous batch of entries, shared and never copied: the leader's batch, the messages that
-/// carry it and all in-process logs that store it are views of the same blocks.
+/// A batch of consecutive entries. Cloning or slicing it copies no entry, because it only refers to
+/// reference-counted blocks. The leader's batch, the messages that carry it, and all logs in the
+/// same process that store it share these blocks.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Entries {
     slices: SmallVec<[Slice; 1]>,
@@ -69,7 +71,7 @@ impl Entry {
         EntryMeta { term: self.term, bytes, configuration }
     }
 
-    /// The size of the payload in bytes. Only commands have one.
+    /// Returns the size of the command in bytes. A no-op or a configuration counts as 0.
     pub fn bytes(&self) -> u64 {
         match &self.payload {
             Payload::Command(command) => command.len() as u64,
@@ -79,7 +81,7 @@ impl Entry {
 }
 
 impl EntryMeta {
-    /// A command or a no-op of this size in bytes.
+    /// Creates the metadata of a command or a no-op whose payload has this many bytes.
     pub fn new(term: Term, bytes: u32) -> Self {
         Self { term, bytes, configuration: None }
     }
@@ -94,7 +96,7 @@ impl Slice {
         (self.to - self.from) as usize
     }
 
-    /// The entries `start..end`, which must exist.
+    /// Returns the entries `start..end`, counted from the start of this slice. They must exist.
     fn part(&self, start: usize, end: usize) -> Slice {
         let from = self.from + start as u32;
         let to = self.from + end as u32;
@@ -128,8 +130,8 @@ impl Entries {
 
     /// The size of all payloads in bytes.
     pub fn bytes(&self) -> u64 {
-        let of = |slice: &Slice| slice.entries().iter().map(Entry::bytes).sum::<u64>();
-        self.slices.iter().map(of).sum()
+        let slice_bytes = |slice: &Slice| slice.entries().iter().map(Entry::bytes).sum::<u64>();
+        self.slices.iter().map(slice_bytes).sum()
     }
 
     /// The last entry.
@@ -137,17 +139,19 @@ impl Entries {
         self.slices.last().and_then(|slice| slice.entries().last())
     }
 
-    /// The entries `start..end`, as far as they exist.
+    /// Returns the entries `start..end`. Any part of the range beyond the last entry is ignored.
     pub fn slice(&self, start: usize, end: usize) -> Entries {
         let mut result = Entries::default();
-        let mut passed = 0;
+        // The position in the whole batch at which the current slice begins.
+        let mut slice_start = 0;
         for slice in &self.slices {
-            let from = start.max(passed);
-            let to = end.min(passed + slice.len());
+            // Intersect the requested range with the range that this slice covers.
+            let from = start.max(slice_start);
+            let to = end.min(slice_start + slice.len());
             if from < to {
-                result.slices.push(slice.part(from - passed, to - passed));
+                result.slices.push(slice.part(from - slice_start, to - slice_start));
             }
-            passed += slice.len();
+            slice_start += slice.len();
         }
         result
     }

@@ -1,5 +1,5 @@
 //! Server IDs, terms, log indexes, heartbeat rounds and times are all numbers. Each has a type of
-//! its own here, so that they cannot be confused.
+//! its own here, so that they cannot be confused. Section numbers refer to the Raft paper.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -76,10 +76,13 @@ pub impl ServerId {
 }
 
 impl Term {
-    /// Returns the highest term that a server in this term accepts, which is decades of elections
-    /// ahead. A higher term must come from a corrupted message, and adopting it could exhaust the
-    /// term numbers. A new server (term 0) accepts far more, because it must be able to join a
-    /// cluster whose term such a message has already raised.
+    /// Returns the highest term that a server in this term accepts in a message.
+    ///
+    /// The limit is 2^32 terms ahead, which would take decades of elections. A higher term must
+    /// come from a corrupted message, and adopting it could exhaust the term numbers.
+    ///
+    /// A new server (term 0) has a far higher limit. Corrupted messages below the limit may already
+    /// have raised a cluster's term beyond 2^32, and the server must still be able to join.
     pub(super) fn latest_plausible(self) -> Self {
         match self {
             Self(0) => Self(u64::MAX / 2),
@@ -99,14 +102,14 @@ impl Index {
         Self(self.0 + 1)
     }
 
-    /// The index before this one, 0 at the start.
+    /// Returns the index before this one. Index 0 stays 0.
     pub fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 }
 
 impl Position {
-    /// An entry's term and index.
+    /// Creates the position of the entry with this term and index.
     pub fn new(term: Term, index: Index) -> Self {
         Self { term, index }
     }
@@ -123,7 +126,7 @@ impl Time {
         self.0
     }
 
-    /// The time elapsed since `earlier`; zero if that is in the future.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is the later of the two.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

@@ -1,6 +1,9 @@
 //! A [`Node`](super::Node) and its driver talk through the types of this module. An [`Input`] tells
 //! the node what has happened, and each [`Effect`] asks the driver to do something, such as writing
 //! an entry or sending a message.
+//!
+//! The *driver* is the code that runs a node, and provides its clock, disk and network. "Thesis"
+//! refers to Ongaro's "Consensus: Bridging Theory and Practice".
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,8 +39,9 @@ pub enum Input<'a> {
     Read {
         /// Identifies the read; never used before by this server, even before a restart.
         ticket: Ticket,
-        /// Permits an answer under the leader's lease, if it has one (thesis 6.4.1): linearizable
-        /// as long as no two clocks drift apart by more than a tenth ([`Timing::lease`]).
+        /// Lets a leader that holds a lease answer without contacting a quorum (thesis 6.4.1). The
+        /// read is linearizable as long as no two servers' clock rates differ by more than 10%
+        /// ([`Timing::lease`]).
         lease: bool,
     },
     /// The disk has persisted all entries up to `last` that the server asked it to write in `term`
@@ -54,8 +58,9 @@ pub enum Input<'a> {
     /// An operator tells the server to start an election now.
     Campaign,
     /// The process of another server is gone: its connections were closed, and its host reports
-    /// that nothing listens on its port. This is a hint and may be wrong: it only makes an election
-    /// come sooner, or a leader treat the server as unresponsive until it hears from it again.
+    /// that nothing listens on its port. This is only a hint, and may be wrong. A follower of that
+    /// server starts an election sooner. A leader treats that server as unresponsive until its next
+    /// message arrives.
     PeerGone(ServerId),
     /// New timings, effective immediately. With [leases](super::Options::leases), all servers must
     /// get them at the same time: a leader with longer timeouts than the others could serve stale
@@ -64,17 +69,21 @@ pub enum Input<'a> {
     /// An operator requests a membership change. Answered by [`Effect::ChangeAccepted`] or
     /// [`Effect::ChangeRefused`].
     Change(&'a ChangeRequest),
-    /// An operator requests a leadership transfer, to this server or to the most suitable one.
+    /// An operator requests a leadership transfer.
     /// Answered by [`Effect::HandingOver`] or [`Effect::HandoverRefused`].
     HandOver {
-        /// The new leader.
+        /// The new leader, or `None` to let the current leader choose the most suitable voter.
         to: Option<ServerId>,
     },
     /// The state machine has applied all entries up to this index.
     Applied(Index),
     /// A snapshot of this server's own state is durable, so the log is no longer needed up to the
-    /// snapshot's last entry. The driver reports the same snapshot again when it stops sending
-    /// earlier snapshots. The log then keeps only the covered entries that a live follower lacks.
+    /// snapshot's last entry. The node still keeps a tail of the covered entries for slow
+    /// followers.
+    ///
+    /// The driver reports the same snapshot again to compact further, for example when it stops
+    /// sending earlier snapshots. The log then keeps only the covered entries that a live follower
+    /// lacks.
     Snapshotted(&'a SnapshotMeta),
     /// Reports how much of the leader's snapshot the server has, and which parts to request next.
     /// Sent after each [`Effect::SnapshotOffered`], and whenever there is something to request.
@@ -156,8 +165,8 @@ pub enum Effect {
         /// The part.
         part: SnapshotPart,
     },
-    /// Send a message; an `AppendEntries` with its entries, an `InstallSnapshot` with the part that
-    /// it names.
+    /// Send a message. The driver must attach the data that the message refers to: the entries of
+    /// an `AppendEntries`, or the snapshot part of an `InstallSnapshot`.
     Send {
         /// The receiver.
         to: ServerId,
@@ -190,9 +199,9 @@ pub enum Effect {
         /// Why the read was refused.
         reason: Refusal,
     },
-    /// The membership change has begun, with the entry at this index. It is complete when a
-    /// [`Configured`](Effect::Configured) at this index or a later one is not
-    /// [changing](Configuration::is_changing).
+    /// The membership change has begun, with the entry at this index. The change is complete once a
+    /// [`Configured`](Effect::Configured) effect reports, at this index or later, a configuration
+    /// that is no longer [changing](Configuration::is_changing).
     ChangeAccepted(Index),
     /// The membership change was refused; nothing has changed.
     ChangeRefused(ChangeRefusal),
@@ -210,7 +219,7 @@ pub enum Effect {
         /// Why the leader transfers leadership.
         why: HandoverReason,
     },
-    /// The leader does not transfer leadership.
+    /// The requested leadership transfer was refused.
     HandoverRefused(HandoverRefusal),
     /// The other server did not take over in time; the leader remains.
     HandoverAborted {
@@ -247,7 +256,7 @@ pub enum RoleChangeReason {
     ElectionTimeout,
     /// The leader's process has exited ([`Input::PeerGone`]).
     LeaderEnded,
-    /// The server was told to start an election.
+    /// An operator ordered the server to start an election.
     Forced,
     /// A majority would vote for the server.
     PreVotesWon,

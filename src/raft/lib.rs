@@ -17,10 +17,13 @@
 //! deliberate bug from `jangada-museum`, which only a sandbox can enable. Skip it on a first
 //! reading.
 //!
-//! Some identifiers differ from the paper's terms. A *campaign* is one server's attempt to win an
-//! election, and a *handover* is a leadership transfer. The *founders* are the initial members.
-//! A *round* is one numbered broadcast of heartbeats. The *base* of a log is the position just
-//! before its first entry.
+//! Some identifiers differ from the paper's terms:
+//!
+//! - A *campaign* is one server's attempt to win an election.
+//! - A *handover* is a leadership transfer.
+//! - The *founders* are the initial members.
+//! - A *round* is one numbered broadcast of heartbeats.
+//! - The *base* of a log is the position just before its first entry.
 //!
 //! # Figure 2 in the code
 //!
@@ -56,13 +59,16 @@
 //! leader of its term, by starting an election and by granting a vote, and by nothing else. The
 //! timeout is randomized again at each reset, from the [`RandomSource`] that is passed to every
 //! step. A server that learns that the leader's process has ended ([`Input::PeerGone`]) does not
-//! wait for the timeout (`failover.rs`). Before it starts an election, a server asks whether it
-//! would win (pre-vote, thesis 9.6). Servers that have heard from a leader within the minimum
-//! election timeout refuse, and refuse real votes too (leader stickiness, thesis 4.2.3). A leader
-//! that gets no replies from a majority for the maximum election timeout steps down (check-quorum,
-//! thesis 6.2). The timeout counts from when the leader *sent* the request. So a leader also steps
-//! down if replies keep arriving late, unless its driver sees that they are queued behind data
-//! (`busy_links.rs`).
+//! wait for the timeout (`failover.rs`).
+//!
+//! Before it starts an election, a server asks whether it would win (pre-vote, thesis 9.6). Servers
+//! that have heard from a leader within the minimum election timeout refuse, and refuse real votes
+//! too (leader stickiness, thesis 4.2.3).
+//!
+//! A leader that gets no replies from a majority for the maximum election timeout steps down
+//! (check-quorum, thesis 6.2). The timeout counts from when the leader *sent* the request. So a
+//! leader also steps down if replies keep arriving late, unless its driver sees that they are
+//! queued behind data (`busy_links.rs`).
 //!
 //! **Replication (5.3, `replication.rs`).** The leader tracks each peer's `next_index` and
 //! `match_index` in a `Progress`. Until the leader knows where the logs match, it sends one message
@@ -87,11 +93,12 @@
 //! leader still leads (thesis 6.4). Any server can serve reads; it asks the leader for the index to
 //! wait for.
 //!
-//! A read may also ask for an answer under the leader's lease (thesis 6.4.1, opt-in): a server that
-//! has heard from the leader elects no other for the minimum election timeout, and keeps that
-//! promise across a new term and a restart. This is safe as long as no two clocks drift apart by
-//! more than a tenth. Only an election forced by an operator may break the promise; a leader
-//! elected that way commits nothing before the old lease must have expired.
+//! A read may also ask for an answer under the leader's lease (thesis 6.4.1, opt-in), which saves
+//! that round. The lease rests on a *promise*: a server that has heard from the leader elects no
+//! other leader for the minimum election timeout, even after a new term or a restart. This is safe
+//! as long as no two servers' clock rates differ by more than 10%. Only an election forced by an
+//! operator may break the promise. A leader elected that way commits nothing until the old leader's
+//! lease has certainly expired.
 //!
 //! **Membership (6, `membership.rs`).** Any set of members can replace any other by joint
 //! consensus. A [`Configuration`] is a log entry and takes effect as soon as it is appended,
@@ -107,8 +114,8 @@
 //! nor counts towards a quorum until it has *recovered*. To recover, the server asks the leader to
 //! append an entry, and waits until the others have committed that entry and its own disk has
 //! stored it. A server that joins for the first time takes the same path, and so does one that is
-//! initialized again by mistake. A server whose disk was rolled back to an older copy cannot know
-//! it: its leader detects it (`rollback.rs`).
+//! initialized again by mistake. A server whose disk was rolled back to an older copy cannot notice
+//! the rollback itself, so its leader detects it (`rollback.rs`).
 //!
 //! **Snapshots (7, `install.rs`).** Every server compacts its own log and keeps a tail of it. A
 //! follower that needs compacted entries is offered the leader's snapshot with every heartbeat, and

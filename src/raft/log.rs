@@ -1,11 +1,14 @@
-//! [`Log`] is the protocol's view of the replicated log (section 5.3). It holds the term and the
-//! size of every entry, and the configurations. The payloads stay with the driver.
+//! [`Log`] is the protocol's view of the replicated log (section 5.3 of the Raft paper). It holds
+//! the term and the size of every entry, and the configurations. The payloads stay with the driver,
+//! which is the code that runs the Raft node.
+//!
+//! The *base* is the position just before the first entry: the last entry that was compacted away,
+//! or index 0. A *run* is a sequence of consecutive entries of one term.
 //!
 //! These invariants always hold:
 //! - indexes are contiguous from the base, which is not an entry of this log, to `last().index`;
 //! - terms never decrease from one entry to the next;
-//! - a *run*, which is a sequence of entries of one term, stores its term only once, and each entry
-//!   takes 8 bytes;
+//! - a run stores its term only once, so each entry takes only the 8 bytes that record its size;
 //! - the first configuration applies at the base, each later one from its entry on.
 
 use std::sync::Arc;
@@ -55,15 +58,18 @@ impl TryFrom<SerializedLog> for Log {
         let SerializedLog { runs, sizes, bytes_before, configurations } = log;
         let is_ascending =
             |pair: &[Position]| pair[0].term < pair[1].term && pair[0].index < pair[1].index;
-        let (Some(base), Some(latest)) = (runs.first(), runs.last()) else {
+        let (Some(base), Some(last_run)) = (runs.first(), runs.last()) else {
             return Err("the serialized log has no base entry");
         };
-        let last = base.index.0.checked_add(sizes.len() as u64);
-        if last.is_none_or(|last| last > u64::MAX / 2 || latest.index.0 > last) {
+
+        // The caps of `u64::MAX / 2` here and below leave room to append without an overflow.
+        let last_index = base.index.0.checked_add(sizes.len() as u64);
+        if last_index.is_none_or(|last| last > u64::MAX / 2 || last_run.index.0 > last) {
             return Err("the serialized log has an index that is out of range");
         }
-        let ordered = configurations.windows(2).all(|pair| pair[0].0 < pair[1].0);
-        if configurations.is_empty() || !ordered || !runs.windows(2).all(is_ascending) {
+        let configurations_ascend = configurations.windows(2).all(|pair| pair[0].0 < pair[1].0);
+        let runs_ascend = runs.windows(2).all(is_ascending);
+        if configurations.is_empty() || !configurations_ascend || !runs_ascend {
             return Err(
                 "the terms or configurations of the serialized log are missing or out of order",
             );
@@ -71,6 +77,7 @@ impl TryFrom<SerializedLog> for Log {
         if bytes_before > u64::MAX / 2 {
             return Err("the byte count of the serialized log is out of range");
         }
+
         let mut log =
             Self { runs, ends: Vec::with_capacity(sizes.len()), bytes_before, configurations };
         log.append_sizes(sizes.into_iter());
@@ -116,8 +123,9 @@ impl Log {
         self.term_at(position.index) == Some(position.term)
     }
 
-    /// The last entry that is no later than `bound` in index and in term; the zero position if it
-    /// lies before the base.
+    /// Returns the last entry whose index and term are both at most those of `bound`. Returns the
+    /// zero position if that entry lies before the base. After a log mismatch, this is the last
+    /// entry that may still agree with a log that contains `bound`.
     pub(crate) fn last_within(&self, bound: Position) -> Position {
         let index = bound.index.min(self.last().index);
         match self.run_at(index) {
@@ -127,7 +135,10 @@ impl Log {
             // low enough.
             Some(_) => match self.runs.partition_point(|run| run.term <= bound.term) {
                 0 => Position::default(),
-                next => Position::new(self.runs[next - 1].term, self.runs[next].index.previous()),
+                first_too_high => Position::new(
+                    self.runs[first_too_high - 1].term,
+                    self.runs[first_too_high].index.previous(),
+                ),
             },
         }
     }
@@ -137,34 +148,41 @@ impl Log {
         self.end_of(last).saturating_sub(self.end_of(after))
     }
 
-    /// The last entry of a batch that starts after `after`: at most `entries` entries, and at most
-    /// `bytes` bytes unless the first entry alone is larger. Returns `after` itself if the log ends
-    /// there.
-    pub(crate) fn batch_end(&self, after: Index, entries: u64, bytes: u64) -> Index {
-        let limit = self.end_of(after).saturating_add(bytes);
-        let longest = self.last().index.0.min(after.0.saturating_add(entries));
-        if longest <= after.0 {
+    /// Returns the index of the last entry of a batch that starts after `after`. The batch has at
+    /// most `max_entries` entries, and at most `max_bytes` bytes unless its first entry alone is
+    /// larger. Returns `after` itself if the log ends there.
+    pub(crate) fn batch_end(&self, after: Index, max_entries: u64, max_bytes: u64) -> Index {
+        // An entry fits into the batch if its running total of bytes is at most `max_total`.
+        let max_total = self.end_of(after).saturating_add(max_bytes);
+        let last_by_count = self.last().index.0.min(after.0.saturating_add(max_entries));
+        if last_by_count <= after.0 {
             return after;
         }
-        let candidates = &self.ends[self.offset(after)..self.offset(Index(longest))];
-        // Most batches fit as a whole.
-        if candidates.last().is_some_and(|end| *end <= limit) {
-            return Index(longest);
+
+        let totals = &self.ends[self.offset(after)..self.offset(Index(last_by_count))];
+        // Most batches fit as a whole, and need no binary search.
+        if totals.last().is_some_and(|total| *total <= max_total) {
+            return Index(last_by_count);
         }
-        let fitting = candidates.partition_point(|end| *end <= limit) as u64;
+        let fitting = totals.partition_point(|total| *total <= max_total) as u64;
         Index(after.0 + fitting.max(1))
     }
 
-    /// The earliest base that leaves at most this many entries and bytes between itself and `end`.
-    pub(crate) fn tail_start(&self, end: Index, entries: u64, bytes: u64) -> Index {
+    /// Returns the index up to which to compact the log in order to keep a tail that ends at `end`.
+    /// The tail is as long as possible, with at most `max_entries` entries and `max_bytes` bytes.
+    pub(crate) fn tail_start(&self, end: Index, max_entries: u64, max_bytes: u64) -> Index {
         let base = self.base().index;
-        let earliest = Index(end.0.saturating_sub(entries)).max(base);
-        let limit = self.end_of(end).saturating_sub(bytes);
-        let candidates = &self.ends[self.offset(earliest)..self.offset(end)];
-        if self.end_of(earliest) >= limit {
-            return earliest;
+        let earliest_by_count = Index(end.0.saturating_sub(max_entries)).max(base);
+
+        // The tail after an entry is small enough if the entry's running total of bytes is at least
+        // `min_total`. Find the first such entry.
+        let min_total = self.end_of(end).saturating_sub(max_bytes);
+        let totals = &self.ends[self.offset(earliest_by_count)..self.offset(end)];
+        if self.end_of(earliest_by_count) >= min_total {
+            return earliest_by_count;
         }
-        Index(earliest.0 + 1 + candidates.partition_point(|at| *at < limit) as u64).min(end)
+        let too_early = totals.partition_point(|total| *total < min_total) as u64;
+        Index(earliest_by_count.0 + 1 + too_early).min(end)
     }
 
     /// Continues using the configuration of a replaced log. Only a deliberate bug (see
@@ -188,18 +206,18 @@ impl Log {
         &self.configurations
     }
 
-    /// The configuration that applies after the entry at `index`, with its own index.
+    /// Returns the latest configuration at or before `index`, with the index of its entry.
     pub(crate) fn configuration_at(&self, index: Index) -> &(Index, Arc<Configuration>) {
         let later = self.configurations.partition_point(|(at, _)| *at <= index);
         &self.configurations[later.saturating_sub(1)]
     }
 
-    /// Whether `server`, a future voter, was a learner before. Also true if the log does not reach
-    /// back far enough to tell.
+    /// Returns whether `server` was already a learner before a membership change made it a future
+    /// voter. Also returns true if the log does not reach back far enough to tell.
     pub(crate) fn was_learner(&self, server: ServerId) -> bool {
         let mut latest_first = self.configurations.iter().rev();
-        let before = latest_first.find(|(_, it)| !it.target().contains(&server));
-        before.is_none_or(|(_, it)| it.learners().contains(&server))
+        let before_change = latest_first.find(|(_, it)| !it.target().contains(&server));
+        before_change.is_none_or(|(_, it)| it.learners().contains(&server))
     }
 
     /// Appends entries, and records the terms and configurations that begin among them.
@@ -211,8 +229,9 @@ impl Log {
                 term = entry.term;
                 self.begin_run(Position::new(term, at));
             }
-            // The snapshot's configuration may be later than some of the entries read after the
-            // base.
+            // After a restart, the log starts with the snapshot's configuration, and the entries
+            // that are loaded from disk may include some that the snapshot covers. Skip their
+            // configurations, which are not newer than the snapshot's.
             if let Some(configuration) = &entry.configuration
                 && at > self.configured_at()
             {
@@ -231,8 +250,8 @@ impl Log {
     }
 
     fn begin_run(&mut self, first: Position) {
-        let before = self.runs[self.runs.len() - 1].term;
-        assert!(first.term > before, "invariant: terms never fall along the log");
+        let previous_term = self.runs[self.runs.len() - 1].term;
+        assert!(first.term > previous_term, "invariant: terms never fall along the log");
         self.runs.push(first);
     }
 
@@ -245,8 +264,8 @@ impl Log {
         self.ends.extend(ends);
     }
 
-    /// Drops every entry from `first` on, and the configurations among them: the previous one
-    /// applies again (TRAPS 35).
+    /// Drops every entry from `first` on, including any configuration entries. The latest remaining
+    /// configuration then applies again (TRAPS 35).
     pub(crate) fn truncate(&mut self, first: Index) {
         self.ends.truncate(self.offset(first.previous()));
         let base = self.base();
@@ -265,6 +284,8 @@ impl Log {
         self.ends.drain(..self.offset(to));
         self.runs.retain(|run| run.index > to);
         self.runs.insert(0, Position::new(term, to));
+
+        // Keep the configuration that applies at the new base, and all later configurations.
         let superseded = self.configurations.partition_point(|(at, _)| *at <= to).max(1) - 1;
         self.configurations.drain(..superseded);
     }
@@ -272,10 +293,11 @@ impl Log {
     /// The first position of the run that contains `index`; `None` before the base.
     fn run_at(&self, index: Index) -> Option<Position> {
         match self.runs.last() {
+            // The last run needs no binary search.
             Some(run) if run.index <= index => Some(*run),
             _ => {
-                let after = self.runs.partition_point(|run| run.index <= index);
-                after.checked_sub(1).map(|place| self.runs[place])
+                let next_run = self.runs.partition_point(|run| run.index <= index);
+                next_run.checked_sub(1).map(|run| self.runs[run])
             }
         }
     }
@@ -290,7 +312,7 @@ impl Log {
     fn end_of(&self, index: Index) -> u64 {
         match self.offset(index).checked_sub(1) {
             None => self.bytes_before,
-            Some(place) => self.ends.get(place).copied().unwrap_or(self.bytes_before),
+            Some(slot) => self.ends.get(slot).copied().unwrap_or(self.bytes_before),
         }
     }
 }

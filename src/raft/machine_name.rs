@@ -49,9 +49,8 @@ impl MachineName {
     pub const fn new(name: &str) -> Result<Self, InvalidMachineName> {
         // Skip the allowed characters. A `const fn` cannot use iterators.
         let mut rest = name.as_bytes();
-        while let [b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.', behind @ ..] = rest
-        {
-            rest = behind;
+        while let [b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.', tail @ ..] = rest {
+            rest = tail;
         }
         if rest.is_empty() && !name.is_empty() && name.len() <= Self::MAX_LENGTH {
             Ok(Self::of_valid(name.as_bytes()))
@@ -60,6 +59,7 @@ impl MachineName {
         }
     }
 
+    /// Creates a name without checking it.
     const fn of_valid(name: &[u8]) -> Self {
         let mut bytes = [0; Self::MAX_LENGTH];
         bytes.split_at_mut(name.len()).0.copy_from_slice(name);
@@ -81,7 +81,8 @@ impl MachineName {
 /// Methods of [`MachineName`] for the other crates of the workspace. Not part of the public API.
 #[ext(MachineNameExt)]
 pub impl MachineName {
-    /// Whether a peer that gives the name `other`, or no name, may be running this state machine.
+    /// Returns whether a peer that gives the name `other` may be running this state machine. A peer
+    /// of release 0.1.0 gives no name (`None`), and can only be running `files` or `unnamed`.
     fn admits(&self, other: Option<MachineName>) -> bool {
         other.map_or(self.is_reserved(), |other| other == *self)
     }

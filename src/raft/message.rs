@@ -1,6 +1,10 @@
 //! Servers talk to each other with the messages of this module, which include the RPCs of figure 2.
 //! Requests and replies are separate one-way messages, because no server blocks on a reply. Any of
 //! them may be lost, duplicated, delayed or reordered.
+//!
+//! Figures and sections are those of the Raft paper, and "thesis" is Ongaro's. A *round* is one
+//! numbered broadcast of heartbeats by the leader. An *incarnation* of a server lasts until its
+//! disk is lost.
 
 use std::fmt;
 
@@ -60,9 +64,11 @@ pub enum VoteRefusal {
     LogBehind,
     /// The voter is recovering: it does not know what it voted for before its disk was formatted.
     Recovering,
-    /// The voter may have promised a leader to elect no other for a while, but cannot name that
-    /// leader. Either the voter started less than the minimum election timeout ago, and may have
-    /// heard from a leader just before, or more than one leader may rely on its promise.
+    /// Like `LeaderAlive`, but the voter cannot name the leader. A server that hears from a leader
+    /// promises to elect no other for the minimum election timeout. This refusal has two causes:
+    ///
+    /// - The voter started less than that timeout ago, and may have made a promise just before.
+    /// - The voter has unexpired promises to more than one leader.
     JustStarted,
 }
 
@@ -107,8 +113,9 @@ pub enum AppendOutcome {
     Rejected {
         /// The index of the rejected `prev_log`.
         prev: Index,
-        /// The follower's last entry that may agree: no later than `prev_log` in index and in term.
-        /// The leader skips to it at once (end of section 5.3).
+        /// The follower's last entry that may agree with the leader's log: the last entry whose
+        /// index and term are at most those of `prev_log`. The leader skips back to it at once,
+        /// instead of one entry at a time (end of section 5.3).
         hint: Position,
     },
 }
@@ -192,7 +199,8 @@ pub struct Fetched {
 pub struct TimeoutNow {
     /// The leader's term.
     pub term: Term,
-    /// The leader's last entry: a server without it would not win.
+    /// The leader's last entry. A target that lacks it ignores the message, because it would not
+    /// win the election.
     pub last_log: Position,
     /// The leader's latest round.
     pub round: Round,
@@ -216,9 +224,9 @@ pub struct RejoinReply {
     pub term: Term,
     /// The incarnation that asked.
     pub life: Ticket,
-    /// An entry created after the request. It is committed without the requesting server; after
-    /// that, no vote or acknowledgement of an earlier incarnation can elect a leader or commit an
-    /// entry.
+    /// The entry that the leader has appended after receiving the request. The other servers commit
+    /// it without counting the requesting server. From then on, no vote or acknowledgement that the
+    /// server gave before it lost its disk can elect a leader or commit an entry.
     pub entry: Position,
 }
 
@@ -256,7 +264,7 @@ pub enum Message {
     RejoinReply(RejoinReply),
 }
 
-/// Implements what is the same for every kind of message.
+/// Implements `term` and `Display` for `Message`, and `From` for each kind of message.
 macro_rules! every_kind {
     ($($kind:ident)*) => {
         impl Message {

@@ -19,11 +19,15 @@ use crate::DiskResult;
 /// The most columns that one `SELECT` can return. An export reads each table with one `SELECT`.
 const MAX_COLUMNS: usize = 2000;
 
-/// Returns the quoted columns that a record of this table has. The first is the rowid, unless the
-/// table has none, or its primary key is the rowid.
+/// Returns the quoted names of the columns that a snapshot stores for each row of `table`. These
+/// are all columns that are not generated, preceded by the rowid. The rowid is omitted if the table
+/// has none, or if the table's primary key is an alias for the rowid.
 fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
-    let mut all = db.prepare("SELECT name, hidden FROM pragma_table_xinfo(?) ORDER BY cid")?;
-    let all = all.query_map([table], catalog::Column::of)?.collect::<Result<Vec<_>>>()?;
+    let mut select = db.prepare("SELECT name, hidden FROM pragma_table_xinfo(?) ORDER BY cid")?;
+    let columns = select.query_map([table], catalog::Column::of)?.collect::<Result<Vec<_>>>()?;
+
+    // `wr` is set for a `WITHOUT ROWID` table. A primary key that has an index of its own is not an
+    // alias for the rowid.
     let needs_rowid: bool = db.query_row(
         "SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk) \
          OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')) \
@@ -31,16 +35,18 @@ fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
         [table],
         |row| row.get(0),
     )?;
-    let rowid = if needs_rowid { catalog::rowid_name(&all) } else { None };
-    let ordinary = all.iter().filter(|it| it.storage == Storage::Ordinary).map(|it| &*it.name);
+    let rowid = if needs_rowid { catalog::rowid_name(&columns) } else { None };
+
+    let ordinary = columns.iter().filter(|it| it.storage == Storage::Ordinary).map(|it| &*it.name);
     Ok(rowid.into_iter().chain(ordinary).map(quoted).collect())
 }
 
-/// Returns the records that the read transaction of `db` sees.
+/// Returns a snapshot of the database as the open read transaction of `db` sees it.
 pub(super) fn export(db: Connection) -> impl Iterator<Item = DiskResult<Record>> {
     records::generate(|output| walk(db, output))
 }
 
+/// Emits the schema version, then each object with its rows, and last the `AUTOINCREMENT` counters.
 async fn walk(db: Connection, output: Output) -> Result<()> {
     let version = catalog::version(&db)?;
     if version > 0 {
@@ -71,21 +77,22 @@ async fn emit_rows(db: &Connection, table: &str, output: &Output) -> Result<()> 
     Ok(())
 }
 
-/// Inserts records into an empty database.
+/// Imports the records of an edition 1 snapshot into an empty database.
 pub(super) struct Importer {
-    /// Caches the table of the last row, and the beginning of its `INSERT` statement, before
-    /// `VALUES`.
-    insert: Option<(String, String)>,
-    /// Whether the snapshot has brought its own `AUTOINCREMENT` counters.
+    /// The name of the table into which the last row was inserted, and that table's `INSERT`
+    /// statement up to `VALUES`. The next row of the same table reuses the statement.
+    cached_insert: Option<(String, String)>,
+    /// Whether the snapshot's `AUTOINCREMENT` counters are being imported, or have been.
     has_sequences: bool,
 }
 
 impl Importer {
-    /// Switches the constraints off, because the rows come table by table, and a `CHECK` may depend
-    /// on the time.
+    /// Begins an import, and switches off foreign keys and `CHECK` constraints until `finish`. The
+    /// rows arrive table by table, so a child row may precede its parent. A `CHECK` may depend on
+    /// the time, so it could reject a row that was valid when it was written.
     pub(super) fn begin(db: &Connection) -> Result<Self> {
         enforce_constraints(db, false)?;
-        Ok(Self { insert: None, has_sequences: false })
+        Ok(Self { cached_insert: None, has_sequences: false })
     }
 
     pub(super) fn import(&mut self, db: &Connection, record: &Record) -> DiskResult {
@@ -102,27 +109,30 @@ impl Importer {
     }
 
     fn insert(&mut self, db: &Connection, table: &str, row: &[Stored]) -> Result<()> {
-        let (_, insert) = match self.insert.take().filter(|(last, _)| last == table) {
-            Some(known) => self.insert.insert(known),
+        let cached = self.cached_insert.take().filter(|(cached_table, _)| cached_table == table);
+        let (_, insert_into) = match cached {
+            Some(cached) => self.cached_insert.insert(cached),
             None => {
                 let names = columns_of(db, table)?.join(", ");
-                let insert = format!("INSERT OR ABORT INTO {} ({names})", quoted(table));
-                self.insert.insert((table.to_owned(), insert))
+                let insert_into = format!("INSERT OR ABORT INTO {} ({names})", quoted(table));
+                self.cached_insert.insert((table.to_owned(), insert_into))
             }
         };
 
         let values = row.iter().map(Stored::as_ref);
         let placeholders = Vec::from_iter(values.clone().map(placeholder)).join(",");
-        let mut insert = db.prepare_cached(&format!("{insert} VALUES ({placeholders})"))?;
+        let mut insert = db.prepare_cached(&format!("{insert_into} VALUES ({placeholders})"))?;
         insert.execute(params_from_iter(values.map(parameter))).map(drop)
     }
 
-    /// Removes the `AUTOINCREMENT` counters that the inserts have created. If the snapshot has
-    /// counters, they are at its end, and have already replaced those.
+    /// Removes the `AUTOINCREMENT` counters that SQLite has created as a side effect of inserting
+    /// the rows. Does nothing if the snapshot has counters of its own: they come after all rows,
+    /// and importing them has already cleared SQLite's counters.
     pub(super) fn before_commit(&self, db: &Connection) -> Result<()> {
         if self.has_sequences { Ok(()) } else { db.execute_batch("DELETE FROM sqlite_sequence") }
     }
 
+    /// Ends the import, and switches the constraints back on.
     pub(super) fn finish(self, db: &Connection) -> Result<()> {
         enforce_constraints(db, true)
     }
@@ -134,10 +144,13 @@ fn enforce_constraints(db: &Connection, are_on: bool) -> Result<()> {
 }
 
 /// Sorts the rows of `sqlite_schema` into the same order on all nodes, which edition 2 requires.
-/// Importing a snapshot of edition 1 preserves their order only among the objects of one kind. The
-/// schema must be reloaded afterwards.
+/// In edition 1 the order may differ, because importing a snapshot preserves it only among objects
+/// of the same kind, such as among the tables. The caller must reload the schema afterwards.
 pub(super) fn sort_schema(db: &Connection) -> Result<()> {
     let last: i64 = db.query_row("SELECT max(rowid) FROM sqlite_schema", [], |row| row.get(0))?;
+
+    // Append a sorted copy of the rows, delete the originals, and shift the copy's rowids down so
+    // that they start at 1. Defensive mode would forbid these writes.
     db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
     let sorted = db.execute_batch(&format!(
         "PRAGMA writable_schema = ON;
@@ -163,16 +176,16 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
     for Object { kind, name, sql, .. } in catalog::objects(db)? {
         // Reject what edition 1 does not support.
         let is_table = kind == Kind::Table;
-        let upper = sql.to_ascii_uppercase();
-        // A deferred foreign key would be checked when the node commits, which is long after the
-        // reply.
-        if ["DEFERRABLE", "INITIALLY", "DEFERRED"].iter().all(|word| upper.contains(word)) {
+        let upper_sql = sql.to_ascii_uppercase();
+        // SQLite checks a deferred foreign key only at `COMMIT`, which the node runs long after it
+        // has replied to the client.
+        if ["DEFERRABLE", "INITIALLY", "DEFERRED"].iter().all(|word| upper_sql.contains(word)) {
             return Ok(Err(SqlError::rejected(format!(
                 "`{name}` has a deferred foreign key, which is not supported: remove `DEFERRABLE \
                  INITIALLY DEFERRED`, and insert the parent row first"
             ))));
         }
-        if upper.contains(&OWN_TABLE.to_ascii_uppercase()) {
+        if upper_sql.contains(&OWN_TABLE.to_ascii_uppercase()) {
             let why =
                 format!("`{name}` contains `{OWN_TABLE}`, which is reserved: use another name");
             return Ok(Err(SqlError::rejected(why)));
@@ -184,12 +197,14 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
         }
 
         // Create the object and compute its virtual columns, as a restore from a snapshot would.
-        let instead =
+        let date_advice =
             "Instead of a date function in an index or a generated column, use an ordinary column";
-        let restored = empty.execute_batch(&sql).map_err(|error| (error, instead)).and_then(|()| {
-            let computed = if is_table { compute_virtual_columns(db, &name) } else { Ok(()) };
-            computed.map_err(|error| (error, "Fix the rows for which its generated column fails"))
-        });
+        let restored = match empty.execute_batch(&sql) {
+            Err(error) => Err((error, date_advice)),
+            Ok(()) if is_table => compute_virtual_columns(db, &name)
+                .map_err(|error| (error, "Fix the rows for which its generated column fails")),
+            Ok(()) => Ok(()),
+        };
         if let Err((error, advice)) = restored {
             return Ok(Err(match SqlError::of(error) {
                 error if error.is_same_on_all_nodes() => SqlError::rejected(format!(
@@ -205,6 +220,7 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
 /// Evaluates the virtual generated columns for every row, to find a row for which they fail. An
 /// import would evaluate them, but `ALTER TABLE ADD COLUMN` does not.
 fn compute_virtual_columns(db: &Connection, table: &str) -> Result<()> {
+    // `hidden` is 2 for a generated column that is `VIRTUAL`.
     let mut columns = db.prepare("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2")?;
     columns.query_map([table], |row| row.get::<_, String>(0))?.try_for_each(|column| {
         let sql = format!("SELECT count({}) FROM {} NOT INDEXED", quoted(&column?), quoted(table));

@@ -1,8 +1,13 @@
 //! This module replaces SQLite's random numbers and its clock by values from the log entry, so that
 //! a statement has the same effect on every node and in every replay.
 //!
-//! Each date function replaces `'now'` in its arguments, and then calls the original function on a
-//! second connection. The random numbers are stored in databases, so their sequence must not change.
+//! `install` overrides the built-in SQL functions of a connection. Each replacement of a date
+//! function substitutes the entry's time for `'now'` in its arguments, and then calls the built-in
+//! function on a second connection, where it is not overridden. Other functions whose results could
+//! differ between nodes are replaced by functions that fail.
+//!
+//! The algorithm for the random numbers must never change: a node that replays an old entry must
+//! get the same numbers that the other nodes have already stored.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -18,8 +23,8 @@ use super::math;
 use super::rules::Edition;
 use super::value::MAX_VALUE_BYTES;
 
-/// The date functions: the name, the built-in function that it calls, and the position of its time
-/// argument.
+/// The date functions to replace. Each tuple holds the name of the function, the built-in function
+/// that its replacement calls, and the index of its time argument.
 const DATE_FUNCTIONS: [(&str, &str, usize); 10] = [
     ("date", "date", 0),
     ("time", "time", 0),
@@ -35,15 +40,18 @@ const DATE_FUNCTIONS: [(&str, &str, usize); 10] = [
 
 /// The functions that depend on one node's connection. They are replaced by ones that fail.
 /// SQLite's authorizer could not reject every use, because it does not see a column's `DEFAULT`.
-const OF_THE_CONNECTION: [&str; 2] = ["load_extension", "total_changes"];
+const CONNECTION_FUNCTIONS: [&str; 2] = ["load_extension", "total_changes"];
 /// The functions that describe one node's SQLite library. Their replacements fail in a log entry,
 /// but work in a query.
-const OF_THE_LIBRARY: [&str; 4] =
+const LIBRARY_FUNCTIONS: [&str; 4] =
     ["sqlite_compileoption_get", "sqlite_compileoption_used", "sqlite_source_id", "sqlite_version"];
 /// The scalar functions that SQLite does not flag as deterministic, but whose result depends only
-/// on the transaction, or on the row of a full-text search.
-const OF_THE_TRANSACTION: [&str; 7] =
+/// on the transaction, or on the row of a full-text search. They are safe, and are not replaced.
+const TRANSACTION_FUNCTIONS: [&str; 7] =
     ["changes", "last_insert_rowid", "bm25", "fts5_insttoken", "highlight", "match", "snippet"];
+
+/// Registers a function that accepts any number of arguments.
+const ANY_ARITY: i32 = -1;
 
 /// The source of time and random numbers for the replaced functions of one connection.
 pub(super) struct Sources {
@@ -61,9 +69,16 @@ enum Source {
     Query(Box<blake3::OutputReader>),
 }
 
-/// Replaces the functions of a connection. If `are_pure` is set, the date functions are flagged as
-/// deterministic. Otherwise SQLite rejects them in indexes and generated columns.
-pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sources>>> {
+/// Replaces the functions of `db`, and returns the handle through which the caller sets their time
+/// and their random numbers.
+///
+/// If `dates_are_deterministic` is set, the date functions are flagged as deterministic. Without
+/// that flag, SQLite rejects them in indexes and generated columns, which the schema checks use to
+/// detect them there.
+pub(super) fn install(
+    db: &Connection,
+    dates_are_deterministic: bool,
+) -> Result<Arc<Mutex<Sources>>> {
     math::install(db)?;
     let originals = Connection::open_in_memory()?;
     let unknown = unknown_functions(&originals)?;
@@ -73,50 +88,57 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
     let sources = Arc::new(Mutex::new(Sources { source, has_used_entry: false, originals }));
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
 
-    let own = sources.clone();
-    // Like SQLite's own, this function never returns `i64::MIN`, so that `abs(random())` cannot
-    // overflow.
+    // Replace the random functions. Like the built-in `random()`, the replacement never returns
+    // `i64::MIN`, so that `abs(random())` cannot overflow.
+    let shared = sources.clone();
     db.create_scalar_function("random", 0, flags, move |_| {
-        Ok(lock(&own).draw().cast_signed().max(-i64::MAX))
+        Ok(lock(&shared).next_random().cast_signed().max(-i64::MAX))
     })?;
-    let own = sources.clone();
+    let shared = sources.clone();
     db.create_scalar_function("randomblob", 1, flags, move |call| {
-        lock(&own).blob(call.get::<f64>(0)? as i64)
+        lock(&shared).random_blob(call.get::<f64>(0)? as i64)
     })?;
 
     // Replace the functions whose results may differ between nodes. The authorizer cannot reject
     // them all, because it does not see a column's `DEFAULT`.
-    for name in OF_THE_CONNECTION {
-        db.create_scalar_function(name, -1, flags, move |_| Err::<i64, _>(differs(name)))?;
-    }
-    for (name, arguments) in unknown {
-        let own = sources.clone();
-        db.create_scalar_function(&**name, *arguments, flags, move |call| {
-            lock(&own).unknown(name, call)
+    for name in CONNECTION_FUNCTIONS {
+        db.create_scalar_function(name, ANY_ARITY, flags, move |_| {
+            Err::<i64, _>(differs_between_nodes(name))
         })?;
     }
-    for name in OF_THE_LIBRARY {
-        let own = sources.clone();
-        db.create_scalar_function(name, -1, flags, move |call| lock(&own).of_library(name, call))?;
+    for (name, arity) in unknown {
+        let shared = sources.clone();
+        db.create_scalar_function(&**name, *arity, flags, move |call| {
+            lock(&shared).call_unknown_function(name, call)
+        })?;
+    }
+    for name in LIBRARY_FUNCTIONS {
+        let shared = sources.clone();
+        db.create_scalar_function(name, ANY_ARITY, flags, move |call| {
+            lock(&shared).call_library_function(name, call)
+        })?;
     }
 
     if !has_strict_printf() {
-        // This version of SQLite returns `NULL` for a result that exceeds the limit on values. The
-        // second connection has no lowered limit, so this one sees the whole result.
+        // In this version of SQLite, `printf` returns `NULL` instead of failing if its result
+        // exceeds the connection's size limit for values. So call it on the second connection,
+        // whose limit is not lowered. `db` then receives the whole result, and applies its limit to
+        // it.
         for name in ["printf", "format"] {
-            let own = sources.clone();
+            let shared = sources.clone();
             let flags = flags | FunctionFlags::SQLITE_DETERMINISTIC;
-            db.create_scalar_function(name, -1, flags, move |call| {
-                lock(&own).call_original(name, arguments_of(call))
+            db.create_scalar_function(name, ANY_ARITY, flags, move |call| {
+                lock(&shared).call_original(name, arguments_of(call))
             })?;
         }
     }
 
-    let flags = if are_pure { flags | FunctionFlags::SQLITE_DETERMINISTIC } else { flags };
-    for (name, original, place) in DATE_FUNCTIONS {
-        let own = sources.clone();
-        db.create_scalar_function(name, -1, flags, move |call| {
-            lock(&own).date(original, place, call)
+    let date_flags =
+        if dates_are_deterministic { flags | FunctionFlags::SQLITE_DETERMINISTIC } else { flags };
+    for (name, original, time_index) in DATE_FUNCTIONS {
+        let shared = sources.clone();
+        db.create_scalar_function(name, ANY_ARITY, date_flags, move |call| {
+            lock(&shared).call_date_function(original, time_index, call)
         })?;
     }
     Ok(sources)
@@ -140,13 +162,15 @@ fn unknown_functions(originals: &Connection) -> Result<&'static [(String, i32)]>
     let mut unknown = all.collect::<Result<Vec<_>>>()?;
 
     let mut known = vec!["random", "randomblob"];
-    known.extend(OF_THE_TRANSACTION.iter().chain(&OF_THE_CONNECTION).chain(&OF_THE_LIBRARY));
+    known.extend(
+        TRANSACTION_FUNCTIONS.iter().chain(&CONNECTION_FUNCTIONS).chain(&LIBRARY_FUNCTIONS),
+    );
     known.extend(DATE_FUNCTIONS.map(|(name, ..)| name));
     unknown.retain(|(name, _)| !known.contains(&name.as_str()));
     Ok(UNKNOWN.get_or_init(|| unknown))
 }
 
-fn differs(name: &str) -> Error {
+fn differs_between_nodes(name: &str) -> Error {
     Error::UserFunctionError(format!("`{name}()` differs between nodes, and cannot be used").into())
 }
 
@@ -156,13 +180,14 @@ impl Sources {
         self.source = Source::Entry { edition, time, seed, drawn: 0 };
     }
 
-    /// Makes the next statement a query, with these random bytes.
+    /// Makes the next statement run as a query: it sees the node's clock, and takes its random
+    /// numbers from the stream `random`.
     pub(super) fn set_query(&mut self, random: blake3::OutputReader) {
         self.source = Source::Query(Box::new(random));
     }
 
     /// Returns the next random number.
-    fn draw(&mut self) -> u64 {
+    fn next_random(&mut self) -> u64 {
         match &mut self.source {
             Source::Entry { seed, drawn, .. } => {
                 self.has_used_entry = true;
@@ -177,16 +202,16 @@ impl Sources {
         }
     }
 
-    /// Implements a function in [`OF_THE_LIBRARY`].
-    fn of_library(&self, name: &str, call: &Context<'_>) -> Result<Value> {
+    /// Implements a function in [`LIBRARY_FUNCTIONS`]. It fails in a log entry.
+    fn call_library_function(&self, name: &str, call: &Context<'_>) -> Result<Value> {
         match self.source {
-            Source::Entry { .. } => Err(differs(name)),
+            Source::Entry { .. } => Err(differs_between_nodes(name)),
             Source::Query(_) => self.call_original(name, arguments_of(call)),
         }
     }
 
-    /// Implements one of the [`unknown_functions`]. Only entries of edition 1 may call those.
-    fn unknown(&self, name: &str, call: &Context<'_>) -> Result<Value> {
+    /// Implements one of the [`unknown_functions`]. Only entries of edition 1 may call them.
+    fn call_unknown_function(&self, name: &str, call: &Context<'_>) -> Result<Value> {
         if let Source::Entry { edition: Edition::First, .. } = self.source {
             return self.call_original(name, arguments_of(call));
         }
@@ -194,27 +219,34 @@ impl Sources {
         Err(Error::UserFunctionError(why.into()))
     }
 
-    /// Implements `randomblob`.
-    fn blob(&mut self, length: i64) -> Result<Vec<u8>> {
+    /// Implements `randomblob`, which returns at least one byte.
+    fn random_blob(&mut self, length: i64) -> Result<Vec<u8>> {
         let length = usize::try_from(length).unwrap_or(0).max(1);
         if length > MAX_VALUE_BYTES {
             return Err(Error::UserFunctionError("string or blob too big".into()));
         }
-        let words = std::iter::repeat_with(|| self.draw().to_le_bytes());
+        let words = std::iter::repeat_with(|| self.next_random().to_le_bytes());
         Ok(words.flatten().take(length).collect())
     }
 
-    /// Calls a built-in date function, whose time argument is at `place`. In a log entry, the
-    /// entry's time replaces every argument that means the current time.
-    fn date(&mut self, original: &str, place: usize, call: &Context<'_>) -> Result<Value> {
+    /// Calls the built-in date function `original`, whose time argument is at `time_index`. Any
+    /// later arguments are modifiers, as in `date('now', '+1 day')`. In a log entry, the entry's
+    /// time replaces every argument that means the current time.
+    fn call_date_function(
+        &mut self,
+        original: &str,
+        time_index: usize,
+        call: &Context<'_>,
+    ) -> Result<Value> {
         let mut arguments = arguments_of(call);
-        let now;
+        // Declared outside the `if`, because `arguments` may borrow it until the final call.
+        let entry_time_text;
         if let Source::Entry { time, .. } = self.source {
-            if arguments
+            let uses_time_zone = arguments
                 .iter()
-                .skip(place + 1)
-                .any(|it| is_keyword(*it, "localtime") || is_keyword(*it, "utc"))
-            {
+                .skip(time_index + 1)
+                .any(|it| is_keyword(*it, "localtime") || is_keyword(*it, "utc"));
+            if uses_time_zone {
                 let why = "'localtime' and 'utc' depend on each node's time zone: use them only in queries";
                 return Err(Error::UserFunctionError(why.into()));
             }
@@ -222,26 +254,28 @@ impl Sources {
             // Format the entry's time as SQLite's date functions expect it.
             let sql = "SELECT datetime(?1 / 1000, 'unixepoch') || printf('.%03d', ?1 % 1000)";
             let mut format = self.originals.prepare_cached(sql)?;
-            now = format.query_row([time.as_millis() as i64], |row| row.get::<_, String>(0))?;
-            let now = ValueRef::Text(now.as_bytes());
+            entry_time_text =
+                format.query_row([time.as_millis() as i64], |row| row.get::<_, String>(0))?;
+            let now = ValueRef::Text(entry_time_text.as_bytes());
 
-            // A missing time argument means 'now'. So does 'subsec' in its place, which is then
-            // also a modifier.
+            // Insert the entry's time where the call only implies 'now': `time()` means
+            // `time('now')`, and `time('subsec')` means `time('now', 'subsec')`.
             let is_subsec =
                 |it: ValueRef<'_>| is_keyword(it, "subsec") || is_keyword(it, "subsecond");
             let has_modifiers = original != "timediff";
-            let implies_now = match arguments.get(place) {
+            let implies_now = match arguments.get(time_index) {
                 Some(argument) => is_subsec(*argument),
-                None => arguments.len() == place,
+                None => arguments.len() == time_index,
             };
             if has_modifiers && implies_now {
-                arguments.insert(place, now);
+                arguments.insert(time_index, now);
             }
 
-            // `timediff` takes two times and no modifiers, so there 'subsec' is only a time.
+            // Replace each explicit 'now'. `timediff` takes two times and no modifiers, so for that
+            // function 'subsec' is just another way to write 'now'.
             let is_now =
                 |it: ValueRef<'_>| is_keyword(it, "now") || (!has_modifiers && is_subsec(it));
-            for argument in arguments.iter_mut().skip(place).filter(|it| is_now(**it)) {
+            for argument in arguments.iter_mut().skip(time_index).filter(|it| is_now(**it)) {
                 *argument = now;
             }
             self.has_used_entry |= arguments.contains(&now);
@@ -249,6 +283,7 @@ impl Sources {
         self.call_original(original, arguments)
     }
 
+    /// Calls the built-in function `name` on the second connection, where it is not replaced.
     fn call_original(&self, name: &str, arguments: Vec<ValueRef<'_>>) -> Result<Value> {
         let placeholders = Vec::from_iter(arguments.iter().copied().map(placeholder));
         let sql = format!("SELECT {name}({})", placeholders.join(","));
@@ -261,7 +296,7 @@ fn arguments_of<'a>(call: &'a Context<'_>) -> Vec<ValueRef<'a>> {
     (0..call.len()).map(|at| call.get_raw(at)).collect()
 }
 
-/// Whether SQLite reads a value as this keyword. SQLite ignores everything after a NUL byte.
+/// Returns whether SQLite reads `value` as `keyword`. SQLite ignores everything after a NUL byte.
 fn is_keyword(value: ValueRef<'_>, keyword: &str) -> bool {
     let text = value.as_bytes().ok().and_then(|it| it.split(|byte| *byte == 0).next());
     text.is_some_and(|it| it.eq_ignore_ascii_case(keyword.as_bytes()))

@@ -72,22 +72,24 @@ fn positive(x: f64) -> f64 {
     if x > 0.0 { x } else { f64::NAN }
 }
 
-/// Returns an argument as a number, or NULL if it does not look like one.
-fn argument(call: &Context<'_>, place: usize) -> Value {
-    match call.get_raw(place) {
+/// Returns the argument at `index` as a number, or NULL if it does not look like a number.
+fn argument(call: &Context<'_>, index: usize) -> Value {
+    match call.get_raw(index) {
         ValueRef::Integer(x) => Value::Integer(x),
         ValueRef::Real(x) => Value::Real(x),
+        // Require a digit, because Rust would also parse "inf" and "NaN" as numbers.
         ValueRef::Text(text) if text.iter().any(u8::is_ascii_digit) => {
             let text = str::from_utf8(text.trim_ascii()).unwrap_or_default();
-            let number = text.parse().map(Value::Integer);
-            number.or_else(|_| text.parse().map(Value::Real)).unwrap_or(Value::Null)
+            let as_integer = text.parse().map(Value::Integer);
+            as_integer.or_else(|_| text.parse().map(Value::Real)).unwrap_or(Value::Null)
         }
         _ => Value::Null,
     }
 }
 
-fn real(call: &Context<'_>, place: usize) -> Option<f64> {
-    match argument(call, place) {
+/// Returns the argument at `index` as a float, or `None` if it does not look like a number.
+fn real(call: &Context<'_>, index: usize) -> Option<f64> {
+    match argument(call, index) {
         Value::Integer(x) => Some(x as f64),
         Value::Real(x) => Some(x),
         _ => None,

@@ -1,3 +1,5 @@
+//! Limits the memory that SQLite may allocate for one transaction or query.
+//!
 //! A short statement can make SQLite allocate without end, for example if each of forty views uses
 //! the previous one twice. An [`Allowance`] makes that statement fail instead of the process.
 //!
@@ -19,8 +21,9 @@ use rusqlite::ffi;
 
 /// The most bytes that a transaction may allocate, including the growth of the page cache.
 pub(super) const TRANSACTION_BYTES: i64 = 512 << 20;
-/// The most bytes that a query, or the trial run of a transaction, may allocate. This is lower, so
-/// that a transaction that has passed its trial stays well below its limit on every node.
+/// The most bytes that a query or a trial may allocate. A trial is a test run of a large
+/// transaction on one node. This limit is lower than `TRANSACTION_BYTES`, so that a transaction
+/// that has passed its trial stays well below its own limit on every node.
 pub(super) const QUERY_BYTES: i64 = 384 << 20;
 
 thread_local! {
@@ -31,7 +34,8 @@ thread_local! {
     static LIMIT: Cell<i64> = const { Cell::new(0) };
 }
 
-/// A guard that limits SQLite's allocations on this thread until it is dropped.
+/// A guard that limits SQLite's allocations on this thread until it is dropped. The marker field
+/// keeps it from being sent to another thread.
 #[must_use]
 pub(super) struct Allowance(PhantomData<*const ()>);
 
@@ -51,11 +55,16 @@ impl Drop for Allowance {
 
 /// Charges bytes to this thread's allowance, and returns false if too few are left. A negative
 /// number is a refund.
-fn take(bytes: c_int) -> bool {
-    let left = BYTES_LEFT.get().map(|it| (it - i64::from(bytes)).min(LIMIT.get()));
-    let is_allowed = left.is_none_or(|it| it >= 0);
+fn charge(bytes: c_int) -> bool {
+    let Some(left_before) = BYTES_LEFT.get() else {
+        // This thread has no limit.
+        return true;
+    };
+
+    let left_after = (left_before - i64::from(bytes)).min(LIMIT.get());
+    let is_allowed = left_after >= 0;
     if is_allowed {
-        BYTES_LEFT.set(left);
+        BYTES_LEFT.set(Some(left_after));
     }
     is_allowed
 }
@@ -70,8 +79,8 @@ struct Original {
 
 static ORIGINAL: OnceLock<Original> = OnceLock::new();
 
-// SQLite accepts an allocator only before its first use, and only while no other thread calls it. An
-// application may open a connection at any time, so this runs before `main`.
+// SQLite accepts an allocator only before its first use, and only while no other thread calls it.
+// An application may open a connection at any time, so this runs before `main`.
 ctor::declarative::ctor! {
     #[ctor(unsafe)]
     fn at_start() {
@@ -89,6 +98,7 @@ fn wrap_allocator() -> Option<()> {
         methods
     };
 
+    // Swap the counting functions into `methods`, and keep the functions that they replace.
     let original = Original {
         allocate: methods.xMalloc.replace(allocate)?,
         free: methods.xFree.replace(free)?,
@@ -109,13 +119,13 @@ fn original() -> &'static Original {
 
 unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
     // SAFETY: the argument is SQLite's own.
-    if take(bytes) { unsafe { (original().allocate)(bytes) } } else { ptr::null_mut() }
+    if charge(bytes) { unsafe { (original().allocate)(bytes) } } else { ptr::null_mut() }
 }
 
 unsafe extern "C" fn free(block: *mut c_void) {
     // SAFETY: SQLite passes a block that the original has allocated.
     unsafe {
-        take(-(original().size)(block));
+        charge(-(original().size)(block));
         (original().free)(block);
     }
 }
@@ -124,7 +134,7 @@ unsafe extern "C" fn resize(block: *mut c_void, bytes: c_int) -> *mut c_void {
     // SAFETY: SQLite passes a block that the original has allocated.
     unsafe {
         let growth = bytes - (original().size)(block);
-        if take(growth) { (original().resize)(block, bytes) } else { ptr::null_mut() }
+        if charge(growth) { (original().resize)(block, bytes) } else { ptr::null_mut() }
     }
 }
 

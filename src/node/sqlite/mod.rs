@@ -91,13 +91,13 @@ pub trait Schema: 'static {
     /// Identifies the database. See [`Machine::NAME`](crate::Machine::NAME).
     const NAME: &'static str;
 
-    /// The SQL that creates the schema, followed by each later migration. Their number is the
+    /// The SQL that creates the schema, followed by each later migration. The list's length is the
     /// [`VERSION`](crate::Machine::VERSION) of the binary, so only append to this list.
     ///
-    /// A new cluster runs all of them. An existing cluster runs a new one when you
-    /// [raise its version](crate::Node::raise_version). A migration is one transaction: if it fails,
-    /// the cluster keeps serving with its previous schema. Foreign keys are checked at its end, and
-    /// their actions do not run.
+    /// A new cluster runs all migrations. An existing cluster runs a new migration when you
+    /// [raise its version](crate::Node::raise_version). A migration is one transaction: if it
+    /// fails, the cluster keeps serving with its previous schema. Foreign keys are checked at its
+    /// end, and their actions, such as `ON DELETE CASCADE`, do not run.
     const MIGRATIONS: &'static [&'static str];
 }
 

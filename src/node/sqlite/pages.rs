@@ -27,24 +27,27 @@ use crate::DiskResult;
 const WAL_HEADER_BYTES: u64 = 32;
 /// The header of a frame begins with the number of its page, in four bytes.
 const FRAME_HEADER_BYTES: u64 = 24;
-/// The offset of the lock-byte page. SQLite never writes that page, so the file may end before it.
+/// The offset of the lock-byte page, which SQLite reserves for file locks. SQLite never writes that
+/// page, so the file may end before it, and the export substitutes zeros.
 const LOCK_OFFSET: u64 = 1 << 30;
 
-/// The pages of a database as of one commit.
+/// An iterator over the pages of a database as of one commit.
 pub(super) struct Export {
     /// The rows of the database. They are read along with the pages and discarded, so that a
     /// malformed database fails its export instead of replacing a good snapshot.
     contents: Records<Record>,
+    /// Keeps the read transaction open until the export is dropped.
     _transaction: Rc<Connection>,
+    /// The database file.
     file: Arc<File>,
     /// The write-ahead log.
-    log: File,
+    wal_file: File,
     /// For each page whose current version is only in the write-ahead log, the offset of that
     /// version in the log.
-    in_log: BTreeMap<u64, u64>,
+    wal_offsets: BTreeMap<u64, u64>,
     page_bytes: u64,
-    /// The numbers of the pages that are left.
-    numbers: Range<u64>,
+    /// The numbers of the pages that are still to be exported.
+    remaining_pages: Range<u64>,
 }
 
 impl Export {
@@ -55,13 +58,14 @@ impl Export {
         let page_bytes = u64::from(pragma("page_size")?);
         let page_count = u64::from(pragma("page_count")?);
 
-        let log = File::open(with_suffix(path, "-wal"))?;
-        let mut in_log = BTreeMap::new();
+        // Find the pages in the WAL. If several frames hold the same page, the last frame wins.
+        let wal_file = File::open(with_suffix(path, "-wal"))?;
+        let mut wal_offsets = BTreeMap::new();
         for frame in wal::uncopied_frames(path)? {
             let offset = WAL_HEADER_BYTES + frame * (FRAME_HEADER_BYTES + page_bytes);
-            let mut number = [0; 4];
-            read_at(&log, offset, &mut number)?;
-            in_log.insert(u32::from_be_bytes(number).into(), offset + FRAME_HEADER_BYTES);
+            let mut page_number = [0; 4];
+            read_at(&wal_file, offset, &mut page_number)?;
+            wal_offsets.insert(u32::from_be_bytes(page_number).into(), offset + FRAME_HEADER_BYTES);
         }
 
         let transaction = Rc::new(reader);
@@ -69,25 +73,28 @@ impl Export {
             contents: Box::new(contents::read(transaction.clone())),
             _transaction: transaction,
             file,
-            log,
-            in_log,
+            wal_file,
+            wal_offsets,
             page_bytes,
-            numbers: 1..page_count + 1,
+            remaining_pages: 1..page_count + 1,
         })
     }
 
     /// Reads the page with this number. Pages are numbered from 1.
     fn read(&mut self, number: u64) -> DiskResult<Record> {
         // Verify about one page's worth of rows, and all remaining rows with the last page.
-        let is_last = self.numbers.is_empty();
+        let is_last = self.remaining_pages.is_empty();
         self.verify(if is_last { u64::MAX } else { self.page_bytes })?;
 
         let mut bytes = vec![0; self.page_bytes as usize];
-        match (self.in_log.get(&number), (number - 1) * self.page_bytes) {
-            (Some(offset), _) => read_at(&self.log, *offset, &mut bytes)?,
-            (None, LOCK_OFFSET) => {}
-            (None, offset) => read_at(&self.file, offset, &mut bytes)?,
+        let file_offset = (number - 1) * self.page_bytes;
+        if let Some(wal_offset) = self.wal_offsets.get(&number) {
+            read_at(&self.wal_file, *wal_offset, &mut bytes)?;
+        } else if file_offset != LOCK_OFFSET {
+            read_at(&self.file, file_offset, &mut bytes)?;
         }
+
+        // A page of zeros is exported as an empty page.
         let bytes = if bytes.iter().all(|it| *it == 0) { Bytes::new() } else { bytes.into() };
         Ok(Record::Page(Page { bytes, is_last }))
     }
@@ -111,7 +118,7 @@ impl Iterator for Export {
     type Item = DiskResult<Record>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let number = self.numbers.next()?;
+        let number = self.remaining_pages.next()?;
         Some(self.read(number))
     }
 }
@@ -170,12 +177,16 @@ impl Import {
     /// open.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.sync()?;
+
+        // Remove the old database's WAL and its index, or SQLite would apply them to the new file.
         for suffix in ["-wal", "-shm"] {
             match fs::remove_file(with_suffix(&self.database, suffix)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
+
+        // Replace the file, and fsync the directory to make the rename durable.
         fs::rename(with_suffix(&self.database, Self::SUFFIX), &self.database)?;
         File::open(self.database.with_file_name("."))?.sync_all()
     }

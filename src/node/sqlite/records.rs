@@ -46,7 +46,7 @@ pub struct Page {
 impl Stored {
     /// Returns all columns of a row.
     pub(super) fn all_of(row: &rusqlite::Row<'_>) -> impl Iterator<Item = Self> {
-        (0..).map_while(|place| row.get_ref(place).ok()).map(Self::of)
+        (0..).map_while(|column| row.get_ref(column).ok()).map(Self::of)
     }
 
     pub(super) fn as_ref(&self) -> ValueRef<'_> {
@@ -57,6 +57,7 @@ impl Stored {
     }
 
     fn of(value: ValueRef<'_>) -> Self {
+        // `Value::of` turns a text into a blob if it is not valid UTF-8.
         match (value, Value::of(value)) {
             (ValueRef::Text(_), Value::Blob(text)) => Self::InvalidText(text),
             (_, value) => Self::Value(value),
@@ -70,6 +71,7 @@ pub(super) struct Output(Rc<Cell<Option<Record>>>);
 impl Output {
     /// Passes a record to the iterator, and pauses until the next one is needed.
     pub(super) async fn emit(&self, record: Record) {
+        // The first poll hands the record over and suspends the generator. The second resumes it.
         let mut record = Some(record);
         poll_fn(|_| match record.take() {
             Some(record) => {
@@ -82,20 +84,26 @@ impl Output {
     }
 }
 
-/// Returns the records that `walk` emits. An iterator cannot own both a connection and a statement
-/// that borrows it, but a future can, so this function uses one as a generator.
+/// Turns the async function `walk` into an iterator over the records that it emits.
+///
+/// An iterator struct cannot own both a connection and a statement that borrows the connection, but
+/// a future can. So the future serves as a generator, without any runtime: each call of `next`
+/// polls it once, which runs it up to its next `emit`.
 pub(super) fn generate<F: Future<Output = rusqlite::Result<()>>>(
     walk: impl FnOnce(Output) -> F,
 ) -> impl Iterator<Item = DiskResult<Record>> {
     let slot = Rc::new(Cell::new(None));
     let mut generator = Some(Box::pin(walk(Output(slot.clone()))));
     std::iter::from_fn(move || {
-        match generator.as_mut()?.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        // `generator` is `None` once the future has finished.
+        let future = generator.as_mut()?;
+        match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             // The generator pauses only in `emit`, which has then filled the slot.
             Poll::Pending => slot.take().map(Ok),
-            Poll::Ready(end) => {
+            Poll::Ready(result) => {
                 generator = None;
-                end.err().map(|error| Err(error.into()))
+                // An error becomes the last item of the iterator.
+                result.err().map(|error| Err(error.into()))
             }
         }
     })

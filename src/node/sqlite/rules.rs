@@ -3,7 +3,11 @@
 //! change or reveal the state of one node's connection or file, because the nodes would then
 //! diverge.
 //!
-//! A *search table* is a virtual table of FTS5, SQLite's full-text search.
+//! The rules also record the *footprint* of each statement: what it has done with the schema. After
+//! the statement has run, the `schema_check` module uses the footprint to decide what to check.
+//!
+//! A *search table* is a virtual table of FTS5, SQLite's full-text search. It has a *hidden column*
+//! with the table's own name, as in `WHERE docs MATCH 'x'`, whose value differs between nodes.
 
 use rusqlite::hooks::{AuthAction, Authorization};
 
@@ -11,7 +15,7 @@ use super::catalog::OWN_TABLE;
 use super::text_rules;
 
 /// The pragmas that only describe the schema or check the data. `ALTER TABLE` uses `quick_check`.
-const PRAGMAS: [&str; 9] = [
+const ALLOWED_PRAGMAS: [&str; 9] = [
     "foreign_key_check",
     "foreign_key_list",
     "index_info",
@@ -24,9 +28,11 @@ const PRAGMAS: [&str; 9] = [
 ];
 /// The tables that describe one node's connection or file.
 pub(super) const LOCAL_TABLES: [&str; 4] = [OWN_TABLE, "dbstat", "sqlite_dbpage", "sqlite_stmt"];
+/// The two names of the table in which SQLite stores the schema.
 pub(super) const SCHEMA_TABLES: [&str; 2] = ["sqlite_master", "sqlite_schema"];
 /// The modules of virtual tables that keep all their state in ordinary tables.
 pub(super) const MODULES: [&str; 2] = ["fts5", "fts5vocab"];
+/// The error message for a temporary table, index, view or trigger.
 pub(super) const TEMPORARY: &str =
     "temporary objects are not replicated: use an ordinary table, or `WITH`";
 
@@ -45,7 +51,8 @@ pub(super) enum Purpose {
     Query,
 }
 
-/// What SQL does with the schema. A statement that changes it also reads it.
+/// What SQL does with the schema. The variants are ordered, and each includes the previous ones: a
+/// statement that changes the schema also reads it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Access {
     Data,
@@ -56,23 +63,26 @@ pub(super) enum Access {
 /// What one statement may do and has done, as the rules of edition 2 track it.
 #[derive(Default)]
 pub(super) struct Footprint {
-    /// Whether it may read the [hidden column](text_rules::hidden_column) of an FTS5 table.
+    /// Whether the statement may read the [hidden column](text_rules::hidden_column) of an FTS5
+    /// table.
     pub(super) may_search: bool,
     /// Whether the statement may run `quick_check` or `integrity_check`.
     pub(super) may_check_pages: bool,
-    /// Whether it has begun such a check.
+    /// Whether the statement has begun a `quick_check` or an `integrity_check`.
     pub(super) is_checking_pages: bool,
     pub(super) changes_schema: bool,
-    /// Whether it creates, alters or drops an FTS5 table.
+    /// Whether the statement creates, alters or drops an FTS5 table.
     pub(super) changes_search_tables: bool,
-    /// The tables that it defines or describes, which are checked after it.
+    /// The tables to check after the statement has run: the tables that it creates or alters, gives
+    /// an index or a trigger, or describes with `PRAGMA table_info` or `table_xinfo`.
     pub(super) tables: Vec<String>,
 }
 
-/// Judges the actions of one transaction, migration or query.
+/// Allows or rejects the actions of one transaction, migration or query.
 pub(super) struct Rules {
     pub(super) edition: Edition,
     pub(super) purpose: Purpose,
+    /// The highest access among the actions so far.
     pub(super) access: Access,
     /// The names of the FTS5 tables before the current statement.
     pub(super) search_tables: Vec<String>,
@@ -93,10 +103,12 @@ impl Rules {
         }
     }
 
-    /// Judges an action. Returns whether SQLite must carry it out, or silently ignore it.
+    /// Decides on an action. Returns `Allow` if SQLite must carry it out, or `Ignore` if SQLite
+    /// must silently skip it.
     ///
     /// # Errors
-    /// Why the action is not allowed, and what to do instead.
+    /// Returns a message for the user if the action is rejected. It says why, and what to do
+    /// instead.
     pub(super) fn authorize(&mut self, action: AuthAction<'_>) -> Result<Authorization, String> {
         if self.edition == Edition::Second {
             self.add_to_footprint(action);
@@ -147,8 +159,11 @@ impl Rules {
         let is_query = self.purpose == Purpose::Query;
         let was_moving_root_page = std::mem::take(&mut self.is_moving_root_page);
 
+        // An arm that rejects the action evaluates to the error message. All other arms return.
         let why = match action {
-            // SQLite itself reads `rootpage` right after it updates it, which must be allowed.
+            // `rootpage` is a page number, so it differs between nodes, and a write must not read
+            // it. But when SQLite itself moves a root page, it updates this column and then reads
+            // it. Remember the update, in order to allow that one read.
             Update { table_name, column_name } if is_root_page(table_name, column_name) => {
                 self.is_moving_root_page = true;
                 return None;
@@ -163,6 +178,7 @@ impl Rules {
             Read { table_name, .. } if has(&SCHEMA_TABLES, table_name) => {
                 return Some(Ok(Authorization::Allow));
             }
+            // A column with the same name as its search table is the hidden column.
             Read { table_name, column_name }
                 if !self.statement.may_search
                     && table_name.eq_ignore_ascii_case(column_name)
@@ -178,7 +194,8 @@ impl Rules {
                      field `{function_name}` of the transaction's result, or `RETURNING`"
                 )
             }
-            // FTS5 uses this pragma to ask whether another connection has written, which none can.
+            // FTS5 runs this pragma to detect writes by other connections, so it cannot be
+            // rejected. Ignoring it is safe, because no other connection can write.
             Pragma { pragma_name: "data_version", .. } => return Some(Ok(Authorization::Ignore)),
             // A migration checks its foreign keys at its end, regardless of these pragmas.
             Pragma { pragma_name, .. }
@@ -230,7 +247,8 @@ fn has(names: &[&str], name: &str) -> bool {
     names.iter().any(|it| it.eq_ignore_ascii_case(name))
 }
 
-/// Returns what an action does with the schema, or why it is not allowed.
+/// Applies the rules that both editions share. Returns what the action does with the schema, or an
+/// error message if the action is rejected.
 fn in_any_edition(action: AuthAction<'_>) -> Result<Access, String> {
     use AuthAction::*;
     let why = match action {
@@ -246,7 +264,8 @@ fn in_any_edition(action: AuthAction<'_>) -> Result<Access, String> {
         {
             &format!("the table `{table_name}` differs between nodes, and cannot be used")
         }
-        // SQLite itself reads the rowid when a connection first uses a function like `json_each`.
+        // A read of the schema table's rowid does not count as reading the schema. SQLite itself
+        // does that read when a connection first uses a function like `json_each`.
         Read { table_name, column_name }
             if has(&SCHEMA_TABLES, table_name) && column_name != "ROWID" =>
         {
@@ -269,7 +288,9 @@ fn in_any_edition(action: AuthAction<'_>) -> Result<Access, String> {
         | DropTable { .. }
         | DropTrigger { .. }
         | DropView { .. } => return Ok(Access::ChangesSchema),
-        Pragma { pragma_name, .. } if has(&PRAGMAS, pragma_name) => return Ok(Access::Data),
+        Pragma { pragma_name, .. } if has(&ALLOWED_PRAGMAS, pragma_name) => {
+            return Ok(Access::Data);
+        }
         Pragma { pragma_name, pragma_value: None } if has(&["user_version"], pragma_name) => {
             return Ok(Access::Data);
         }

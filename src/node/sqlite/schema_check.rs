@@ -3,8 +3,9 @@
 //! statement, because the next statement could already do harm with a bad schema. The slower
 //! [`SchemaCheck`] runs at the end of a transaction or a migration.
 //!
-//! A *search table* is a virtual table of FTS5. Its *shadow tables* are the ordinary tables in
-//! which FTS5 stores it.
+//! A statement's *footprint* is the authorizer's record of what the statement has done with the
+//! schema. A *search table* is a virtual table of FTS5, SQLite's full-text search. Its *shadow
+//! tables* are the ordinary tables in which FTS5 stores it.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +15,17 @@ use super::catalog::{self, Kind, OWN_TABLE, Object};
 use super::rules::{Footprint, TEMPORARY};
 use super::{SqlError, functions, text_rules};
 
-/// Checks what a statement has defined or described, and updates the names of the FTS5 tables.
+/// Checks the parts of the schema that a statement has touched, according to its `footprint`. If
+/// the statement has created, altered or dropped a search table, also refreshes `search_tables`.
 pub(super) fn check_footprint(
     db: &Connection,
     footprint: &Footprint,
     search_tables: &mut Vec<String>,
 ) -> Result<(), SqlError> {
     if footprint.changes_schema {
-        let temporary = db.prepare("SELECT 1 FROM sqlite_temp_schema");
-        if temporary.and_then(|mut it| it.exists([])).map_err(SqlError::of)? {
+        let select = db.prepare("SELECT 1 FROM sqlite_temp_schema");
+        let has_temporary_object = select.and_then(|mut it| it.exists([])).map_err(SqlError::of)?;
+        if has_temporary_object {
             return Err(SqlError::rejected(TEMPORARY));
         }
     }
@@ -34,7 +37,8 @@ pub(super) fn check_footprint(
     for table in &footprint.tables {
         match catalog::columns(db, table).map_err(SqlError::of) {
             Ok(columns) => check_column_names(columns.iter().map(|it| &*it.name))?,
-            // A view may refer to a table that does not exist.
+            // Listing the columns fails for a view that refers to a missing table. Such a view is
+            // legal, so ignore the error unless it is local to this node.
             Err(error) if error.is_same_on_all_nodes() => {}
             Err(error) => return Err(error),
         }
@@ -44,16 +48,17 @@ pub(super) fn check_footprint(
     Ok(())
 }
 
-/// Rejects a table whose rowids no query can read, because nodes could not compare them.
+/// Rejects a table whose columns shadow all three names of the rowid. No query could read the
+/// rowids of such a table, so nodes could not compare them.
 pub(super) fn check_rowid_has_name(db: &Connection, table: &str) -> Result<(), SqlError> {
-    let is_hidden = || {
+    let is_rowid_shadowed = || {
         let sql = "SELECT 1 FROM sqlite_schema \
             WHERE type = 'table' AND rootpage > 0 AND name = ? COLLATE NOCASE";
         Ok(db.prepare(sql)?.exists([table])?
             && catalog::has_rowid(db, table)?
             && catalog::rowid_name(&catalog::columns(db, table)?).is_none())
     };
-    if is_hidden().map_err(SqlError::of)? {
+    if is_rowid_shadowed().map_err(SqlError::of)? {
         return Err(SqlError::rejected(format!(
             "`{table}` has the columns `rowid`, `_rowid_` and `oid`, but one of these names is \
              reserved for the rowid: rename a column"
@@ -62,7 +67,8 @@ pub(super) fn check_rowid_has_name(db: &Connection, table: &str) -> Result<(), S
     Ok(())
 }
 
-/// Checks every object by the rules that depend on the names of the FTS5 tables.
+/// Checks every object of the schema against the rules that depend on which search tables exist. A
+/// new search table can make an existing table, view or trigger break these rules.
 pub(super) fn check_beside_search_tables(
     db: &Connection,
     search_tables: &[String],
@@ -78,8 +84,11 @@ pub(super) fn check_beside_search_tables(
     Ok(())
 }
 
-/// Rejects a foreign key to a shadow table, and an index or a trigger on one. With those, each write
-/// of FTS5 would open a savepoint, at which FTS5 writes again, until the stack overflows.
+/// Rejects `table` if it has a foreign key to a shadow table, or if it is itself a shadow table and
+/// has an index or a trigger.
+///
+/// In these cases, each write by FTS5 to the shadow table would open a savepoint. FTS5 reacts to a
+/// savepoint by writing again, so it would recurse until the stack overflows.
 fn check_shadow_tables(
     db: &Connection,
     table: &str,
@@ -88,18 +97,21 @@ fn check_shadow_tables(
     if search_tables.is_empty() {
         return Ok(());
     }
-    let mut used: Vec<String> =
+
+    // Collect the tables that must not be shadow tables: the targets of the foreign keys, and
+    // `table` itself if it has an index or a trigger.
+    let mut suspects: Vec<String> =
         catalog::describe(db, "foreign_key_list", table, |it| it.get("table"))
             .map_err(SqlError::of)?;
     if catalog::is_shadow_table(table, search_tables) {
         let sql = "SELECT 1 FROM sqlite_schema \
             WHERE type != 'table' AND sql IS NOT NULL AND tbl_name = ? COLLATE NOCASE";
         if db.prepare(sql).and_then(|mut it| it.exists([table])).map_err(SqlError::of)? {
-            used.push(table.to_owned());
+            suspects.push(table.to_owned());
         }
     }
 
-    match used.iter().find(|it| catalog::is_shadow_table(it, search_tables)) {
+    match suspects.iter().find(|it| catalog::is_shadow_table(it, search_tables)) {
         Some(name) => Err(SqlError::rejected(format!(
             "`{name}` is reserved for FTS5: remove the foreign key to it, or the index or the \
              trigger on it"
@@ -111,8 +123,9 @@ fn check_shadow_tables(
 /// Checks the definition of every object in the schema.
 #[derive(Default)]
 pub(super) struct SchemaCheck {
-    /// The SQL of the objects that have passed `check_definition`. Its verdict depends on nothing
-    /// else, so this only saves time.
+    /// The SQL of the objects that have already passed `check_definition`, and need no second
+    /// check. The result of the check depends only on that SQL, so this cache affects nothing but
+    /// speed.
     passed: BTreeSet<String>,
 }
 
@@ -150,8 +163,11 @@ fn check_definition(object: &Object, all: &[Object]) -> Result<(), SqlError> {
     }
 }
 
-/// Rejects a date function in an index or a generated column, where `'now'` would go stale. SQLite
-/// finds those if it creates the object in a database whose date functions are not deterministic.
+/// Rejects a date function in an index or a generated column, where `'now'` would go stale.
+///
+/// To find such a function, this runs the `CREATE` statements in `definitions` on a scratch
+/// database whose date functions are flagged as non-deterministic. SQLite then refuses to create
+/// the object.
 fn check_dates(name: &str, definitions: &[&str]) -> Result<(), SqlError> {
     let scratch = Connection::open_in_memory().map_err(SqlError::of)?;
     functions::install(&scratch, false).map_err(SqlError::of)?;
@@ -169,6 +185,7 @@ fn check_dates(name: &str, definitions: &[&str]) -> Result<(), SqlError> {
 /// Rejects column names that SQLite has chosen at random. SQLite renames the first four duplicates
 /// of a column `a` to `a:1` through `a:4`, and gives any further duplicates a random number.
 pub(super) fn check_column_names<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), SqlError> {
+    // Split each name of the form `a:3` into its stem `a` and its number 3.
     let numbered = BTreeSet::from_iter(names.filter_map(|name| {
         let (stem, number) = name.rsplit_once(':')?;
         Some((stem.to_ascii_lowercase(), number.parse::<u32>().ok()?))

@@ -2,8 +2,9 @@
 //! gets [`Rows`] or a [`SqlError`]. Logs and snapshots store these types, so they can only gain
 //! variants.
 //!
-//! A *trial* is a test run of a large transaction on one node, which is rolled back. A transaction
-//! that has had none is *untried*, and may do only a little work.
+//! A client first sends each transaction marked as *untried*, which limits it to a small amount of
+//! work. If the transaction exceeds that limit, the client requests a *trial*: a test run on one
+//! node, which is rolled back. After a successful trial, it sends the transaction without the mark.
 
 use std::io;
 use std::time::Duration;
@@ -61,7 +62,8 @@ impl Statement {
         self
     }
 
-    /// Returns a copy of a transaction that fails unless it is small.
+    /// Returns a copy of `transaction` that is marked as untried, so that it fails if it needs more
+    /// than a small amount of work. The first statement carries the mark.
     pub(super) fn untried(transaction: &[Self]) -> Vec<Self> {
         let mut copy = transaction.to_vec();
         if let Some(statement) = copy.first_mut() {
@@ -76,15 +78,16 @@ impl Statement {
 
     /// Returns a query that runs a transaction on one node, and rolls it back.
     pub(super) fn trial_of(transaction: &[Self]) -> Self {
-        let all = transaction.iter().map(|it| (it.text.clone(), it.parameters.clone()));
-        Self { options: vec![StatementOption::Trial(all.collect())], ..sql("") }
+        let statements = transaction.iter().map(|it| (it.text.clone(), it.parameters.clone()));
+        Self { options: vec![StatementOption::Trial(statements.collect())], ..sql("") }
     }
 
     /// Returns the statements to try, if this query was made by [`trial_of`](Self::trial_of).
     pub(super) fn trial(&self) -> Option<Vec<Self>> {
-        let StatementOption::Trial(all) = self.options.first()? else { return None };
+        let StatementOption::Trial(statements) = self.options.first()? else { return None };
         Some(
-            all.iter()
+            statements
+                .iter()
                 .cloned()
                 .map(|(text, parameters)| Self { parameters, ..sql(text) })
                 .collect(),
@@ -93,15 +96,17 @@ impl Statement {
 
     /// Returns the argument of [`must_change`](Self::must_change), if that was called.
     pub(super) fn required_changes(&self) -> Option<u64> {
-        self.options.iter().find_map(|it| {
-            if let StatementOption::MustChange(rows) = it { Some(*rows) } else { None }
+        self.options.iter().find_map(|option| match option {
+            StatementOption::MustChange(rows) => Some(*rows),
+            _ => None,
         })
     }
 
     pub(super) fn timeout(&self) -> Option<Duration> {
-        self.options
-            .iter()
-            .find_map(|it| if let StatementOption::Timeout(time) = it { Some(*time) } else { None })
+        self.options.iter().find_map(|option| match option {
+            StatementOption::Timeout(timeout) => Some(*timeout),
+            _ => None,
+        })
     }
 }
 
@@ -156,8 +161,12 @@ impl<'de> Deserializer<'de> for Row<'de> {
         SeqDeserializer::new(self.1.iter().map(Column)).deserialize_any(visitor)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, it: V) -> Result<V::Value, Self::Error> {
-        self.deserialize_seq(it)
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        self.deserialize_seq(visitor)
     }
 }
 
@@ -173,11 +182,12 @@ pub struct SqlError {
 }
 
 impl SqlError {
-    /// Whether the data has violated a constraint, or [`Statement::must_change`].
+    /// Returns whether the data has violated a constraint, or [`Statement::must_change`].
     pub fn is_constraint(&self) -> bool {
         self.kind() == ErrorCode::ConstraintViolation
     }
 
+    /// Returns an error whose message is truncated to 1,000 characters.
     pub(super) fn new(code: i32, message: impl std::fmt::Display) -> Self {
         Self { code, message: format!("{:.1000}", message.to_string()) }
     }
@@ -200,11 +210,14 @@ impl SqlError {
         self.kind() == ErrorCode::OperationInterrupted
     }
 
-    /// Whether the SQL has exceeded its limit on time, on instructions, or on the size of a value.
+    /// Returns whether the SQL has exceeded its limit on time, on instructions, or on the size of a
+    /// value.
     pub(super) fn exceeds_budget(&self) -> bool {
         self.is_interrupt() || self.kind() == ErrorCode::TooBig
     }
 
+    /// Returns the error for an untried transaction that runs an integrity check. The error counts
+    /// as an exceeded budget, so the client responds with a trial.
     pub(super) fn needs_trial() -> Self {
         Self::new(ffi::SQLITE_TOOBIG, "the transaction checks the whole file, so it needs a trial")
     }
@@ -215,7 +228,7 @@ impl SqlError {
         if self.kind() == ErrorCode::OutOfMemory { Self::too_much_memory() } else { self }
     }
 
-    /// Whether the SQL has exceeded its memory allowance.
+    /// Returns whether the SQL has exceeded its memory allowance.
     pub(super) fn needs_memory(&self) -> bool {
         *self == Self::too_much_memory()
     }
@@ -230,19 +243,19 @@ impl SqlError {
         self.kind() == ErrorCode::DatabaseBusy
     }
 
-    /// Whether SQLite has found data that contradicts other data. Some SQL can cause that, such as a
-    /// wrong `'delete'` command of FTS5.
+    /// Returns whether SQLite has reported corruption. The cause need not be a faulty disk: some
+    /// SQL can make the data inconsistent, such as a wrong `'delete'` command of FTS5.
     pub(super) fn is_corruption(&self) -> bool {
         self.kind() == ErrorCode::DatabaseCorrupt
     }
 
-    /// Whether the statement and the data are known to be the cause, and not this node's disk or
-    /// memory.
+    /// Returns whether every node gets this error, because its cause is known to be the statement
+    /// or the data, and not this node's disk or memory.
     pub(super) fn is_same_on_all_nodes(&self) -> bool {
         !Self::is_local(self.code)
     }
 
-    /// Whether this node's disk or memory may be the cause of an error with this code.
+    /// Returns whether this node's disk or memory may be the cause of an error with this code.
     pub(super) fn is_local(code: i32) -> bool {
         use ErrorCode::*;
         let is_local = matches!(
@@ -263,14 +276,15 @@ impl SqlError {
         is_local || code == ffi::SQLITE_CORRUPT
     }
 
-    /// Whether SQLite has refused to prepare a statement because of its text.
+    /// Returns whether SQLite has refused to prepare a statement because of its text.
     pub(super) fn is_in_the_sql(error: &rusqlite::Error) -> bool {
         matches!(error, rusqlite::Error::SqlInputError { .. })
             || error.sqlite_error().is_some_and(|it| extended_code(*it) == ffi::SQLITE_ERROR)
     }
 
-    /// Returns the error of a query that reads a table before a new cluster has run its migrations,
-    /// if those depend on the time or on random numbers.
+    /// Returns the error for a query that a new cluster cannot answer yet. The cluster runs its
+    /// migrations at its first transaction. If they use the time or random numbers, the contents of
+    /// the tables are unknown until then.
     pub(super) fn not_created() -> Self {
         let why = "the database does not exist yet, and its migrations write the time or a random \
                    value: send any transaction first, even an empty one, as `Database::query` does";
@@ -288,7 +302,8 @@ impl SqlError {
     /// Converts an error of rusqlite.
     pub(super) fn of(error: rusqlite::Error) -> Self {
         match error {
-            // Earlier versions of rusqlite prepare an empty text, and fail only when they run it.
+            // Earlier versions of rusqlite prepare an empty SQL text without an error, and then
+            // report an API misuse when they run it.
             _ if error.sqlite_error_code() == Some(ErrorCode::ApiMisuse) => Self::empty(),
             // SQLite reports an exhausted `AUTOINCREMENT` with the same code as a full disk. Only a
             // full disk also sets `errno`.

@@ -32,17 +32,18 @@ pub(super) struct Budget {
 pub(super) struct Supervision {
     pub(super) budget: Budget,
     pub(super) rules: Rules,
-    /// The tables that cannot be read, because the database [does not exist](SqlError::not_created).
+    /// The tables that a query must not read, because their contents are unknown until a new
+    /// cluster has run its migrations. A read fails with [this error](SqlError::not_created).
     pub(super) unknown_tables: BTreeSet<String>,
     /// Why the SQL fails, if it has broken a rule.
     pub(super) rejection: Option<SqlError>,
 }
 
 /// The state shared with the callbacks. It is `Some` while the application's SQL runs, and `None`
-/// while jangada's own does.
+/// while jangada's own SQL runs, which has no rules or limits.
 pub(super) type Supervisor = Arc<Mutex<Option<Supervision>>>;
 
-/// Registers the callbacks of a connection.
+/// Registers the callbacks of a connection, and returns the state that they share.
 pub(super) fn install(db: &mut Connection) -> rusqlite::Result<Supervisor> {
     let supervisor = Supervisor::default();
 
@@ -53,12 +54,14 @@ pub(super) fn install(db: &mut Connection) -> rusqlite::Result<Supervisor> {
     .checked()?;
 
     let shared = supervisor.clone();
-    let is_spent = move || lock(&shared).as_mut().is_some_and(Supervision::spend_tick);
-    db.progress_handler(INSTRUCTIONS_PER_TICK as i32, Some(is_spent)).checked()?;
+    // SQLite interrupts the statement if the progress handler returns true.
+    let is_exhausted = move || lock(&shared).as_mut().is_some_and(Supervision::spend_tick);
+    db.progress_handler(INSTRUCTIONS_PER_TICK as i32, Some(is_exhausted)).checked()?;
 
     let shared = supervisor.clone();
     db.update_hook(Some(move |_, _: &str, _: &str, rowid: i64| {
-        // After the largest rowid, SQLite would choose the next ones at random.
+        // Reject a row with the largest possible rowid. Once a table has such a row, SQLite chooses
+        // new rowids at random, so they would differ between nodes.
         if let Some(supervision) = &mut *lock(&shared)
             && rowid == i64::MAX
         {
@@ -79,12 +82,15 @@ impl Supervision {
             self.rejection = Some(SqlError::not_created());
         }
         let decision = self.rules.authorize(action);
-        // An integrity check of the pages is exempt from the instruction limit. So reject it in an
-        // untried transaction, which is recognized by its lowered limit on values.
+
+        // An integrity check reads the whole file, and is exempt from the instruction limit. So
+        // reject it in an *untried* transaction, which must be quick because it has had no test run
+        // (*trial*) on one node. Among transactions, only the untried ones have `value_bytes` set.
         if self.rules.statement.is_checking_pages && self.budget.value_bytes.is_some() {
             self.rejection = Some(SqlError::needs_trial());
         }
 
+        // Deny the action if the rules reject it, or if any rejection is already recorded.
         match decision {
             Ok(decision) if self.rejection.is_none() => return decision,
             Ok(_) => {}

@@ -1,9 +1,11 @@
 //! These rules check the text of an SQL statement, in edition 2. They cover what SQLite does not
 //! report to the authorizer's [rules](super::rules), or reports in a misleading form.
 //!
-//! A *search table* is a virtual table of FTS5. It has a *hidden column* with the table's own name,
-//! as in `WHERE docs MATCH 'x'`. The value of that column differs between nodes, so a write may
-//! pass it to FTS5, but must not read it.
+//! A *write* is a statement of a transaction or a migration, which every node executes.
+//!
+//! A *search table* is a virtual table of FTS5, SQLite's full-text search. It has a *hidden column*
+//! with the table's own name, as in `WHERE docs MATCH 'x'`. The value of that column differs
+//! between nodes, so a write may pass it to FTS5, but must not read it.
 
 use std::collections::BTreeSet;
 
@@ -19,12 +21,12 @@ const MAX_PASSED: usize = 128;
 const MAX_PASSED_BYTES: usize = 4096;
 
 /// A cache of the recent writes that have passed these rules in a database without FTS5 tables.
-/// There the verdict depends only on the text, so the cache affects nothing but speed.
+/// In such a database the result depends only on the text, so the cache affects nothing but speed.
 #[derive(Default)]
 pub(super) struct Passed(BTreeSet<String>);
 
 impl Passed {
-    /// Applies [`check_any`] and [`check_write`].
+    /// Applies [`check_any`] and [`check_write`] to `sql`, unless it is cached as having passed.
     pub(super) fn check(&mut self, sql: &str, search_tables: &[String]) -> Result<(), String> {
         let is_cacheable = search_tables.is_empty() && sql.len() <= MAX_PASSED_BYTES;
         if is_cacheable && self.0.contains(sql) {
@@ -52,8 +54,8 @@ pub(super) fn check_any(sql: &str) -> Result<(), String> {
         return Err("`VACUUM` is not replicated: remove it. Free pages are reused".to_owned());
     }
 
-    // The authorizer cannot reject this pragma, because FTS5 runs it too. It only makes the pragma
-    // return no result.
+    // The authorizer cannot reject `PRAGMA data_version`, because FTS5 runs it too. The authorizer
+    // merely makes it return no result, so the application's use of it must be rejected here.
     let is_pragma = first_word.is_some_and(|it| it.is("PRAGMA"));
     let name = if is_pragma { "data_version" } else { "pragma_data_version" };
     if tokens(sql).any(|it| it.names(name)) {
@@ -62,8 +64,9 @@ pub(super) fn check_any(sql: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Rejects a write that could read a column which differs between nodes. SQLite does not report the
-/// columns of `USING` and `NATURAL`, nor those of a table that it copies as a whole.
+/// Rejects a write that could read a column which differs between nodes, in a way that the
+/// authorizer would not see. SQLite reports no reads for the join columns of `USING` and `NATURAL`,
+/// or for a table that it copies as a whole, as in `INSERT INTO a SELECT * FROM b`.
 pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), String> {
     let has = |word| tokens(sql).any(|it| it.is(word));
     let has_pair = |first, second| {
@@ -84,8 +87,9 @@ pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), Str
         ));
     }
 
-    // Only a `FULL` join can hide a search table's column in `USING`. In any other join, SQLite
-    // reports the column, or takes it as the operand of a search.
+    // Look for a search table's hidden column in a `USING (...)` list. Only a `FULL` join can read
+    // it there unreported. In any other join, SQLite either reports the read to the authorizer, or
+    // takes the column as the operand of a search.
     if search_tables.is_empty() || !has("FULL") {
         return Ok(());
     }
@@ -99,8 +103,9 @@ pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), Str
     Ok(())
 }
 
-/// Returns why a write cannot read the hidden column that has the name of its FTS5 table. Its value
-/// is the number of a cursor, which counts all searches on the connection.
+/// Returns the error message for a write that reads the hidden column of the FTS5 table `table`.
+/// The column's value is a cursor number. It depends on how many searches the connection has run,
+/// so it differs between nodes.
 pub(super) fn hidden_column(table: &str) -> String {
     format!(
         "the hidden column `{table}` differs between nodes. A write can use it only before `MATCH`, \
@@ -108,46 +113,53 @@ pub(super) fn hidden_column(table: &str) -> String {
     )
 }
 
-/// Returns the SQL with `NULL` wherever FTS5 itself consumes the hidden column of a search table,
-/// or `None` if there is no such place. If that SQL still reads the column, the original may reveal
-/// its value.
+/// Returns a copy of `sql` in which `NULL` replaces each legitimate use of a search table's hidden
+/// column, or `None` if there is no such use. For example, `docs MATCH 'x'` becomes
+/// `NULL MATCH 'x'`.
+///
+/// The caller prepares the copy as a probe. If the probe still reads the hidden column, the
+/// original statement may reveal the column's value, and is rejected.
 pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<String> {
     let is_search = |it: Token<'_>| it.is("MATCH") || it.is_any(&SEARCH_FUNCTIONS);
     if search_tables.is_empty() || !tokens(sql).any(is_search) {
         return None;
     }
 
-    let all = Vec::from_iter(tokens(sql));
+    let all_tokens = Vec::from_iter(tokens(sql));
     let mut probe = String::new();
     // The bytes of `sql` before this offset are already in `probe`.
     let mut copied = 0;
-    for (place, pair) in all.windows(2).enumerate() {
+    for (index, pair) in all_tokens.windows(2).enumerate() {
         let [column, next] = pair else { continue };
         // Include the qualifiers of the name, as in `main.table.column`.
-        let mut start = place;
-        while start >= 2 && all[start - 1].is(".") {
+        let mut start = index;
+        while start >= 2 && all_tokens[start - 1].is(".") {
             start -= 2;
         }
 
         // FTS5 consumes the column before `MATCH`, and as the first argument of its functions.
-        let is_first_argument = matches!(&all[..start], [.., function, open]
+        let is_first_argument = matches!(&all_tokens[..start], [.., function, open]
             if function.is_any(&SEARCH_FUNCTIONS) && open.is("(") && next.is_any(&[",", ")"]));
-        let replaced = all[start].through(column);
-        if (is_first_argument || next.is("MATCH"))
-            && column.names_any(search_tables)
-            && replaced.start >= copied
-        {
+        let is_passed_to_search = is_first_argument || next.is("MATCH");
+        let replaced = all_tokens[start].through(column);
+        let overlaps_previous = replaced.start < copied;
+        if is_passed_to_search && column.names_any(search_tables) && !overlaps_previous {
             probe += &sql[copied..replaced.start];
             probe += " NULL ";
             copied = replaced.end;
         }
     }
-    (copied > 0).then(|| probe + &sql[copied..])
+
+    if copied == 0 {
+        return None;
+    }
+    Some(probe + &sql[copied..])
 }
 
-/// Whether the statement creates one of the shadow tables in which FTS5 stores an existing search
-/// table. The output of `.schema` in `sqlite3` has such statements. SQLite would refuse the name,
-/// even with `IF NOT EXISTS`.
+/// Returns whether the statement creates one of the shadow tables in which FTS5 stores an existing
+/// search table. A migration that was copied from the output of `.schema` in `sqlite3` has such
+/// statements. The caller skips them, because SQLite would refuse the table's name even with
+/// `IF NOT EXISTS`.
 pub(super) fn recreates_shadow_table(sql: &str, search_tables: &[String]) -> bool {
     let is_shadow = |name: &Token<'_>| {
         search_tables.iter().any(|it| name.names_any(catalog::shadow_tables(it)))

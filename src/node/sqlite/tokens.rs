@@ -14,7 +14,7 @@ pub(super) struct Token<'a> {
 }
 
 impl Token<'_> {
-    /// Whether the token is this keyword or punctuation, ignoring case.
+    /// Returns whether the token is this keyword or punctuation, ignoring case.
     pub(super) fn is(&self, text: &str) -> bool {
         self.text.eq_ignore_ascii_case(text)
     }
@@ -23,16 +23,16 @@ impl Token<'_> {
         texts.iter().any(|text| self.is(text))
     }
 
-    /// Whether SQLite can read the token as this name. SQLite also accepts a string literal as a
-    /// name.
+    /// Returns whether SQLite can read the token as this name. SQLite also accepts a string literal
+    /// as a name.
     pub(super) fn names(&self, name: &str) -> bool {
         self.as_name().eq_ignore_ascii_case(name)
     }
 
-    /// Whether SQLite can read the token as one of these names.
+    /// Returns whether SQLite can read the token as one of these names.
     pub(super) fn names_any(&self, names: impl IntoIterator<Item = impl AsRef<str>>) -> bool {
-        let own = self.as_name();
-        names.into_iter().any(|name| own.eq_ignore_ascii_case(name.as_ref()))
+        let unquoted = self.as_name();
+        names.into_iter().any(|name| unquoted.eq_ignore_ascii_case(name.as_ref()))
     }
 
     /// Returns the token without its quotes, and with doubled quotes unescaped.
@@ -51,7 +51,8 @@ impl Token<'_> {
         }
     }
 
-    /// Returns the token in a form that does not depend on the case or the quoting of a name.
+    /// Returns the token in a form that does not depend on the case or the quoting of a name. A
+    /// string literal is returned unchanged.
     pub(super) fn normalized(&self) -> String {
         match self.text.as_bytes() {
             [b'\'', ..] => self.text.to_owned(),
@@ -79,19 +80,21 @@ impl Token<'_> {
 /// Returns the tokens of `sql`, without white space and comments.
 pub(super) fn tokens(sql: &str) -> impl Iterator<Item = Token<'_>> + Clone {
     let mut start = 0;
-    let pieces = iter::from_fn(move || {
+    let lexemes = iter::from_fn(move || {
         let rest = &sql[start..];
-        let token = Token { text: &rest[..length_of_piece(rest)?], start };
+        let token = Token { text: &rest[..length_of_lexeme(rest)?], start };
         start = token.end();
         Some(token)
     });
-    pieces.filter(|it| !is_blank(it.text))
+    lexemes.filter(|it| !is_blank(it.text))
 }
 
-/// Returns the length of the token, comment or white space with which `sql` begins.
-fn length_of_piece(sql: &str) -> Option<usize> {
-    // `through` finds the offset just after `end`, and `until` that of the first byte for which
-    // `is_end` holds. Both stop at the end of the text.
+/// Returns the length in bytes of the token, comment or white space with which `sql` begins, or
+/// `None` if `sql` is empty.
+fn length_of_lexeme(sql: &str) -> Option<usize> {
+    // Both closures search from the offset `from`, and return the length of `sql` if they find
+    // nothing. `through` returns the offset just after the next `end`. `until` returns the offset
+    // of the next byte for which `is_end` holds.
     let through = |from: usize, end: &str| {
         sql[from..].find(end).map_or(sql.len(), |at| from + at + end.len())
     };
@@ -113,7 +116,7 @@ fn length_of_piece(sql: &str) -> Option<usize> {
             length
         }
         '$' | '@' | ':' | '#' => {
-            // The name of a parameter may end with any characters in parentheses.
+            // A named parameter may end with arbitrary characters in parentheses, as in `$a(;)`.
             let length = until(1, |it| !is_in_word(it) && it != b':');
             if sql[length..].starts_with('(') { through(length, ")") } else { length }
         }
@@ -125,29 +128,31 @@ fn length_of_piece(sql: &str) -> Option<usize> {
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-fn is_blank(piece: &str) -> bool {
+/// Returns whether `lexeme` is white space or a comment.
+fn is_blank(lexeme: &str) -> bool {
     let is_space = |it: char| it.is_ascii_whitespace() || it == '\x0b' || it == BYTE_ORDER_MARK;
-    piece.starts_with(is_space) || piece.starts_with("--") || piece.starts_with("/*")
+    lexeme.starts_with(is_space) || lexeme.starts_with("--") || lexeme.starts_with("/*")
 }
 
 fn is_in_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || !byte.is_ascii()
 }
 
-/// Whether the first word of `sql` is one of these.
+/// Returns whether the first word of `sql` is one of `words`.
 pub(super) fn begins_with(sql: &str, words: &[&str]) -> bool {
     tokens(sql).find(|it| !it.is(";")).is_some_and(|it| it.is_any(words))
 }
 
 /// Returns the statements of `sql`, each with its semicolon.
 pub(super) fn statements(sql: &str) -> impl Iterator<Item = &str> {
+    /// The keywords that can precede `TRIGGER` in a statement that creates a trigger.
     const BEFORE_TRIGGER: [&str; 6] = ["EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY"];
     let mut rest = tokens(sql);
     iter::from_fn(move || {
         let first = rest.find(|it| !it.is(";"))?;
         let kind = iter::once(first).chain(rest.clone()).find(|it| !it.is_any(&BEFORE_TRIGGER));
 
-        // A trigger has semicolons of its own, and ends with `; END`.
+        // The body of a trigger contains semicolons, so first skip to the `; END` that closes it.
         if kind.is_some_and(|it| it.is("TRIGGER")) {
             let mut previous = first;
             for token in rest.by_ref() {
@@ -162,7 +167,7 @@ pub(super) fn statements(sql: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether anything but semicolons follows the first statement.
+/// Returns whether anything but semicolons follows the first statement.
 pub(super) fn has_several_statements(sql: &str) -> bool {
     sql.trim_end_matches(';').contains(';') && statements(sql).nth(1).is_some()
 }
@@ -182,6 +187,8 @@ impl<'a> IndexDefinition<'a> {
         let mut definition = Self::default();
         let mut key = Vec::new();
         let mut depth = 0;
+
+        // Start after the parenthesis that opens the list of keys.
         for token in tokens(sql).skip_while(|it| !it.is("(")).skip(1) {
             // A key ends at a comma or a closing parenthesis outside any nested parentheses.
             let ends_key = depth <= 0 && (token.is(",") || token.is(")"));

@@ -28,6 +28,7 @@ pub enum Value {
     Blob(Bytes),
 }
 
+/// Implements `From<T> for Value` for each listed type `T`, which becomes the given variant.
 macro_rules! from {
     ($($variant:ident: $($type:ty),*;)*) => {$($(
         impl From<$type> for Value {
@@ -58,6 +59,7 @@ impl<T: Into<Self>> From<Option<T>> for Value {
 }
 
 impl Value {
+    /// Copies a value out of SQLite. A text that is not valid UTF-8 becomes a blob.
     pub(super) fn of(value: ValueRef<'_>) -> Self {
         match value {
             ValueRef::Null => Self::Null,
@@ -139,18 +141,18 @@ impl<'de> Deserializer<'de> for Column<'de> {
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         _: &str,
-        it: V,
+        visitor: V,
     ) -> Result<V::Value, Error> {
-        it.visit_newtype_struct(self)
+        visitor.visit_newtype_struct(self)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &str,
         _: &[&str],
-        it: V,
+        visitor: V,
     ) -> Result<V::Value, Error> {
-        let Value::Text(variant) = self.0 else { return self.deserialize_any(it) };
-        it.visit_enum(variant.as_str().into_deserializer())
+        let Value::Text(variant) = self.0 else { return self.deserialize_any(visitor) };
+        visitor.visit_enum(variant.as_str().into_deserializer())
     }
 }

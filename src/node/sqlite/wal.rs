@@ -1,9 +1,10 @@
 //! Checkpoints SQLite's write-ahead log (WAL), which copies its pages into the database file.
 //!
 //! The *backlog* is the number of pages in the WAL that are not copied yet. No page can be copied
-//! while an earlier read transaction is open, so the backlog grows during a snapshot, an audit or a
-//! long query. Copying it afterwards may take seconds, and commands must not wait that long. So a
-//! large backlog is copied by a background thread.
+//! while an earlier read transaction is open, so the backlog grows during a snapshot, a
+//! long query, or an audit that compares the nodes' databases. Copying the backlog afterwards may
+//! take seconds, and commands must not wait that long. So a large backlog is copied by a background
+//! thread.
 
 use std::ops::Range;
 use std::path::Path;
@@ -35,17 +36,20 @@ impl Checkpointer {
         if self.background.as_ref().is_some_and(|it| !it.is_finished()) {
             return Ok(());
         }
-        let copied = self.wait()?;
+        let copied_in_background = self.wait()?;
         let (pages, mut backlog) = checkpoint(db, "NOOP")?;
 
-        // Use the background thread only while each of its runs at least halves the backlog.
-        // Otherwise commands must wait for the checkpoint, or the WAL would grow forever.
-        let is_gaining = copied == 0 || backlog < copied / 2;
-        if backlog >= BACKGROUND_PAGES && is_gaining && has_noop_checkpoint() {
+        // Commands keep adding pages while the background thread copies. Start another background
+        // run only if the new backlog is less than half of what the last run has copied, or if
+        // nothing was copied. Otherwise the thread might never catch up, and the WAL would grow
+        // forever, so checkpoint on this thread below, and let the commands wait.
+        let is_catching_up = copied_in_background == 0 || backlog < copied_in_background / 2;
+        if backlog >= BACKGROUND_PAGES && is_catching_up && has_noop_checkpoint() {
             self.background = spawn_checkpoint(file);
         }
 
-        // SQLite resets the WAL only once all of it is copied.
+        // Copy the backlog on this thread, where no command can add pages meanwhile. SQLite resets
+        // the WAL only once all of it is copied.
         if pages >= MIN_PAGES && self.background.is_none() {
             (_, backlog) = checkpoint(db, "PASSIVE")?;
         }
@@ -53,7 +57,7 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Whether the WAL is large, and could not be copied at the last commit.
+    /// Returns whether the WAL is large, and could not be copied completely at the last commit.
     pub(super) fn is_behind(&self) -> bool {
         self.is_behind
     }
@@ -72,17 +76,18 @@ impl Drop for Checkpointer {
     }
 }
 
-/// Returns the frames of the WAL that are not in the database file yet, counted from 0. The caller
-/// must hold a read transaction that began after the last commit. SQLite keeps the frames for as
-/// long as that transaction is open.
+/// Returns the numbers of the WAL's frames that are not in the database file yet. A frame holds one
+/// page, and the first has the number 0. The caller must hold a read transaction that began after
+/// the last commit. SQLite keeps the frames for as long as that transaction is open.
 pub(super) fn uncopied_frames(file: &Path) -> DiskResult<Range<u64>> {
     let (frames, backlog) = checkpoint(&Connection::open(file)?, "NOOP")?;
+    // SQLite reports -1 frames if it could not get the checkpoint lock.
     let frames = u64::try_from(frames).map_err(|_| "another program is running a checkpoint")?;
     Ok(frames - backlog.unsigned_abs()..frames)
 }
 
-/// Starts a checkpoint on a new thread. This does not make a simulation nondeterministic, because a
-/// checkpoint changes nothing that SQL can see.
+/// Starts a checkpoint on a new thread, or returns `None` if that fails. The thread does not make a
+/// simulation nondeterministic, because a checkpoint changes nothing that SQL can see.
 fn spawn_checkpoint(file: &Path) -> Option<JoinHandle<Result<i64>>> {
     let db = Connection::open(file).ok()?;
     let copy = move || {

@@ -2,11 +2,15 @@
 //! waits for is queued behind data that is still arriving. This rule is an addition to the paper.
 //!
 //! A heartbeat waits behind the entries that were sent before it, and on a slow link these take
-//! longer than any sensible election timeout. Only the driver sees the bytes of a message that is
-//! not complete yet. The driver therefore calls these methods before it delivers a timeout or a
-//! pre-vote request. If the link is busy, the driver restarts the timers or drops the request
-//! instead. Both are safe, because Raft tolerates late timers and lost messages. Leases still count
-//! from the start of a heartbeat round.
+//! longer than any sensible election timeout. Only the driver, which is the code that runs the
+//! node, sees the bytes of a message that is not complete yet. The driver therefore calls these
+//! methods before it delivers a timeout or a pre-vote request. If the link is busy, the driver
+//! restarts the timers or drops the request instead. Both are safe, because Raft tolerates late
+//! timers and lost messages. Leases still count from the start of a heartbeat round, so a busy link
+//! never extends a lease.
+//!
+//! The methods take a callback `is_busy(from, to)`, which returns whether data is currently moving
+//! from one server to the other.
 
 use std::time::Duration;
 
@@ -27,10 +31,14 @@ impl Node {
     }
 
     /// Returns how long a quorum may take to reply to a heartbeat round before the leader stops
-    /// growing its peers' send windows. The windows never grow on a link with a longer round trip.
+    /// growing its peers' send windows, which limit the bytes in flight. The windows never grow on
+    /// a link with a longer round trip.
+    ///
+    /// If the driver does not watch the links, the threshold is five times lower, because replies
+    /// that are queued behind data could then make the leader step down.
     pub(super) fn late_reply_threshold(&self) -> Duration {
-        let shortest = self.options.timing.election_timeout_min;
-        if self.links_watched { shortest } else { shortest / 5 }
+        let min_timeout = self.options.timing.election_timeout_min;
+        if self.links_watched { min_timeout } else { min_timeout / 5 }
     }
 }
 
@@ -60,33 +68,41 @@ pub impl Node {
         let timing = self.options.timing;
         let is_caused_by_busy_link = match &self.role {
             Role::Leader(leader) if now >= self.check_quorum_deadline(leader) => {
-                let is_busy =
+                let has_busy_link =
                     |peer: &Progress| is_busy(self.id, peer.id) || is_busy(peer.id, self.id);
-                let is_heard = |peer: &Progress| {
+                let is_reachable = |peer: &Progress| {
                     peer.counts_for_quorum()
-                        && (peer.is_alive(now, timing.election_timeout_max) || is_busy(peer))
+                        && (peer.is_alive(now, timing.election_timeout_max) || has_busy_link(peer))
                 };
-                // Data for one peer delays the messages to all, if they share the leader's link.
-                leader.peers.iter().any(is_busy)
+                // One busy link is enough to explain late replies from all peers, because they may
+                // share the leader's network interface. A quorum must still be reachable.
+                leader.peers.iter().any(has_busy_link)
                     && self.log.configuration().reached_by_quorum(|server| {
-                        server == self.id || leader.peer(server).is_some_and(is_heard)
+                        server == self.id || leader.peer(server).is_some_and(is_reachable)
                     })
             }
             _ => now >= self.deadline() && self.is_receiving_from_leader(is_busy),
         };
+
+        // Setting the unchanged timings serves only to restart the timers.
         is_caused_by_busy_link.then_some(Input::SetTiming(timing))
     }
 
-    /// Whether this message asks to replace a leader from which data is still arriving. The server
-    /// would refuse the request if the leader's message had arrived completely (leader stickiness),
-    /// but its promise to that leader may have expired in the meantime.
+    /// Returns whether `message` is a pre-vote request that the driver should drop, because data
+    /// from the current leader is still arriving.
+    ///
+    /// A server refuses pre-votes for a while after each message from its leader (leader
+    /// stickiness). That period may run out while a large message is still in transit, and the
+    /// server would then help to depose a working leader.
     fn disturbs_busy_leader(
         &self,
         from: ServerId,
         message: &Message,
         is_busy: impl Fn(ServerId, ServerId) -> bool,
     ) -> bool {
-        matches!(message, Message::RequestVote(it) if it.pre_vote && it.forced.is_none())
+        let is_unforced_pre_vote =
+            matches!(message, Message::RequestVote(it) if it.pre_vote && it.forced.is_none());
+        is_unforced_pre_vote
             && self.leader() != Some(from)
             && self.is_receiving_from_leader(is_busy)
     }

@@ -1,7 +1,13 @@
 //! A server that hears from no leader starts an election, and becomes the leader if a majority
-//! votes for it (section 5.2). This module has both sides: requesting and counting votes, and
-//! granting them to candidates whose log is up-to-date (section 5.4.1). Pre-votes and leader
-//! stickiness keep a server that was cut off from deposing a working leader (thesis 9.6 and 4.2.3).
+//! votes for it (section 5.2 of the Raft paper). This module has both sides: requesting and
+//! counting votes, and granting them to candidates whose log is up-to-date (section 5.4.1).
+//!
+//! Two rules from Ongaro's thesis keep a server that was cut off from deposing a working leader:
+//!
+//! - *Pre-vote* (thesis 9.6): before it increments its term, a *pre-candidate* asks whether it
+//!   would win the election.
+//! - *Leader stickiness* (thesis 4.2.3): a server that hears from a leader *promises* to elect no
+//!   other for the minimum election timeout. The leader's read lease relies on that promise.
 //!
 //! A server is *recovering* if its disk was formatted, so that it has forgotten its votes. It
 //! normally neither votes nor campaigns. The exception is the election that *bootstraps* a new
@@ -22,12 +28,15 @@ impl Node {
     /// won in time (figure 2). A server that may not become a candidate only forgets its leader.
     pub(super) fn on_election_timeout(&mut self, context: &mut Context<'_>) {
         if matches!(self.role, Role::PreCandidate(_)) && self.may_bootstrap() {
-            // Members that have not replied by now do not prevent bootstrapping the cluster.
+            // A pre-candidate that wants to bootstrap the cluster waits for the replies of all
+            // voters, but only until this timeout. Count again without the missing replies. If that
+            // starts the real election, `may_bootstrap` becomes false, and nothing is left to do.
             self.count_votes(context);
             if !self.may_bootstrap() {
                 return;
             }
         }
+
         let why = self.timeout_reason(context.now);
         if self.may_bootstrap() || (self.options.pre_vote && self.may_campaign()) {
             self.become_pre_candidate(None, why, context);
@@ -69,18 +78,20 @@ impl Node {
         self.count_votes(context);
     }
 
-    /// The receiver of RequestVote in figure 2, also for pre-votes. Rule 1, which refuses
-    /// candidates of earlier terms, is in `reject_stale`; rule 2 is in `reason_to_refuse`.
+    /// Handles a request for a vote or a pre-vote, as in figure 2. The figure's rule 1, which
+    /// refuses candidates of earlier terms, is in `reject_stale`; rule 2 is in `reason_to_refuse`.
     ///
-    /// The caller passes what it has determined before adopting the request's term.
-    /// `stickiness_refusal` is set if leader stickiness refuses the vote. `early` says whether a
-    /// vote would break this server's promise to a leader.
+    /// Adopting the request's term makes this server forget its leader, so the caller computes two
+    /// arguments beforehand:
+    ///
+    /// - `stickiness_refusal` is set if leader stickiness refuses the vote.
+    /// - `breaks_promise` says whether a vote would break this server's promise to a leader.
     pub(super) fn on_request_vote(
         &mut self,
         from: ServerId,
         request: RequestVote,
         stickiness_refusal: Option<VoteRefusal>,
-        early: bool,
+        breaks_promise: bool,
         context: &mut Context<'_>,
     ) {
         let vote = match self.reason_to_refuse(from, &request, stickiness_refusal) {
@@ -89,26 +100,29 @@ impl Node {
         };
         let granted = vote.is_ok();
         let pre_vote = request.pre_vote;
-        let mut binds = granted && !pre_vote;
+        let mut is_binding = granted && !pre_vote;
         if is_on(Bug::PreVoteIsAVote) {
-            binds = granted;
+            is_binding = granted;
         }
 
         // Only a real vote is recorded. A pre-vote does not bind this server to the candidate.
-        if binds {
+        if is_binding {
             self.vote_for(from, context);
             // A recovering server votes only to bootstrap the cluster, and then it has nothing to
             // recover.
             self.end_recovery(context);
         }
         if granted && pre_vote {
+            // If this server is a pre-candidate too, it may step back to avoid a split vote.
             self.yield_to(from, context);
         }
 
         // A granted pre-vote carries the requested term: the candidate would ignore one that
         // carries this server's own term, which may be older (TRAPS 48).
         let term = if granted && pre_vote { request.term } else { self.current_term };
-        let early = early && granted && request.forced == Some(ForcedBy::Operator);
+        // An election forced by an operator overrides the promise. `early` warns the candidate that
+        // the previous leader's lease may still be valid.
+        let early = breaks_promise && granted && request.forced == Some(ForcedBy::Operator);
         context.send(from, RequestVoteReply { term, pre_vote, vote, early });
     }
 
@@ -146,8 +160,8 @@ impl Node {
 
         // A pre-vote only has to be for a future term. A real vote goes to one candidate per term.
         if request.pre_vote {
-            let past = request.term <= self.current_term;
-            return past.then_some(VoteRefusal::StaleTerm);
+            let is_stale = request.term <= self.current_term;
+            return is_stale.then_some(VoteRefusal::StaleTerm);
         }
         if is_on(Bug::VotesTwice) {
             return None;
@@ -168,8 +182,8 @@ impl Node {
         own > last_log
     }
 
-    /// Votes for the candidate in this term, which is one of the three events that reset the
-    /// election timer. A duplicate request does not reset it again.
+    /// Votes for the candidate in this term, and resets the election timer. A duplicate request
+    /// does not reset the timer again.
     fn vote_for(&mut self, candidate: ServerId, context: &mut Context<'_>) {
         if self.voted_for == Some(candidate) {
             return;
@@ -188,8 +202,9 @@ impl Node {
         reply: RequestVoteReply,
         context: &mut Context<'_>,
     ) {
-        // A server that waits to join refuses even though it has no log. Counting that refusal
-        // would prevent the cluster from being bootstrapped.
+        // A single refusal keeps this server from bootstrapping the cluster, because it suggests
+        // that the cluster already exists. But a server that is waiting to join refuses with
+        // `Recovering` even though its log is empty, so ignore that refusal.
         if self.may_bootstrap() && reply.vote == Err(VoteRefusal::Recovering) {
             return;
         }
@@ -201,15 +216,15 @@ impl Node {
         if is_on(Bug::CountsPreVotes) && matches!(self.role, Role::Candidate(_)) {
             pre_vote = false;
         }
-        let (campaign, mut asked_for) = match &mut self.role {
+        let (campaign, mut requested_term) = match &mut self.role {
             Role::PreCandidate(campaign) if pre_vote => (campaign, term.next()),
             Role::Candidate(campaign) if !pre_vote => (campaign, term),
             _ => return,
         };
         if is_on(Bug::CountsVotesOfEarlierTerms) {
-            asked_for = reply.term;
+            requested_term = reply.term;
         }
-        if reply.vote.is_ok() && reply.term != asked_for {
+        if reply.vote.is_ok() && reply.term != requested_term {
             return;
         }
 
@@ -246,12 +261,12 @@ impl Node {
     fn on_pre_votes_won(&mut self, context: &mut Context<'_>) {
         let Role::PreCandidate(campaign) = &self.role else { return };
         let forced = campaign.forced;
-        let may_stand = if self.may_bootstrap() {
+        let is_eligible = if self.may_bootstrap() {
             self.is_unopposed(campaign, context.now)
         } else {
             self.may_campaign()
         };
-        if may_stand {
+        if is_eligible {
             self.end_recovery(context);
             self.become_candidate(forced, RoleChangeReason::PreVotesWon, context);
         }

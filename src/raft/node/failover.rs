@@ -1,12 +1,14 @@
-//! Fast failover replaces a leader whose process has ended without waiting for an election timeout.
-//! It is an addition to the paper.
+//! When the leader's process has exited, *fast failover* elects a new leader without waiting for an
+//! election timeout. It is an addition to the Raft paper.
 //!
-//! The followers start an election as soon as no lease can still be valid. The remaining voter with
-//! the lowest ID goes first and each further one a little later, to avoid split votes. A working
-//! leader is not deposed, because servers that still hear from it refuse to vote.
+//! The followers start an election as soon as the old leader's read lease, if any, has expired. The
+//! remaining voter with the lowest ID goes first and each further one a little later, to avoid
+//! split votes. A working leader is not deposed, because servers that still hear from it refuse to
+//! vote.
 //!
-//! The driver assumes that a process has exited if the process has closed its connection, and
-//! nothing listens on its port afterwards. A wrong guess costs at most one election.
+//! The driver, which is the code that runs the node, reports the exit. It assumes that a process
+//! has exited if the process has closed its connection, and nothing listens on its port afterwards.
+//! A wrong guess costs at most one election.
 
 use std::time::Duration;
 
@@ -27,8 +29,9 @@ impl Node {
 
         // This server's rank is the number of remaining voters with a lower ID.
         let timing = &self.options.timing;
-        let before = |voter: &ServerId| *voter < self.id && *voter != gone;
-        let rank = self.log.configuration().voters().into_iter().filter(before).count() as u32;
+        let goes_earlier = |voter: &ServerId| *voter < self.id && *voter != gone;
+        let rank =
+            self.log.configuration().voters().into_iter().filter(goes_earlier).count() as u32;
         let may_campaign = self.may_campaign();
 
         let Role::Follower(follower) = &mut self.role else { return };
@@ -40,7 +43,9 @@ impl Node {
             return;
         }
 
-        // With leases, no election may start until this server's promise to the leader has expired.
+        // The report may be wrong, and the leader may still serve reads under its lease. That lease
+        // relies on this server's promise to elect no other leader for the minimum election timeout
+        // after the leader's last message. So with leases, wait until all promises have expired.
         let earliest_start = if self.options.leases && self.options.check_quorum {
             self.promise.until.max(leader.heard_at + timing.election_timeout_min)
         } else {
@@ -62,9 +67,10 @@ impl Node {
         context.now + heartbeat / 2 + Duration::from_nanos(context.rng.next_u64() % nanos)
     }
 
-    /// How long this server has been trying to replace a leader whose process has ended: an upper
-    /// bound on how long it takes to ask the others and receive their replies.
+    /// Returns how long the current fast failover has been running, or zero if there is none.
+    /// Callers use this as an upper bound on the round trip of a vote request to the other servers.
     pub(super) fn fast_failover_elapsed(&self, now: Time) -> Duration {
+        // A fast failover lasts for the minimum election timeout, and only its end is stored.
         let left = self.fast_failover_until.since(now);
         if left.is_zero() {
             Duration::ZERO
@@ -73,27 +79,37 @@ impl Node {
         }
     }
 
-    /// Lets another pre-candidate go first. After their leader's process has exited, servers that
-    /// are far apart may ask for votes before they have heard from each other, which would split
-    /// the votes. The server with the lowest ID continues; the others wait for about as long as it
-    /// needs.
+    /// Abandons this server's own pre-vote in favour of `candidate`, if `candidate` has a lower ID
+    /// and a fast failover is in progress.
+    ///
+    /// The staggered starts are not enough if the servers are far apart: several of them may
+    /// request pre-votes before they receive each other's requests, which would split the votes. So
+    /// only the server with the lowest ID continues. The others wait about as long as its election
+    /// takes.
     pub(super) fn yield_to(&mut self, candidate: ServerId, context: &mut Context<'_>) {
-        let fast_failover = context.now < self.fast_failover_until;
-        if !fast_failover || candidate > self.id || !matches!(self.role, Role::PreCandidate(_)) {
+        let is_fast_failover = context.now < self.fast_failover_until;
+        let is_pre_candidate = matches!(self.role, Role::PreCandidate(_));
+        if !is_fast_failover || !is_pre_candidate || candidate > self.id {
             return;
         }
+
         let deadline =
             self.fast_failover_deadline(context) + self.fast_failover_elapsed(context.now);
         self.follow_nobody(RoleChangeReason::MadeWay(candidate), context);
         self.set_election_deadline(deadline);
     }
 
-    /// Why a server whose election timer has fired gives up its leader.
+    /// Returns the reason to report when the election timer fires: either the leader's process has
+    /// exited, or this is an ordinary election timeout.
     pub(super) fn timeout_reason(&self, now: Time) -> RoleChangeReason {
-        let gone = match &self.role {
+        let is_leader_gone = match &self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => leader.gone,
             _ => now < self.fast_failover_until,
         };
-        if gone { RoleChangeReason::LeaderEnded } else { RoleChangeReason::ElectionTimeout }
+        if is_leader_gone {
+            RoleChangeReason::LeaderEnded
+        } else {
+            RoleChangeReason::ElectionTimeout
+        }
     }
 }

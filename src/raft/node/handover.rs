@@ -2,18 +2,23 @@
 //! 3.10). It does so when an operator asks for it, when that voter has a higher priority, or when
 //! it can no longer do its work.
 //!
-//! Once the leader has sent all entries to the target, it sends `TimeoutNow`, which tells the
-//! target to start an election and names the last entry that the target must have. From then on,
-//! the leader accepts no writes and begins no heartbeat rounds, for the minimum election timeout at
-//! most. If no server has been elected by then, the leader resumes (TRAPS 63).
+//! A transfer has these phases:
 //!
-//! Even a failed election deposes the current leader. So a server of a higher priority must pass a
-//! *trial* first: an entry must reach its disk and be committed within the time that a vote may
-//! take. That server then asks for pre-votes, because the leader may be the only server that it can
-//! reach.
+//! 1. The leader sends all its entries to the successor, which is called the *target*.
+//! 2. It sends `TimeoutNow`, which tells the target to start an election and names the last entry
+//!    that the target must have. The leader does not wait for the target to acknowledge the entries
+//!    first, so writes stop for less than two round trips.
+//! 3. It accepts no writes and begins no heartbeat *rounds* (numbered broadcasts of heartbeats),
+//!    for at most the minimum election timeout.
+//! 4. If no server has been elected by then, it aborts the transfer and resumes (TRAPS 63).
 //!
-//! Because the leader does not wait for the target's acknowledgement, writes stop for less than two
-//! round trips. A disk or a state machine counts as stalled after the maximum election timeout.
+//! Even a failed election deposes the current leader, so a transfer for priority has two more
+//! safeguards. First, the voter must pass a *trial*: a new entry must reach its disk and be
+//! committed within the time that a vote may take. Second, the voter asks for pre-votes before the
+//! election, because the leader may be the only server that it can reach.
+//!
+//! A leader can no longer do its work if it was removed, or if its disk or its state machine has
+//! *stalled*: it has had work but made no progress for the maximum election timeout.
 
 use std::time::Duration;
 
@@ -31,7 +36,7 @@ use crate::{
 /// Priority-based transfers are suspended for this many election timeouts after a transfer, a trial
 /// or the previous leader has failed.
 const PRIORITY_BACKOFF_TIMEOUTS: u32 = 10;
-/// The back-off after a failed leadership transfer can be this many times longer.
+/// After an aborted transfer, the back-off is at most this many times the normal back-off.
 const MAX_PRIORITY_BACKOFF_FACTOR: u32 = 16;
 
 impl Timing {
@@ -75,12 +80,14 @@ impl Node {
         }
     }
 
-    /// The most suitable successor: the voter with the highest priority, then with the longest log.
+    /// Returns the most suitable successor among the responsive voters: the voter with the highest
+    /// priority, and then with the longest log.
     pub(super) fn successor(&self, now: Time) -> Option<ServerId> {
         self.best_eligible_peer(now, |_| true).map(|peer| peer.id)
     }
 
-    /// The most suitable of the eligible peers that satisfy `fits`. The lowest ID breaks ties.
+    /// Returns the most suitable of the eligible peers that satisfy `fits`: by highest priority,
+    /// then by longest log, then by lowest ID.
     fn best_eligible_peer(&self, now: Time, fits: impl Fn(&Progress) -> bool) -> Option<&Progress> {
         let Role::Leader(leader) = &self.role else { return None };
         let rank = |peer: &&Progress| {
@@ -120,7 +127,8 @@ impl Node {
         self.send_timeout_now(to, context);
     }
 
-    /// Begins or continues a leadership transfer after a peer has replied, or this server's own
+    /// Begins a leadership transfer if a voter has passed the trial, or else continues a transfer
+    /// whose target is `from`. Called after the peer `from` has replied, or after this server's own
     /// disk has completed a write.
     pub(super) fn advance_handover(&mut self, from: ServerId, context: &mut Context<'_>) {
         match self.trial_winner(context.now) {
@@ -137,14 +145,15 @@ impl Node {
         let Some(handover) = leader.handover.as_mut().filter(|it| it.to == to) else { return };
         let Some(peer) = leader.peers.iter().find(|peer| peer.id == to) else { return };
 
-        let ready = if handover.timeout_now_sent {
+        let is_due = if handover.timeout_now_sent {
             peer.match_index == last_log.index
         } else {
             peer.has_been_sent(last_log.index)
         };
-        // If an operator deposed the previous leader, wait for that leader's lease to expire. The
-        // target would not know that it has to wait.
-        if !ready || leader.no_commit_before.is_some() {
+        // `no_commit_before` is set if an operator forced this leader's election, and the previous
+        // leader's read lease may still be valid. Postpone the transfer until that lease has
+        // expired, because the target would not know that it must commit nothing until then.
+        if !is_due || leader.no_commit_before.is_some() {
             return;
         }
 
@@ -165,19 +174,23 @@ impl Node {
         let backoff = self.options.timing.priority_backoff();
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(handover) = leader.handover.take() else { return };
+
+        // The target may still start its election, so the rounds so far must not give this leader a
+        // read lease.
         leader.last_round_without_lease = leader.round;
         if handover.timeout_now_sent {
-            // The leader has begun no round since it sent `TimeoutNow`, so check-quorum counts from
-            // now.
+            // The leader has sent no heartbeats since `TimeoutNow`, so it could not get any
+            // replies. Restart the check-quorum timer, or the leader might step down for lack of
+            // replies.
             let (_, quorum_confirmed_at) = &mut leader.confirmed;
             *quorum_confirmed_at = context.now;
         }
 
-        // Back off for as long as this server has led, so that repeated failures become less and
-        // less frequent.
-        let led = context.now.since(leader.elected_at);
-        leader.priority_backoff_until =
-            context.now + led.clamp(backoff, backoff.saturating_mul(MAX_PRIORITY_BACKOFF_FACTOR));
+        // Suspend priority-based transfers for as long as this server has been the leader, within
+        // bounds. Each failure thus leads to a longer pause than the previous failure.
+        let time_as_leader = context.now.since(leader.elected_at);
+        leader.priority_backoff_until = context.now
+            + time_as_leader.clamp(backoff, backoff.saturating_mul(MAX_PRIORITY_BACKOFF_FACTOR));
         context.effects.push(Effect::HandoverAborted { to: handover.to });
 
         // After an optional transfer, the leader resumes. If it was removed or has stalled, it
@@ -185,8 +198,8 @@ impl Node {
         let why = match handover.why {
             HandoverReason::Ordered | HandoverReason::Priority => {
                 self.begin_round(context);
-                // A membership change may have waited for the leadership transfer. It cannot be
-                // left to the timer, which reads may keep postponing.
+                // Resume any membership change that was paused for the transfer. Do not leave that
+                // to the heartbeat timer, because a steady stream of reads can keep postponing it.
                 return self.advance_membership_change(context);
             }
             HandoverReason::Removed => RoleChangeReason::Removed,
@@ -199,23 +212,31 @@ impl Node {
     pub(super) fn on_timeout_now(
         &mut self,
         from: ServerId,
-        order: TimeoutNow,
+        request: TimeoutNow,
         context: &mut Context<'_>,
     ) {
         let Role::Follower(follower) = &self.role else { return };
-        // Ignore the message if the leader has aborted the transfer since, or may have.
+
+        // The message may have been delayed, and the leader may have aborted the transfer since. A
+        // later heartbeat round proves that it has. A follower that has forgotten its leader cannot
+        // compare rounds. It assumes an abort if it may have promised to support another leader.
         let has_resumed = match &follower.leader {
-            Some(leader) => leader.round > order.round,
+            Some(leader) => leader.round > request.round,
             None => self.earlier_promise_broken_by(from, context.now).is_some(),
         };
-        if has_resumed || !self.may_campaign() || self.log.last() < order.last_log {
+        let lacks_entries = self.log.last() < request.last_log;
+        if has_resumed || !self.may_campaign() || lacks_entries {
             return;
         }
+
         let why = RoleChangeReason::HandedOver(from);
         if is_on(Bug::PreVoteBlocksHandover) {
             return self.become_pre_candidate(None, why, context);
         }
-        let forced = Some(ForcedBy::Leader(order.round));
+
+        // A target of a higher priority asks for pre-votes first, so that it does not depose the
+        // leader unless it can reach a majority.
+        let forced = Some(ForcedBy::Leader(request.round));
         let configuration = self.log.configuration();
         let is_preferred = configuration.priority(self.id) > configuration.priority(from);
         if self.options.pre_vote && is_preferred {
@@ -246,7 +267,8 @@ impl Node {
 
         // Update both stall detectors in every round, even while a transfer is in progress.
         let disk_stalled = leader.disk.stalled_for(now, durable, last) > timeout;
-        let applied_before = leader.machine.reached;
+        // Read this before `stalled_for` updates it.
+        let applied_in_earlier_round = leader.machine.reached;
         let machine_stalled = leader.machine.stalled_for(now, applied, committed) > timeout;
         let backing_off = now < leader.priority_backoff_until;
         if is_on(Bug::StalledLeaderStays) {
@@ -264,9 +286,10 @@ impl Node {
             best.filter(|peer| progress(peer) > own).map(|peer| peer.id)
         };
 
-        // If the other voters commit without this server's disk, they can also elect and follow a
-        // new leader without it. Otherwise a new leader could probably not even serve reads, which
-        // wait for its first entry: it would have to reach voters that this leader cannot reach.
+        // A stalled disk justifies a transfer only if the other voters form a quorum without it.
+        // They do if they have committed entries that this disk has not stored. Otherwise a new
+        // leader could probably not commit its first entry, unless it reached voters that this
+        // leader cannot reach. It could then not even serve reads, which this leader still can.
         let others_commit_alone = committed > durable;
         if disk_stalled
             && others_commit_alone
@@ -278,12 +301,13 @@ impl Node {
         } else if !backing_off
             && self.higher_priority_peer(now, |peer| peer.has_been_sent(last)).is_some()
         {
-            self.begin_trial(applied_before, context);
+            self.begin_trial(applied_in_earlier_round, context);
         }
     }
 
-    /// The most suitable voter that fits, if its priority is higher than this leader's. `None`
-    /// before the leader's no-op is committed, and during a membership change.
+    /// Returns the most suitable voter that satisfies `fits`, if its priority is higher than this
+    /// leader's. Returns `None` before the leader's no-op is committed, and during a membership
+    /// change.
     fn higher_priority_peer(
         &self,
         now: Time,
@@ -291,21 +315,27 @@ impl Node {
     ) -> Option<&Progress> {
         let Role::Leader(leader) = &self.role else { return None };
         let configuration = self.log.configuration();
-        let own = configuration.priority(self.id);
-        let busy = self.commit_index < leader.no_op_index || configuration.is_changing();
+        if self.commit_index < leader.no_op_index || configuration.is_changing() {
+            return None;
+        }
+
         let peer = self.best_eligible_peer(now, fits)?;
-        (!busy && configuration.priority(peer.id) > own).then_some(peer)
+        let has_higher_priority = configuration.priority(peer.id) > configuration.priority(self.id);
+        has_higher_priority.then_some(peer)
     }
 
     /// Begins a trial by appending a new entry. The existing entries may have been written long
-    /// ago, and so say nothing about how fast the disks are now. To pass, a peer must also have
-    /// applied the index `applied`. That is this leader's applied index of an earlier round,
-    /// because the peers' reports always lag a little.
+    /// ago, and so say nothing about how fast the disks are now.
+    ///
+    /// To pass, a peer must also have applied the entries up to `applied`. The caller passes this
+    /// leader's applied index from an earlier round. The current index would be too strict, because
+    /// the peers' reports always lag a little.
     fn begin_trial(&mut self, applied: Index, context: &mut Context<'_>) {
         let timing = self.options.timing;
         let entry = self.append_no_op(context).index;
         let Role::Leader(leader) = &mut self.role else { return };
-        // An election takes two consecutive fsyncs: the candidate's and the voters'.
+        // An election must fit two consecutive fsyncs into one election timeout: the candidate's
+        // and then the voters'. The trial measures one fsync, so it gets half of the timeout.
         let until = context.now + timing.election_timeout_min / 2;
         leader.trial = Some(Trial { entry, applied, until });
         leader.priority_backoff_until = context.now + timing.priority_backoff();
@@ -321,6 +351,9 @@ impl Node {
         if now > trial.until || self.commit_index < trial.entry {
             return None;
         }
+
+        // While there is time left, wait for the best voter even if others have already passed. In
+        // the last heartbeat interval, settle for the best voter that has passed.
         let passed =
             |peer: &Progress| peer.match_index >= trial.entry && peer.applied >= trial.applied;
         let has_time_left = trial.until.since(now) > self.options.timing.heartbeat;

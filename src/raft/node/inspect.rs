@@ -40,28 +40,31 @@ impl Node {
         self.log.configuration()
     }
 
-    /// The metadata of a snapshot that ends with the entry at `index`; `None` if the log no longer
-    /// has that entry, or this server does not know the members at that point.
+    /// Returns the metadata of a snapshot that ends with the entry at `index`, or `None` if the log
+    /// no longer has that entry, or this server does not know the members at that point.
     pub fn snapshot_at(&self, index: Index) -> Option<SnapshotMeta> {
         let term = self.log.term_at(index)?;
         let (configured_at, configuration) = self.log.configuration_at(index);
-        let known = !configuration.incoming().is_empty();
-        known.then(|| SnapshotMeta {
+        let are_members_known = !configuration.incoming().is_empty();
+        if !are_members_known {
+            return None;
+        }
+        Some(SnapshotMeta {
             last_included: Position::new(term, index),
             configuration: Configuration::clone(configuration),
             configured_at: *configured_at,
         })
     }
 
-    /// The part of the log up to `index` that the snapshot does not cover, in entries and in
-    /// payload bytes.
+    /// Returns the size of the log between the end of the snapshot and `index`, as the number of
+    /// entries and the number of payload bytes.
     pub fn log_since_snapshot(&self, index: Index) -> (u64, u64) {
         let included = self.snapshot.last_included.index;
         (index - included, self.log.bytes_between(included, index))
     }
 
-    /// The peers that this leader has heard from within an election timeout; none if it is not the
-    /// leader.
+    /// Returns the *live* peers, from which this leader has received a message within an election
+    /// timeout. Returns no peers if this server is not the leader.
     fn live_peers(&self, now: Time) -> impl Iterator<Item = &Progress> {
         let timeout = self.options.timing.election_timeout_max;
         let peers = match &self.role {
@@ -86,13 +89,12 @@ pub impl Node {
         self.live_peers(now).any(|peer| peer.id == server && peer.counts_for_quorum())
     }
 
-    /// The payload bytes in this leader's log that a live peer has not acknowledged; 0 for any
-    /// other server.
+    /// Returns the payload bytes in this leader's log that `server` has not acknowledged. Returns 0
+    /// if `server` is not a live peer.
     fn unacknowledged_bytes(&self, server: ServerId, now: Time) -> u64 {
-        self.live_peers(now).find(|peer| peer.id == server).map_or(0, |peer| {
-            let acknowledged = peer.match_index.max(self.log.base().index);
-            self.log.bytes_between(acknowledged, self.log.last().index)
-        })
+        let Some(peer) = self.live_peers(now).find(|peer| peer.id == server) else { return 0 };
+        let acknowledged = peer.match_index.max(self.log.base().index);
+        self.log.bytes_between(acknowledged, self.log.last().index)
     }
 
     /// Whether a snapshot is being sent to any live peer for which `is_selected` returns true.
@@ -109,8 +111,8 @@ pub impl Node {
         let limits = &self.options.limits;
         self.live_peers(now).any(|peer| {
             let saturated = peer.next_index <= last && peer.is_saturated(&self.log, limits);
-            is_selected(peer.id)
-                && (saturated || matches!(peer.state, ProgressState::Snapshot { .. }))
+            let needs_snapshot = matches!(peer.state, ProgressState::Snapshot { .. });
+            is_selected(peer.id) && (saturated || needs_snapshot)
         })
     }
 
@@ -161,7 +163,7 @@ pub impl Node {
         &self.snapshot
     }
 
-    /// All entries up to this index are on disk.
+    /// Returns the index up to which all entries are on this server's disk.
     fn durable_index(&self) -> Index {
         self.durable_index
     }
@@ -176,10 +178,11 @@ pub impl Node {
         self.recovery.is_some()
     }
 
-    /// Normalizes the state, so that the explorer treats equivalent states as equal. The explorer
-    /// runs without check-quorum, without reads and with a stopped clock, so these have no effect
-    /// and are reset: a leader's heartbeat rounds, who forced an election, refused votes, and the
-    /// order of votes. All peers are marked as alive.
+    /// Normalizes the state, so that the explorer treats equivalent states as equal.
+    ///
+    /// The explorer runs without check-quorum, without reads and with a stopped clock. This method
+    /// resets the state that has no effect under those conditions: a leader's heartbeat rounds, who
+    /// forced an election, refused votes, and the order of votes. It also marks all peers as alive.
     fn normalize_for_exploration(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => {
@@ -211,7 +214,9 @@ pub impl Node {
                         }
                     }
                     if peer.caught_up {
-                        // While time stands still, every later catch-up round is fast enough, too.
+                        // A future voter must reach a goal index within a time limit, repeatedly.
+                        // With a stopped clock it never misses the limit, so once it has caught
+                        // up, its current goal no longer matters.
                         peer.catching_up = peer.catching_up.map(|_| (Index(0), now));
                     }
                 }
@@ -228,7 +233,7 @@ impl Node {
             Role::Leader(leader) => Some(leader),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
         };
-        let peer = |peer: &Progress| PeerStatus {
+        let peer_status = |peer: &Progress| PeerStatus {
             id: peer.id,
             next_index: peer.next_index,
             match_index: peer.match_index,
@@ -256,7 +261,8 @@ impl Node {
             durable_index: self.durable_index,
             commit_index: self.commit_index,
             deadline: self.deadline(),
-            peers: leader.map_or_else(Vec::new, |leader| leader.peers.iter().map(peer).collect()),
+            peers: leader
+                .map_or_else(Vec::new, |leader| leader.peers.iter().map(peer_status).collect()),
         }
     }
 }

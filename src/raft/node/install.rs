@@ -1,11 +1,14 @@
 //! A server compacts its log once a snapshot covers it, and a leader sends its snapshot to any
-//! follower that needs the compacted entries (section 7).
+//! follower that needs the compacted entries (section 7 of the Raft paper).
 //!
 //! The protocol decides who needs a snapshot and when it takes effect; it never looks into the
-//! snapshot. Instead of heartbeats, the leader sends such a follower *offers*: `InstallSnapshot`
-//! messages without data. The follower requests the parts that it lacks, a few at a time, and the
-//! leader sends each on request. Lost parts are requested again, duplicates have no effect, and
-//! parts already received survive a change of leaders and a crash of either side.
+//! snapshot. The *driver*, which is the code that runs the node, stores and transfers the data. The
+//! *base* of the log is the last entry that was compacted away.
+//!
+//! Instead of heartbeats, the leader sends a follower that needs the snapshot *offers*:
+//! `InstallSnapshot` messages without data. The follower requests the parts that it lacks, a few at
+//! a time, and the leader sends each on request. Lost parts are requested again, duplicates have no
+//! effect, and parts already received survive a change of leaders and a crash of either side.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -19,24 +22,24 @@ use crate::{
 };
 
 impl Node {
-    /// Whether the log no longer has the next entry for the peer at index `place` of the leader's
-    /// peers.
-    pub(super) fn needs_snapshot(&self, place: usize) -> bool {
+    /// Returns whether the next entry for `leader.peers[peer_index]` was compacted away.
+    pub(super) fn needs_snapshot(&self, peer_index: usize) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        leader.peers[place].next_index <= self.log.base().index
+        leader.peers[peer_index].next_index <= self.log.base().index
     }
 
-    /// Offers the snapshot to the peer at index `place`. An earlier offer is repeated only if
-    /// `again` is set, as it is for heartbeats.
+    /// Offers the snapshot to `leader.peers[peer_index]`. An earlier offer is sent again only if
+    /// `repeat_offer` is set, as it is for heartbeats.
     pub(super) fn offer_snapshot_to(
         &mut self,
-        place: usize,
-        again: bool,
+        peer_index: usize,
+        repeat_offer: bool,
         context: &mut Context<'_>,
     ) {
         let base = self.log.base().index;
         let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return };
-        let peer = &mut peers[place];
+        let peer = &mut peers[peer_index];
+
         // A transfer in progress continues as long as the log still has the entries after its
         // snapshot.
         let offered = match peer.state {
@@ -45,9 +48,10 @@ impl Node {
             }
             _ => None,
         };
-        if offered.is_some() && !again {
+        if offered.is_some() && !repeat_offer {
             return;
         }
+
         let last_included = offered.unwrap_or(self.snapshot.last_included);
         peer.become_snapshot(last_included);
         let term = self.current_term;
@@ -68,7 +72,11 @@ impl Node {
         let round = leader.round;
         let Some(peer) = leader.peer_mut(from) else { return };
         peer.heard_at = Some(context.now);
+
+        // The reply also answers a heartbeat round, which helps to confirm this server's
+        // leadership. It does not count if the peer is recovering from the loss of its disk.
         let has_answered_new_round = !reply.recovering && peer.on_round_answered(reply.round);
+
         if let ProgressState::Snapshot { last_included, have } = &mut peer.state
             && *last_included == reply.last_included
         {
@@ -78,8 +86,8 @@ impl Node {
                 && reply.last_included.index >= base
             {
                 let last_included = reply.last_included;
-                let part = InstallSnapshot { term, last_included, round, part: Some(part) };
-                context.send(from, part);
+                let message = InstallSnapshot { term, last_included, round, part: Some(part) };
+                context.send(from, message);
             }
         }
         if has_answered_new_round {
@@ -88,7 +96,8 @@ impl Node {
     }
 
     /// Handles an offer or a part of the leader's snapshot. A follower that does not need the
-    /// snapshot only acknowledges it. Otherwise the driver takes over.
+    /// snapshot only acknowledges it. Otherwise an effect passes the offer or the part to the
+    /// driver.
     pub(super) fn on_install_snapshot(
         &mut self,
         from: ServerId,
@@ -99,6 +108,7 @@ impl Node {
         let last_included = install.last_included;
         if self.has_all_entries_up_to(last_included) {
             self.commit_to(last_included.index, context);
+            // Nothing was written to disk, so the reply need not wait for an fsync.
             let written = false;
             self.acknowledge_up_to(last_included.index, written, context);
             return self.maybe_end_recovery(context);
@@ -129,17 +139,17 @@ impl Node {
         let term = self.current_term;
         let round = leader.round;
         let recovering = self.recovery.is_some();
-        let mut reply = |want| {
+        let mut send_reply = |want| {
             let reply = InstallSnapshotReply { term, round, last_included, want, have, recovering };
             context.send(leader.id, reply);
         };
-        match want {
-            [] => reply(None),
-            parts => {
-                for part in parts {
-                    reply(Some(*part));
-                }
-            }
+
+        // A reply requests at most one part. Without any request, still report the progress.
+        if want.is_empty() {
+            send_reply(None);
+        }
+        for part in want {
+            send_reply(Some(*part));
         }
     }
 
@@ -159,7 +169,10 @@ impl Node {
         self.log = log;
         self.snapshot = snapshot.clone();
         self.durable_index = Index(0);
+        // Late reports from the disk about the old log's entries must be ignored.
         self.truncated_in = self.current_term;
+
+        // Everything in a snapshot is committed, including its configuration.
         let previous_commit = std::mem::replace(&mut self.commit_index, last_included.index);
         context.effects.push(Effect::Install(Box::new(snapshot.clone())));
         context.effects.push(Effect::Commit(last_included.index));
@@ -169,15 +182,16 @@ impl Node {
             context.effects.push(Effect::Configured { at, configuration });
         }
 
-        // Acknowledge the snapshot to the leader once it is durable.
+        // Mark a reply as pending. It acknowledges the snapshot once the installation is durable.
         if let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role {
             leader.matched = last_included.index;
             leader.reply_pending = true;
         }
     }
 
-    /// Offers the latest snapshot, with the next heartbeat, to peers that are fetching one that the
-    /// driver no longer has. The driver keeps only the `previous` and the `latest` snapshot.
+    /// Switches peers to the `latest` snapshot if they are fetching a snapshot that the driver has
+    /// deleted. The driver keeps only the `previous` and the `latest` snapshot. The next heartbeat
+    /// carries the new offer.
     fn replace_stale_offers(&mut self, previous: Position, latest: Position) {
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in &mut leader.peers {
@@ -192,42 +206,50 @@ impl Node {
 
     /// Compacts the log after a snapshot of this server's own state has reached its disk.
     ///
-    /// The log keeps a short tail, the entries that follow a snapshot in transfer, and the entries
-    /// needed by peers that have reached the previous snapshot (TRAPS 59). So the log reaches back
-    /// to the previous snapshot at most.
+    /// Of the entries that the new snapshot covers, the log keeps these (TRAPS 59):
+    ///
+    /// - a short tail;
+    /// - the entries that follow a snapshot that a peer is still fetching;
+    /// - the entries that a peer still needs, if its log has reached the previous snapshot.
+    ///
+    /// So peers can hold compaction back to the previous snapshot at most.
     ///
     /// The driver reports the same snapshot again when a disk needs space. The log then keeps no
     /// tail.
     pub(super) fn on_snapshotted(&mut self, snapshot: &SnapshotMeta, context: &mut Context<'_>) {
         let end = snapshot.last_included;
-        let before = self.snapshot.last_included.index;
+        let previous_end = self.snapshot.last_included.index;
         self.replace_stale_offers(self.snapshot.last_included, end);
 
         // The same snapshot was reported again, so drop as much of the log as possible.
         if end == self.snapshot.last_included {
             let base = self.log.base().index;
-            self.replace_withheld_entries(context);
-            if self.log.base().index == base {
+            self.switch_saturated_peers_to_snapshot(context);
+            let has_compacted = self.log.base().index != base;
+            if !has_compacted {
                 self.compact_unless_needed(end.index, base, context);
             }
             return;
         }
 
-        if end.index <= before || !self.log.contains(end) {
+        if end.index <= previous_end || !self.log.contains(end) {
             return; // Another snapshot was installed in the meantime.
         }
         assert!(end.index <= self.commit_index, "invariant: only what is committed is applied");
         self.snapshot = snapshot.clone();
         let limits = &self.options.limits;
-        let tail = self.log.tail_start(end.index, limits.kept_entries, limits.kept_bytes);
-        self.compact_unless_needed(tail, before, context);
+        let tail_start = self.log.tail_start(end.index, limits.kept_entries, limits.kept_bytes);
+        self.compact_unless_needed(tail_start, previous_end, context);
     }
 
-    /// Removes the entries up to `to`, but keeps those that a live peer still needs, if that peer
-    /// has reached at least `from`.
-    fn compact_unless_needed(&mut self, to: Index, from: Index, context: &mut Context<'_>) {
+    /// Removes the entries up to `to`, but keeps the entries that a live peer still needs. Peers
+    /// that have not reached `min_progress` are too far behind, and do not hold compaction back.
+    fn compact_unless_needed(&mut self, to: Index, min_progress: Index, context: &mut Context<'_>) {
         let timeout = self.options.timing.election_timeout_max;
-        let needed = match &self.role {
+
+        // A peer needs the entries after its match index, or after the snapshot that it is
+        // fetching.
+        let slowest_progress = match &self.role {
             Role::Leader(leader) => leader
                 .peers
                 .iter()
@@ -238,29 +260,35 @@ impl Node {
                         peer.match_index
                     }
                 })
-                .filter(|needed| *needed >= from)
+                .filter(|progress| *progress >= min_progress)
                 .min(),
             _ => None,
         };
-        self.compact_log(needed.map_or(to, |needed| needed.min(to)), context);
+        let compact_to = slowest_progress.map_or(to, |progress| progress.min(to));
+        self.compact_log(compact_to, context);
     }
 
     /// Switches saturated peers to the snapshot, if it would bring them further than the entries
-    /// that they were sent. A peer is *saturated* if it has so many unacknowledged entries that it
-    /// gets no more. Its disk may be full, and later entries may free space by deleting data. The
-    /// log is not kept for such a peer, and the next heartbeat offers it the snapshot.
-    fn replace_withheld_entries(&mut self, context: &mut Context<'_>) {
+    /// that they were sent.
+    ///
+    /// A peer is *saturated* if it has so many unacknowledged entries that the leader sends it no
+    /// more. If the cause is a full disk, the peer may never receive the later entries that would
+    /// free space by deleting data. The snapshot already includes the effect of such entries.
+    fn switch_saturated_peers_to_snapshot(&mut self, context: &mut Context<'_>) {
         let end = self.snapshot.last_included.index;
         let limits = &self.options.limits;
-        let mut to = Index(0);
         let Role::Leader(leader) = &mut self.role else { return };
+
+        // Rewind each such peer to its first unacknowledged entry, and compact that entry away. The
+        // next heartbeat then finds that the peer needs the snapshot, and offers it.
+        let mut compact_to = Index(0);
         for peer in &mut leader.peers {
             if peer.next_index <= end && peer.is_saturated(&self.log, limits) {
                 peer.next_index = peer.match_index.next();
-                to = to.max(peer.next_index);
+                compact_to = compact_to.max(peer.next_index);
             }
         }
-        self.compact_log(to, context);
+        self.compact_log(compact_to, context);
     }
 
     /// Removes the entries up to `to`, if the log still has any of them.

@@ -10,8 +10,11 @@ use crate::{Options, Time};
 /// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
 #[ext(NodeManualControlExt)]
 pub impl Node {
-    /// Replaces the options, except for the timings. Parts of the protocol may only be switched
-    /// off, and on all servers at once: a lease relies on promises that the others made before.
+    /// Replaces the options, except for the timings.
+    ///
+    /// The caller may only switch protocol features off, never on, and must do so on all servers at
+    /// once. The reason is that a leader's read lease relies on the other servers having already
+    /// promised to elect no other leader for a while.
     fn set_options(&mut self, options: Options) {
         self.options = Options { timing: self.options.timing, ..options };
     }
@@ -22,7 +25,8 @@ pub impl Node {
         self.set_election_deadline(self.new_election_deadline(context));
     }
 
-    /// Whether a leader's lease may rely on this server not starting an election now.
+    /// Returns whether this server must not start an election yet, because a leader may still be
+    /// serving reads under a lease that relies on this server.
     fn backs_lease(&self, now: Time) -> bool {
         self.options.leases && self.promise_broken_by(self.id, now).is_some()
     }

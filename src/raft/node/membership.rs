@@ -1,16 +1,23 @@
-//! A leader changes the members of the cluster by joint consensus (section 6). New servers first
-//! catch up with the log as learners (thesis 4.2.1).
+//! A leader changes the members of the cluster by joint consensus (section 6 of the Raft paper).
+//! New servers first catch up with the log as learners (4.2.1 in Ongaro's thesis).
 //!
-//! A change goes through several configurations, each a log entry. The latest one determines the
-//! next, so a new leader continues where the old one stopped, and a crash at any time leaves a
-//! working configuration.
+//! A change goes through up to three configurations, each a log entry:
+//!
+//! 1. The old voters with a *target*, which lists the future voters. New servers are learners.
+//! 2. The *joint* configuration, in which decisions need a majority of the old voters and a
+//!    majority of the new voters.
+//! 3. The new voters alone.
+//!
+//! The latest configuration determines the next, so a new leader continues where the old one
+//! stopped, and a crash at any time leaves a working configuration.
 //!
 //! A new member catches up in rounds. Each round's goal is the leader's last entry at the start of
 //! the round. The member has caught up once a round takes less than the minimum election timeout.
 //! All new members begin to vote at the same time.
 //!
-//! No change begins while the latest configuration is joint, uncommitted or not the expected one,
-//! or before the leader has committed an entry of its term.
+//! The leader refuses a change until it has committed an entry of its own term, and while the
+//! latest configuration is joint or uncommitted. A request can also name the configuration that it
+//! expects, and is then refused if the latest configuration is a different one.
 //!
 //! The leader continues sending to a removed server until that server has applied its removal, but
 //! no longer than four election timeouts. Later, pre-vote and leader stickiness keep it from
@@ -41,6 +48,7 @@ impl Node {
     /// Handles an operator's request for a membership change.
     pub(super) fn on_change(&mut self, request: &ChangeRequest, context: &mut Context<'_>) {
         match self.plan_change(request, context.now) {
+            // The cluster already has the requested configuration, so there is nothing to append.
             Ok(next) if next == **self.log.configuration() => {
                 context.effects.push(Effect::ChangeAccepted(self.log.configured_at()));
             }
@@ -53,7 +61,7 @@ impl Node {
         }
     }
 
-    /// Returns the first configuration of the requested change.
+    /// Returns the first configuration of the requested change, or why the change is refused.
     fn plan_change(
         &self,
         request: &ChangeRequest,
@@ -68,10 +76,10 @@ impl Node {
 
         // A change must wait until this leader has committed an entry of its own term, and until
         // the latest configuration is committed and no longer joint.
-        let at = self.log.configured_at();
+        let configured_at = self.log.configured_at();
         let current = self.log.configuration();
         let mut too_early = self.commit_index < leader.no_op_index;
-        let mut uncommitted = at > self.commit_index;
+        let mut uncommitted = configured_at > self.commit_index;
         if is_on(Bug::ChangesOneByOne) {
             too_early = false;
             uncommitted = false;
@@ -82,8 +90,10 @@ impl Node {
         if uncommitted || current.is_joint() {
             return Err(ChangeRefusal::UnderWay);
         }
-        if let Some(expected) = request.expected.filter(|expected| *expected != at) {
-            return Err(ChangeRefusal::Changed { expected, found: at });
+        if let Some(expected) = request.expected
+            && expected != configured_at
+        {
+            return Err(ChangeRefusal::Changed { expected, found: configured_at });
         }
 
         // Compute the new configuration, and refuse it if the cluster could not work with it.
@@ -119,19 +129,21 @@ impl Node {
         now: Time,
     ) -> Result<(), ChangeRefusal> {
         let timeout = self.options.timing.election_timeout_max;
-        let answers = |voter: &ServerId| match leader.peer(*voter) {
+        let responds = |voter: &ServerId| match leader.peer(*voter) {
             Some(peer) if self.log.configuration().is_member(*voter) => {
                 peer.is_alive(now, timeout) && peer.counts_for_quorum()
             }
+            // The voter is a new server, or this leader itself.
             _ => true,
         };
 
-        // Only a change of the voters can lose the majority.
+        // An empty target means that the voters stay the same, so the change cannot lose the
+        // majority.
         let voters = match wanted.target() {
             [] => return Ok(()),
             target => target.to_vec(),
         };
-        let alive: Vec<_> = voters.iter().copied().filter(answers).collect();
+        let alive: Vec<_> = voters.iter().copied().filter(responds).collect();
         let mut needed = majority(voters.len());
         if is_on(Bug::LetsGoOfTheMajority) {
             needed = 0;
@@ -181,17 +193,25 @@ impl Node {
         }
         peers.sort_unstable_by_key(|peer| peer.id);
 
-        // Start or cancel each peer's removal notice, and its catch-up as a future voter.
         for peer in peers {
+            // A peer that is no longer a member gets a deadline, until which the leader keeps
+            // replicating to it. An existing deadline is not extended.
             peer.removal_notice_until = if configuration.is_member(peer.id) {
                 None
             } else {
                 peer.removal_notice_until.or(Some(now + notice_period))
             };
-            let joins =
+
+            // A future voter begins its first catch-up round, unless it is already in a round. Any
+            // other peer loses its catch-up state.
+            let is_becoming_voter =
                 configuration.target().contains(&peer.id) && !configuration.is_voter(peer.id);
-            peer.catching_up = if joins { peer.catching_up.or(Some((last, now))) } else { None };
-            peer.caught_up &= joins;
+            if is_becoming_voter {
+                peer.catching_up = peer.catching_up.or(Some((last, now)));
+            } else {
+                peer.catching_up = None;
+                peer.caught_up = false;
+            }
         }
     }
 
@@ -207,7 +227,9 @@ impl Node {
         if !peer.counts_for_quorum() || peer.match_index < goal {
             return;
         }
-        // The peer has reached this round's goal. Judge the round, and begin the next.
+
+        // The peer has reached this round's goal. Record whether it was fast enough, and begin the
+        // next round.
         peer.caught_up = context.now.since(began) <= max_round_duration;
         peer.catching_up = Some((last, context.now));
         self.advance_membership_change(context);
@@ -216,16 +238,19 @@ impl Node {
     /// Takes the next step of a membership change once the previous one is committed.
     pub(super) fn advance_membership_change(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let at = self.log.configured_at();
+        let configured_at = self.log.configured_at();
         let configuration = self.log.configuration();
-        if at > self.commit_index || leader.has_sent_timeout_now() {
+        // After `TimeoutNow`, a leader that is transferring leadership must append no more entries.
+        if configured_at > self.commit_index || leader.has_sent_timeout_now() {
             return;
         }
 
         // Stop replicating to removed peers that have applied their removal, and so know that it is
         // committed, or that could not be notified in time.
-        leader.peers.retain(|peer| {
-            peer.removal_notice_until.is_none_or(|until| context.now < until && peer.applied < at)
+        leader.peers.retain(|peer| match peer.removal_notice_until {
+            // The peer is still a member.
+            None => true,
+            Some(until) => context.now < until && peer.applied < configured_at,
         });
 
         // The latest configuration determines the next step. Once the change is complete, a leader
@@ -248,7 +273,8 @@ impl Node {
             return self.follow_nobody(RoleChangeReason::Removed, context);
         }
         self.replicate(context);
-        // A majority of the new voters alone may have more of the log than the joint quorum had.
+        // After the joint configuration, the old voters no longer count. Entries that were waiting
+        // only for them can be committed at once.
         self.advance_commit(context);
     }
 
@@ -266,10 +292,10 @@ impl Node {
             }
             caught_up && peer.counts_for_quorum() && peer.is_alive(now, timing.election_timeout_max)
         };
-        let ready = |voter: &ServerId| {
+        let is_ready = |voter: &ServerId| {
             configuration.is_voter(*voter) || leader.peer(*voter).is_some_and(keeps_up)
         };
-        configuration.target().iter().all(ready)
+        configuration.target().iter().all(is_ready)
             && self.check_majority(leader, configuration, now).is_ok()
     }
 

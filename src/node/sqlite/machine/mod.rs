@@ -1,6 +1,10 @@
 //! [`SqliteMachine`] is the state machine of a replicated SQLite database. It turns each command
 //! and migration into a [`Step`], one atomic change, and runs it on the [`Store`], the database
 //! file. It also imports snapshots.
+//!
+//! Two numbers describe a database. Its *version* is the number of the application's migrations
+//! that have run. Its *edition* selects the rules by which jangada applies entries. The cluster has
+//! an *active* value for each, and `catch_up` brings the database up to both before a command runs.
 
 mod queries;
 mod step;
@@ -29,7 +33,8 @@ use crate::{Context, DiskMachine, DiskResult};
 
 /// The name of the database in the state machine's directory.
 pub(super) const FILE: &str = "database.sqlite";
-const IS_IMPORTING: &str = "the snapshot of the database ends before its last page";
+/// The error for using the database while the import of a snapshot's pages is unfinished.
+const INCOMPLETE_IMPORT: &str = "the snapshot of the database ends before its last page";
 
 /// The [`DiskMachine`] behind [`Sqlite`].
 pub struct SqliteMachine<S> {
@@ -39,32 +44,35 @@ pub struct SqliteMachine<S> {
     page_import: Option<pages::Import>,
     /// The import in progress of a snapshot of edition 1, which consists of SQL and rows.
     row_import: Option<Importer>,
-    /// A database with the schema and no data. It answers the queries before the first command,
-    /// which creates the schema in the real one.
+    /// An in-memory database to which only the migrations were applied. The real database gets its
+    /// schema with the first command, so this database answers the queries until then.
     empty: Session,
     file: PathBuf,
     /// The number of migrations that were run.
     version: u32,
     edition: Edition,
     /// The log index of the last step.
-    entry: Option<u64>,
-    /// The time of the last step. A trial run of a transaction uses it as the current time.
+    last_index: Option<u64>,
+    /// The time of the last step. A trial, which is a test run of a large transaction on one node,
+    /// has no log entry, and uses this as the current time.
     time: Duration,
-    /// A secret and the number of queries, from which each query gets its random numbers.
+    /// The secret key for the random numbers of queries.
     secret: Uuid,
+    /// The number of queries so far. It is hashed with `secret`, so that each query gets different
+    /// random numbers.
     queries: Cell<u64>,
-    /// Counts the running long queries: each holds a clone.
+    /// Counts the long queries that are running on other threads. Each holds a clone of this `Arc`.
     readers: Arc<()>,
     schema: PhantomData<fn() -> S>,
 }
 
 impl<S: Schema> SqliteMachine<S> {
     fn store(&self) -> DiskResult<&Store> {
-        Ok(self.store.as_ref().ok_or(IS_IMPORTING)?)
+        Ok(self.store.as_ref().ok_or(INCOMPLETE_IMPORT)?)
     }
 
     fn store_mut(&mut self) -> DiskResult<&mut Store> {
-        Ok(self.store.as_mut().ok_or(IS_IMPORTING)?)
+        Ok(self.store.as_mut().ok_or(INCOMPLETE_IMPORT)?)
     }
 
     #[cfg(test)]
@@ -82,19 +90,25 @@ impl<S: Schema> SqliteMachine<S> {
 
     /// Runs one step, with the time and a random seed that are derived from the log entry.
     fn perform(&mut self, work: Work, context: &Context<Sqlite<S>>) -> DiskResult<Reply> {
-        // Only the commands of one entry share prepared statements.
-        let is_new_entry = self.entry.replace(context.index()) != Some(context.index());
+        // In edition 2, an entry must not reuse the prepared statements of earlier entries, because
+        // a node that has restarted in between would not have them.
+        let is_new_entry = self.last_index != Some(context.index());
+        self.last_index = Some(context.index());
         if is_new_entry && self.edition == Edition::Second {
             self.store()?.session.forget_transactions()?;
         }
 
         self.time = context.time();
-        let seed = [context.place() as u64, self.time.as_millis() as u64, self.version.into()];
-        let seed = seed.into_iter().fold(context.index(), mix);
+
+        // Hash the log index, the command's position within its entry, the time and the version.
+        let seed_inputs =
+            [context.place() as u64, self.time.as_millis() as u64, self.version.into()];
+        let seed = seed_inputs.into_iter().fold(context.index(), mix);
         let step = Step { work, edition: self.edition, time: self.time, seed };
         self.store_mut()?.perform(step)
     }
 
+    /// Converts the database from edition 1 to edition 2.
     pub(super) fn raise_edition(&mut self) -> DiskResult {
         let step =
             Step { work: Work::RaiseEdition, edition: self.edition, time: self.time, seed: 0 };
@@ -107,6 +121,7 @@ impl<S: Schema> SqliteMachine<S> {
     /// That includes the migrations with which the cluster was bootstrapped, for which `migrate` is
     /// not called. The inner error is that of a failed migration.
     fn catch_up(&mut self, context: &Context<Sqlite<S>>) -> DiskResult<Result<(), SqlError>> {
+        // An edition 1 snapshot has no end marker, so its import ends here, before the next write.
         if let Some(importer) = self.row_import.take() {
             importer.finish(&self.store()?.session.db)?;
         }
@@ -163,7 +178,7 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
             file: directory.join(FILE),
             version: 0,
             edition: Edition::First,
-            entry: None,
+            last_index: None,
             time: Duration::ZERO,
             secret: Uuid::nil(),
             queries: Cell::new(0),
@@ -204,7 +219,8 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
-        // A node also commits in the middle of an import, with a checkpoint that it never reads.
+        // A node also commits in the middle of an import. It never reads that checkpoint back, so
+        // it is enough to fsync the pages that have arrived.
         if let Some(import) = &mut self.page_import {
             return Ok(import.sync()?);
         }
@@ -224,11 +240,14 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
     }
 
     fn import(&mut self, record: Record) -> DiskResult {
-        if let (Record::Page(page), None) = (&record, &self.row_import) {
+        if let Record::Page(page) = &record
+            && self.row_import.is_none()
+        {
             return self.import_page(page);
         }
 
-        let db = &self.store.as_ref().ok_or(IS_IMPORTING)?.session.db;
+        // The snapshot is of edition 1. Its importer rejects any page among the rows.
+        let db = &self.store.as_ref().ok_or(INCOMPLETE_IMPORT)?.session.db;
         let importer = match self.row_import.take() {
             Some(importer) => importer,
             None => Importer::begin(db)?,

@@ -26,8 +26,9 @@ use crate::sqlite::{Rows, Schema, SqlError, Statement};
 /// The time limit of a short query. Its instruction limit is not enough, because it may have to
 /// wait for the disk.
 const QUERY_TIME: Duration = Duration::from_millis(20);
-/// How long a long query or a trial may take by default, and at most.
+/// The time limit of a long query or a trial whose statement sets no timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The cap on the timeout that a statement sets.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 type Answer = Result<Rows, SqlError>;
@@ -41,9 +42,11 @@ impl<S: Schema> SqliteMachine<S> {
 
         let store = self.store()?;
         store.recover()?;
-        // A pragma that checks the data evaluates the constraints, which may call `changes()` or
-        // `last_insert_rowid()`.
+        // Reset `changes()` and `last_insert_rowid()`. A query cannot call them directly, but a
+        // pragma such as `integrity_check` evaluates the tables' constraints, which can.
         store.session.reset_counters()?;
+
+        // Until the first command has run the migrations, only `self.empty` has the schema.
         let session = if self.version == 0 { &self.empty } else { &store.session };
         session.sources().set_query(self.next_random());
         let budget = Budget {
@@ -52,10 +55,12 @@ impl<S: Schema> SqliteMachine<S> {
             value_bytes: Some(SHORT_VALUE_BYTES),
         };
         let result = session.read(statement, budget);
+
+        // After a corruption error, SQLite refuses all writes until the transaction is rolled back.
         if result.as_ref().is_err_and(SqlError::is_corruption) {
             store.roll_back()?;
         }
-        answer(result)
+        separate_local_error(result)
     }
 
     /// Prepares a long query on a connection of its own, and returns the function that runs it.
@@ -63,8 +68,10 @@ impl<S: Schema> SqliteMachine<S> {
         &self,
         statement: Statement,
     ) -> DiskResult<impl FnOnce() -> DiskResult<Answer> + Send + use<S>> {
-        // Overlapping readers would keep the WAL from ever being reset. So while checkpoints are
-        // behind, a new reader must wait for the others.
+        // SQLite cannot reset its write-ahead log (WAL) while a query is reading from it, so a
+        // series of overlapping long queries would let the WAL grow forever. While the WAL is large
+        // and not fully checkpointed, admit only one long query at a time. The client retries a
+        // query that is not admitted.
         let store = self.store()?;
         let must_wait = store.checkpointer.is_behind() && Arc::strong_count(&self.readers) > 1;
 
@@ -89,13 +96,13 @@ impl<S: Schema> SqliteMachine<S> {
                          time with `with_timeout`"
                     );
                 }
-                answer(result)
+                separate_local_error(result)
             }
             None => Ok(Err(pause_and_report_busy())),
         })
     }
 
-    /// Runs a transaction for at most this long, and rolls it back.
+    /// Runs a transaction for at most `limit`, and rolls it back. Success is an empty answer.
     fn trial(&self, statements: Vec<Statement>, limit: Duration) -> DiskResult<Answer> {
         let mut seed = [0; 8];
         self.next_random().fill(&mut seed);
@@ -107,9 +114,9 @@ impl<S: Schema> SqliteMachine<S> {
         };
 
         let budget = Budget { deadline: Some(Instant::now() + limit), ..Budget::default() };
-        let tried = self.store()?.attempt(&step, budget, Some(QUERY_BYTES), Effect::RolledBack)?;
-        let tried = tried.map(|_| Rows::default());
-        answer(tried.map_err(|mut error| {
+        let reply = self.store()?.attempt(&step, budget, Some(QUERY_BYTES), Effect::RolledBack)?;
+        let answer = reply.map(|_| Rows::default());
+        separate_local_error(answer.map_err(|mut error| {
             if error.is_interrupt() {
                 error.message = format!(
                     "the transaction takes more than {limit:.1?}, for which all other writes would \
@@ -120,9 +127,11 @@ impl<S: Schema> SqliteMachine<S> {
         }))
     }
 
-    /// Returns the random bytes of the next query.
+    /// Returns a new stream of unpredictable bytes, from which one query takes its random numbers.
     fn next_random(&self) -> blake3::OutputReader {
-        let number = self.queries.replace(self.queries.get() + 1);
+        let number = self.queries.get();
+        self.queries.set(number + 1);
+
         let mut hasher = blake3::Hasher::new();
         hasher.update(self.secret.as_bytes()).update(&number.to_le_bytes()).finalize_xof()
     }
@@ -142,8 +151,9 @@ pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session>
         })?;
     }
 
-    // The real database will get another time and other random numbers, on which any row may depend.
-    // So if a migration has used those, no table of this database may answer a query.
+    // If a migration has used the time or random numbers, it will get different values when it runs
+    // on the real database, and any row may then differ. In that case, forbid queries to read the
+    // tables of this in-memory database.
     if session.sources().has_used_entry {
         let objects = catalog::objects(&session.db)?.into_iter();
         let tables = objects.filter(|it| matches!(it.kind, Kind::Table | Kind::VirtualTable));
@@ -153,8 +163,9 @@ pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session>
     Ok(session)
 }
 
-/// Runs a migration under the rules of edition 2, or else under those of edition 1. A migration
-/// that has already run in edition 1 cannot be edited, so it may break the newer rules.
+/// Runs a migration under the rules of edition 2. If those rules reject it, retries it under the
+/// rules of edition 1: a migration that has already run in edition 1 cannot be edited, so it must
+/// remain acceptable. If both attempts fail, the inner error is that of edition 2.
 fn migrate_in_either_edition(
     session: &Session,
     sql: &str,
@@ -188,8 +199,9 @@ fn timeout_of(statement: &Statement) -> Duration {
 }
 
 /// Separates the errors of the query itself, which go to the client, from the errors of this node,
-/// such as a corrupted file.
-fn answer(result: Answer) -> DiskResult<Answer> {
+/// such as a corrupted file. The former stay in the `Answer`, and the latter become the outer
+/// error.
+fn separate_local_error(result: Answer) -> DiskResult<Answer> {
     match result {
         Err(error) if !error.is_same_on_all_nodes() => Err(error.into()),
         result => Ok(result),

@@ -13,13 +13,16 @@ use crate::sqlite::session::Session;
 use crate::sqlite::supervision::Budget;
 use crate::sqlite::{Rows, SqlError, Statement, Value, first_edition};
 
-/// The most SQLite VM instructions that a transaction may execute, which usually take a few
-/// seconds. This limit decides which commands fail, so it is part of the log's format, as are the
-/// two limits below.
+/// The most SQLite VM instructions that a transaction may execute. That many usually take a few
+/// seconds.
+///
+/// This limit and the two below decide which commands fail. Changing one of them would change the
+/// outcome of existing log entries, so they are part of the log's format.
 const WRITE_INSTRUCTIONS: u64 = 100_000_000;
-/// The limits on the instructions and on the size of a value, for a short query and for an untried
-/// transaction. That many instructions usually take a few milliseconds.
+/// The instruction limit of an untried transaction, and of a short query, which runs on the state
+/// machine's thread. That many instructions usually take a few milliseconds.
 pub(super) const SHORT_INSTRUCTIONS: u64 = 200_000;
+/// The size limit for a string or blob in an untried transaction or a short query.
 pub(super) const SHORT_VALUE_BYTES: usize = 64 << 10;
 
 pub(super) type Reply = Result<Vec<Rows>, SqlError>;
@@ -43,10 +46,15 @@ pub(super) enum Work {
 }
 
 impl Step {
-    /// Returns the statements of a transaction that must be small, because it has had no trial.
+    /// Returns the statements if this step is an untried transaction, and `None` for any other
+    /// step.
     fn untried(&self) -> Option<&[Statement]> {
         match &self.work {
-            Work::Transaction(all) if all.first().is_some_and(Statement::is_untried) => Some(all),
+            Work::Transaction(statements)
+                if statements.first().is_some_and(Statement::is_untried) =>
+            {
+                Some(statements)
+            }
             _ => None,
         }
     }
@@ -60,17 +68,19 @@ impl Step {
     /// limit leaves room for the parameters of its largest statement.
     pub(super) fn value_bytes(&self) -> Option<usize> {
         let parameter_bytes = |it: &Statement| it.parameters.iter().map(Value::encoded_bytes).sum();
-        let bound: usize = self.untried()?.iter().map(parameter_bytes).max().unwrap_or(0);
+        let max_parameter_bytes: usize =
+            self.untried()?.iter().map(parameter_bytes).max().unwrap_or(0);
         Some(match self.edition {
-            Edition::First => SHORT_VALUE_BYTES + bound,
+            Edition::First => SHORT_VALUE_BYTES + max_parameter_bytes,
             // Round up, because only steps with the same limit can share prepared statements.
-            Edition::Second => (SHORT_VALUE_BYTES + bound + 1).next_power_of_two(),
+            Edition::Second => (SHORT_VALUE_BYTES + max_parameter_bytes + 1).next_power_of_two(),
         })
     }
 
     /// Opens the savepoint `step`, after resetting `last_insert_rowid()` and `changes()`.
     pub(super) fn begin(&self, session: &Session) -> rusqlite::Result<()> {
         match self.edition {
+            // Writing row 0 of jangada's own table leaves the rowid at 0 and the changes at 1.
             Edition::First => session.own("REPLACE INTO _jangada (rowid) VALUES (0)")?,
             Edition::Second => session.reset_counters()?,
         }
@@ -81,7 +91,9 @@ impl Step {
     pub(super) fn run(&self, session: &Session, budget: Budget) -> Reply {
         session.sources().set_entry(self.edition, self.time, self.seed);
         match &self.work {
-            Work::Transaction(all) => return session.write(all, self.edition, budget),
+            Work::Transaction(statements) => {
+                return session.write(statements, self.edition, budget);
+            }
             Work::Migration { version, sql } => {
                 session.migrate(&normalized(sql), *version, self.edition)?;
             }

@@ -1,6 +1,10 @@
-//! A [`Store`] is a node's database file. It keeps one SQLite transaction open between two of the
-//! node's commits, and runs each step in a savepoint within it.
-//! A [`Step`] is one of the application's transactions or migrations.
+//! A [`Store`] is a node's database file, on which the state machine runs steps. A [`Step`] is one
+//! of the application's transactions or migrations.
+//!
+//! The node commits the file only about once a second. Between two commits, the store keeps one
+//! SQLite transaction open, and runs each step in a savepoint within it. Each commit also stores
+//! the node's *checkpoint*: opaque bytes that hold the last applied entry and the client sessions.
+//! It is unrelated to the checkpoints of SQLite's write-ahead log, which `Checkpointer` runs.
 //!
 //! Some errors make SQLite roll back the whole transaction, such as an interrupt or `OR ROLLBACK`.
 //! The store therefore remembers the steps since its last commit, and runs them again.
@@ -26,12 +30,13 @@ use crate::sqlite::{SqlError, contents, count, first_edition, functions, pages};
 
 /// Configures the connection. The page cache is 32 MiB, and an idle write-ahead log is truncated to
 /// 64 MiB. Deleted data is overwritten, because snapshots and backups contain whole pages. Row 1 of
-/// `_jangada` holds the checkpoint, and row 2 exists only in edition 2.
+/// the table `_jangada` holds the node's checkpoint. If row 2 exists, the database is at edition 2.
 const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
     PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
     PRAGMA wal_autocheckpoint = 0; PRAGMA secure_delete = ON; \
     CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB)";
-/// An idle node holds the write lock too, so that other programs cannot edit its database.
+/// Begins the store's transaction. `IMMEDIATE` takes the write lock at once, so that other programs
+/// cannot edit the database even while the node is idle.
 const BEGIN: &str = "BEGIN IMMEDIATE";
 
 /// What becomes of the changes of a step that succeeds.
@@ -50,7 +55,8 @@ pub(super) struct Store {
     path: PathBuf,
     /// The value of `PRAGMA data_version`, which only the commits of other connections change.
     data_version: i64,
-    /// The successful steps since the last commit. The node commits after 16 MiB of commands.
+    /// The successful steps since the last commit. The list stays small, because the node commits
+    /// after 16 MiB of commands at the latest.
     uncommitted: Vec<Step>,
     /// The most bytes that a transaction may allocate. Only tests change it.
     pub(super) transaction_bytes: i64,
@@ -60,7 +66,9 @@ impl Store {
     pub(super) fn open(path: &Path) -> DiskResult<Self> {
         let db = Connection::open(path)?;
         db.execute_batch(SETUP)?;
-        // Otherwise only the nodes that once had an `AUTOINCREMENT` column would have this table.
+
+        // Create `sqlite_sequence` on every node. SQLite creates it with the first `AUTOINCREMENT`
+        // column and never drops it, so only the nodes that once had such a column would have it.
         if !catalog::has_table(&db, SEQUENCES)? {
             db.execute_batch(RESET_SEQUENCES)?;
         }
@@ -82,8 +90,8 @@ impl Store {
         })
     }
 
-    /// Takes the write lock again. SQLite releases it at the end of each transaction, so a program
-    /// that was waiting for it may have written meanwhile.
+    /// Begins the next SQLite transaction, and fails if another program has written to the file.
+    /// Such a write is possible because SQLite releases the write lock between two transactions.
     fn begin(&self) -> DiskResult {
         self.session.own(BEGIN)?;
         if data_version(&self.session.db)? == self.data_version {
@@ -98,7 +106,8 @@ impl Store {
         .into())
     }
 
-    /// Restores the open transaction if it was rolled back.
+    /// If the store's transaction was rolled back, begins a new one and runs the uncommitted steps
+    /// again. A connection is in autocommit mode exactly when it has no open transaction.
     pub(super) fn recover(&self) -> DiskResult {
         if !self.session.db.is_autocommit() {
             return Ok(());
@@ -106,14 +115,20 @@ impl Store {
         self.begin()?;
         self.session.after_rollback()?;
         let redone = self.uncommitted.iter().try_for_each(|step| self.redo(step));
-        // If this fails too, SQLite has already rolled back.
+        // If a step has failed, roll back, so that no partly restored transaction stays open. An
+        // error from `ROLLBACK` only means that SQLite has already rolled back by itself.
         redone.inspect_err(|_| drop(self.session.own("ROLLBACK")))
     }
 
     /// Runs an uncommitted step again, after SQLite has rolled it back.
     fn redo(&self, step: &Step) -> DiskResult {
-        // In edition 1, a step may have kept to its limit only thanks to a cached statement.
-        let value_bytes = step.value_bytes().filter(|_| step.edition == Edition::Second);
+        // The step has succeeded once, so it must not fail here. In edition 1, do not apply its
+        // size limit for values: the first run may have passed only because its statement was
+        // cached.
+        let value_bytes = match step.edition {
+            Edition::First => None,
+            Edition::Second => step.value_bytes(),
+        };
         step.begin(&self.session)?;
         step.run(&self.session, Budget { value_bytes, ..Budget::default() })?;
         Ok(self.session.own("RELEASE step")?)
@@ -123,19 +138,24 @@ impl Store {
     pub(super) fn perform(&mut self, step: Step) -> DiskResult<Reply> {
         let instructions = step.instructions();
         let value_bytes = step.value_bytes();
-        let budget = |it| Budget { instructions: Some(it), deadline: None, value_bytes };
+        let budget = |limit| Budget { instructions: Some(limit), deadline: None, value_bytes };
 
-        let is_limited =
+        let has_memory_limit =
             matches!((&step.work, step.edition), (Work::Transaction(_), Edition::Second));
-        let memory = is_limited.then_some(self.transaction_bytes);
+        let memory = has_memory_limit.then_some(self.transaction_bytes);
 
-        // Try with half of the budget first, and then without caches. A cached statement counts its
-        // instructions from where its last run ended, and a cached page takes no new memory. Both
-        // differ between nodes, so only an attempt without caches may reject a step.
-        let half = memory.map(|bytes| bytes / 2);
-        let mut reply = self.attempt(&step, budget(instructions / 2), half, Effect::Kept)?;
-        let has_hit_limit =
-            reply.as_ref().is_err_and(|it| it.is_interrupt() || (is_limited && it.needs_memory()));
+        // All nodes must agree on whether the step exceeds a limit, but its measured cost depends
+        // on each node's caches: a cached statement counts its instructions from where its last run
+        // ended, and a cached page takes no new memory. So first try the step with half of each
+        // limit. If it fits, it is safely within the full limits on every node.
+        let half_memory = memory.map(|bytes| bytes / 2);
+        let mut reply = self.attempt(&step, budget(instructions / 2), half_memory, Effect::Kept)?;
+        let has_hit_limit = reply
+            .as_ref()
+            .is_err_and(|error| error.is_interrupt() || (has_memory_limit && error.needs_memory()));
+
+        // If the step does not fit into half, empty the caches so that its cost is the same on all
+        // nodes, and try it with the full limits. Only this attempt may reject it for its cost.
         if has_hit_limit {
             match step.edition {
                 Edition::First => self.session.db.flush_prepared_statement_cache(),
@@ -161,8 +181,11 @@ impl Store {
         Ok(reply)
     }
 
-    /// Runs a step atomically, with at most `memory` bytes. The reply to a step that is kept is the
-    /// same on all nodes.
+    /// Runs a step once, in a savepoint, and rolls it back if it fails. If `memory` is set, SQLite
+    /// may allocate at most that many bytes for the step.
+    ///
+    /// With `Effect::Kept`, the reply is the same on all nodes. An error that may be local to this
+    /// node, such as a full disk, is then returned as the outer error instead.
     pub(super) fn attempt(
         &self,
         step: &Step,
@@ -174,6 +197,7 @@ impl Store {
 
         self.recover()?;
         step.begin(&self.session)?;
+        // `_allowance` is a guard that enforces the memory limit until it is dropped.
         let reply = match memory.map(Allowance::of) {
             Some(_allowance) => step.run(&self.session, budget).map_err(SqlError::blaming_memory),
             None => step.run(&self.session, budget),
@@ -233,13 +257,14 @@ impl Store {
         }
     }
 
-    /// Commits all steps together with the node's checkpoint, and begins the next SQLite
-    /// transaction.
+    /// Commits the uncommitted steps together with the node's checkpoint, and begins the next
+    /// SQLite transaction.
     pub(super) fn commit(&mut self, checkpoint: &[u8], edition: Edition) -> DiskResult {
         self.recover()?;
         if edition == Edition::Second {
-            // Reset SQLite's count of violated deferred foreign keys, so that `COMMIT` cannot fail
-            // because of it. Each step has passed its own check of those keys.
+            // Expiring the statements also resets SQLite's count of violated deferred foreign keys,
+            // so a stale count cannot fail the `COMMIT`. Each step has already passed its own check
+            // of the deferred keys.
             self.session.expire_statements()?;
         }
 
@@ -255,6 +280,7 @@ impl Store {
         self.begin()
     }
 
+    /// Returns the node's checkpoint from the last commit, or `None` before the first commit.
     pub(super) fn checkpoint(&self) -> rusqlite::Result<Option<Vec<u8>>> {
         let sql = "SELECT checkpoint FROM _jangada WHERE rowid = 1";
         self.session.db.query_row(sql, [], |row| row.get(0)).optional()
@@ -265,6 +291,7 @@ impl Store {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let db = Connection::open_with_flags(&self.path, flags)?;
         db.execute_batch("BEGIN")?;
+        // `BEGIN` is lazy: only the first read fixes which commit the transaction sees.
         db.query_row("SELECT count(*) FROM _jangada", [], |_| Ok(()))?;
         Ok(db)
     }
@@ -279,7 +306,8 @@ impl Store {
         Ok(Box::new(pages::Export::begin(reader, &self.path, self.file.clone())?))
     }
 
-    /// Returns the contents as of the last commit. In edition 1, nodes compare their exports instead.
+    /// Returns the logical contents as of the last commit, which nodes compare to detect
+    /// divergence. Returns `None` in edition 1, where nodes compare their exports instead.
     pub(super) fn contents(&self) -> DiskResult<Option<Records<Record>>> {
         let reader = self.reader()?;
         if edition_of(&reader)? == Edition::First {

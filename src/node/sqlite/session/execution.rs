@@ -1,6 +1,11 @@
 //! These methods of a [`Session`] check, prepare and execute one statement of the application. They
 //! run under *supervision*: SQLite reports each action of the statement to the rules, which record
-//! it in the statement's *footprint*. A *search table* is a virtual table of FTS5.
+//! it in the statement's *footprint*.
+//!
+//! A *search table* is a virtual table of FTS5, SQLite's full-text search. It has a *hidden column*
+//! with the table's own name, as in `WHERE docs MATCH 'x'`. The value of that column differs
+//! between nodes, so a write may pass the column to a search, but must not read it in any other
+//! way.
 
 use std::mem;
 
@@ -37,8 +42,9 @@ impl Session {
             return fetch(&mut prepared, statement, bytes_left);
         }
 
-        // FTS5 writes its pending terms at a savepoint. Flush them now, so that they do not count
-        // as changes of this statement.
+        // FTS5 buffers the index updates of earlier statements, and writes them at the next
+        // savepoint. Force that write first, so that `must_change` does not count it as changes of
+        // this statement.
         if statement.required_changes().is_some()
             && self.with_rules(|it| !it.search_tables.is_empty())
         {
@@ -47,15 +53,16 @@ impl Session {
         }
 
         // Execute the statement, and count the rows that it has changed.
-        let before = self.db.total_changes();
+        let total_changes_before = self.db.total_changes();
         let mut result = fetch(&mut prepared, statement, bytes_left)?;
         let is_counted =
             edition == Edition::First || (!prepared.readonly() && begins_with(text, &CHANGES_ROWS));
         drop(prepared);
 
-        let has_changed = is_counted && self.db.total_changes() != before;
+        let has_changed = is_counted && self.db.total_changes() != total_changes_before;
         if has_changed {
-            // SQLite counts no changes for a view, but `RETURNING` has a row for each.
+            // For a write to a view, SQLite reports 0 changes. If the statement has a `RETURNING`
+            // clause, its result has one row per change, so count the result's rows instead.
             result.changes = self.db.changes().max(result.rows.len() as u64);
         }
         result.last_insert_rowid = self.db.last_insert_rowid();
@@ -65,6 +72,7 @@ impl Session {
 
         // Enforce `must_change`.
         match statement.required_changes() {
+            // Rows have changed, but none were counted, so the statement has written to a view.
             Some(_) if has_changed && result.changes == 0 => Err(SqlError::rejected(
                 "`must_change` can count the rows of a view only by their result: add `RETURNING 1`",
             )),
@@ -78,6 +86,7 @@ impl Session {
 
     /// Runs a statement of a migration in edition 2.
     pub(super) fn run_in_migration(&self, text: &str) -> Result<(), SqlError> {
+        // Skip the `CREATE TABLE` of a table that FTS5 has already created for its own storage.
         if self.with_rules(|it| text_rules::recreates_shadow_table(text, &it.search_tables)) {
             return Ok(());
         }
@@ -122,9 +131,10 @@ impl Session {
                 .map(|()| text_rules::without_searches(text, &rules.search_tables))
         });
 
-        // A search (`MATCH`) legitimately reads an FTS5 table's hidden column. So prepare the
-        // statement once without its searches: the authorizer then rejects any other read of that
-        // column.
+        // A search (`MATCH`) legitimately reads an FTS5 table's hidden column, and the authorizer
+        // cannot tell that read from a forbidden one. So first prepare `probe`, a copy of the
+        // statement with `NULL` in place of the legitimate reads. If the probe still reads the
+        // column, the authorizer rejects it. There is no probe if the statement has no search.
         if let Some(probe) = probe.map_err(SqlError::rejected)? {
             self.db.prepare(&probe).map_err(SqlError::of)?;
             self.allow_searches();
@@ -145,7 +155,8 @@ impl Session {
         text: &str,
         is_query: bool,
     ) -> Result<rusqlite::CachedStatement<'_>, SqlError> {
-        // The prefixes keep queries and transactions from sharing cached statements.
+        // The cache is keyed by the SQL text. Prefix the text with an SQL comment that differs for
+        // queries and transactions, so that they never share a cached statement.
         let key = if is_query {
             [QUERY, text].concat()
         } else {
@@ -171,8 +182,9 @@ impl Session {
     fn check_schema_effects(&self) -> Result<(), SqlError> {
         self.unsupervised(|rules| {
             let footprint = mem::take(&mut rules.statement);
-            // After a schema change, SQLite would prepare a cached statement again while it runs.
-            // At that point, reads of a hidden column are already allowed.
+            // Empty the statement cache after a schema change. SQLite would otherwise re-prepare a
+            // cached statement when it starts to run, which is after `allow_searches`. A forbidden
+            // read of a hidden column would then go undetected.
             if footprint.changes_schema {
                 self.db.flush_prepared_statement_cache();
             }
@@ -199,6 +211,7 @@ fn fetch(
         return Err(SqlError::of(rusqlite::Error::InvalidParameterCount(given, needed)));
     }
 
+    // `charge` subtracts from `bytes_left`, and fails if the result has become too large.
     let mut charge = |bytes: usize| {
         let why = "the result has more than 4 MiB: select fewer rows, for example with `LIMIT`";
         let left = bytes_left.checked_sub(bytes);
@@ -210,13 +223,14 @@ fn fetch(
     let mut rows = prepared.query(parameters).map_err(SqlError::of)?;
     while let Some(row) = rows.next().map_err(SqlError::of)? {
         charge(ROW_OVERHEAD)?;
-        let values = (0..).map_while(|place| row.get_ref(place).ok()).map(Value::of);
+        let values = (0..).map_while(|column| row.get_ref(column).ok()).map(Value::of);
         let values = values.map(|value| charge(value.encoded_bytes()).map(|()| value));
         result.rows.push(values.collect::<Result<_, _>>()?);
     }
     drop(rows);
 
-    // The names are read last, because a cached statement learns of a new schema when it runs.
+    // Read the column names last. After a schema change, a cached statement has the old names until
+    // it runs.
     result.columns = prepared.column_names().into_iter().map(str::to_owned).collect();
     let name_bytes: usize = result.columns.iter().map(|name| NAME_OVERHEAD + name.len()).sum();
     charge(RESULT_OVERHEAD + name_bytes)?;

@@ -1,17 +1,21 @@
-//! A [`Session`] is a connection that runs an application's SQL under [supervision](super::supervision),
-//! with deterministic [`functions`].
+//! A [`Session`] is a connection that runs an application's SQL under
+//! [supervision](super::supervision), with deterministic [`functions`].
 //!
 //! The effect of a transaction must depend only on its log entry and on the stored database. But a
 //! connection has state of its own, which differs between nodes. This table lists all such state
-//! that SQLite documents, and why it has no effect in edition 2. The *limit on values* is SQLite's
-//! maximum size of a string or blob.
+//! that SQLite documents, and why it has no effect in edition 2. It uses these terms:
+//!
+//! - A *budget* limits the SQLite VM instructions or the time that SQL may take.
+//! - The *limit on values* is SQLite's maximum size of a string or blob. A budget can lower it.
+//! - *FTS5* is SQLite's full-text search, the only kind of virtual table that is allowed. Its
+//!   *pending terms* are index updates that it has buffered in memory.
 //!
 //! | state | treatment |
 //! |---|---|
-//! | prepared statements, including those of FTS5 | not used by a later entry, nor under a lower limit on values |
-//! | the parsed schema, whose order decides between equal plans | reloaded after each change, so that it is as after a restart |
-//! | the instruction counters of statements, the cache of pages | only an attempt without any cache may exceed a budget |
-//! | the number of pages, by which `quick_check` reports progress | spends no budget |
+//! | prepared statements, including those of FTS5 | never reused by a later log entry, or under a lower limit on values |
+//! | the order of the parsed schema, which breaks ties between query plans | reloaded after each schema change, as a restart would |
+//! | the instruction counters of statements, the page cache | a transaction that exceeds a limit is retried with empty caches, and only the retry counts |
+//! | the number of pages, by which `quick_check` reports progress | not charged to the budget |
 //! | `last_insert_rowid()`, `changes()` | reset before each transaction |
 //! | `total_changes()`, `data_version`, page numbers | cannot be read |
 //! | the count of violated deferred keys | checked after each transaction, and reset before each entry |
@@ -48,9 +52,12 @@ use super::{Rows, SqlError, Statement, catalog, deferred, first_edition, text_ru
 
 /// The most bytes of the results of one call, which must fit into a reply.
 const MAX_RESULT_BYTES: usize = crate::MAX_VALUE_BYTES - 1024;
-/// The prefix of this module's own cached statements, and that of queries. The rules see a statement
-/// only when it is prepared, so a transaction must not get either kind from the cache.
+/// The SQL comment that is prefixed to jangada's own statements, to give them separate keys in the
+/// statement cache. The rules check a statement only when it is prepared, so a transaction that got
+/// one of these statements from the cache would bypass the rules.
 const OWN: &str = "/*jangada*/";
+/// The SQL comment that is prefixed to queries. Queries have laxer rules, so a transaction must not
+/// get a query's statement from the cache either.
 const QUERY: &str = "/*jangada*//*query*/";
 
 pub(super) struct Session {
@@ -59,12 +66,13 @@ pub(super) struct Session {
     supervisor: Supervisor,
     schema_check: RefCell<SchemaCheck>,
     passed_texts: RefCell<text_rules::Passed>,
-    /// The highest limit on values under which a cached statement may have written.
+    /// The highest limit on values under which a cached statement of a transaction may have run. A
+    /// transaction with a lower limit must not reuse the cached statements.
     cached_value_bytes: Cell<usize>,
     /// The SQL comment with which the cache keys of transactions' statements begin. Changing it
     /// invalidates those statements, and keeps all others in the cache.
     cache_prefix: RefCell<String>,
-    /// How many such prefixes there have been.
+    /// The counter that makes each new `cache_prefix` unique.
     generation: Cell<u64>,
     /// Whether the schema may have a deferred foreign key, as of the last reload.
     may_defer_keys: Cell<bool>,
@@ -72,14 +80,15 @@ pub(super) struct Session {
     has_reloaded: Cell<bool>,
     /// The virtual tables as of the last reload.
     virtual_tables: RefCell<Vec<String>>,
-    /// See [`Supervision::unknown_tables`].
+    /// The tables that queries must not read. Only the in-memory database that answers a new
+    /// cluster's queries has any. See [`Supervision::unknown_tables`].
     pub(super) unknown_tables: BTreeSet<String>,
 }
 
 impl Session {
     pub(super) fn new(mut db: Connection) -> rusqlite::Result<Self> {
         db.set_prepared_statement_cache_capacity(128);
-        // SQL can then write neither to `sqlite_schema` nor to the tables behind FTS5.
+        // Defensive mode keeps SQL from writing to `sqlite_schema` or to FTS5's internal tables.
         db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, true)?;
         Ok(Self {
             sources: functions::install(&db, true)?,
@@ -109,32 +118,41 @@ impl Session {
     /// Makes SQLite prepare every statement again, and resets its count of violated deferred keys.
     pub(super) fn expire_statements(&self) -> rusqlite::Result<()> {
         self.cached_value_bytes.set(0);
+        // The setting is already off. The pragma runs only for its side effects, which are these
+        // two.
         self.db.execute_batch("PRAGMA defer_foreign_keys = OFF")
     }
 
-    /// Keeps later transactions from using what earlier ones have prepared or counted.
+    /// Keeps later transactions from inheriting the prepared statements of earlier transactions, or
+    /// their count of violated deferred foreign keys.
     pub(super) fn forget_transactions(&self) -> rusqlite::Result<()> {
         let generation = self.generation.get() + 1;
         self.generation.set(generation);
         self.cache_prefix.replace(format!("{OWN}/*{generation:016x}*/"));
         self.cached_value_bytes.set(0);
 
-        // FTS5 has a statement cache of its own. And a deferred foreign key that was dropped may
-        // have left a count of violations behind.
+        // The new prefix is not enough in two cases. FTS5 has a statement cache of its own, which
+        // the prefix does not affect. And a deferred foreign key may have left a count of
+        // violations behind, even if a schema change in the open transaction has since dropped the
+        // key.
         if self.has_virtual_tables() || self.may_defer_keys.get() || self.has_reloaded.get() {
             self.expire_statements()?;
         }
         Ok(())
     }
 
-    /// Resets `last_insert_rowid()` and `changes()`, which a node that has restarted would not know.
-    /// This also loads a schema that a rollback has dropped, which could fail under a limit on values.
+    /// Resets `last_insert_rowid()` and `changes()` to 0. Their previous values must not be
+    /// visible, because a node that has restarted would not have them.
+    ///
+    /// As a side effect, SQLite parses the schema again if a rollback has discarded it. That must
+    /// happen here, because it could fail later, once the limit on values is lowered.
     pub(super) fn reset_counters(&self) -> rusqlite::Result<()> {
         #[expect(unsafe_code, reason = "rusqlite cannot set this number")]
         // SAFETY: the handle is valid while `db` is borrowed.
         unsafe {
             ffi::sqlite3_set_last_insert_rowid(self.db.handle(), 0);
         }
+        // A `DELETE` that matches no row sets `changes()` to 0.
         self.own("DELETE FROM _jangada WHERE 0")
     }
 
@@ -144,7 +162,8 @@ impl Session {
         self.db.execute_batch("PRAGMA shrink_memory")
     }
 
-    /// Drops all that the connection has derived from the database, as a restart does.
+    /// Discards the prepared statements, the parsed schema and FTS5's settings, and reads the
+    /// schema and the settings from the database again, as a restart would.
     pub(super) fn reload(&self) -> rusqlite::Result<()> {
         self.has_reloaded.set(true);
         self.db.flush_prepared_statement_cache();
@@ -159,7 +178,8 @@ impl Session {
     fn load_virtual_tables(&self) -> rusqlite::Result<()> {
         for table in &*self.virtual_tables.borrow() {
             let search = format!("SELECT 1 FROM {}('\"\"')", catalog::quoted(table));
-            // A table that cannot be searched fails in the same way on all nodes.
+            // Report only an error that is local to this node, such as an I/O error. Any other
+            // error means that the table cannot be searched, which is the same on all nodes.
             if let Err(error) = self.own(&search)
                 && error.sqlite_error().is_some_and(|it| SqlError::is_local(extended_code(*it)))
             {
@@ -188,12 +208,13 @@ impl Session {
     /// caller must have opened a savepoint.
     pub(super) fn write(
         &self,
-        all: &[Statement],
+        statements: &[Statement],
         edition: Edition,
         budget: Budget,
     ) -> Result<Vec<Rows>, SqlError> {
-        // SQLite compares a literal with the limit only the first time that it runs a statement. So
-        // drop the cached statements if the limit is lower now.
+        // SQLite checks the size of a literal against the limit on values only the first time that
+        // it runs a prepared statement. A statement that was cached under a higher limit would skip
+        // the check, so drop the cached statements if this transaction's limit is lower.
         let value_bytes = budget.value_bytes.unwrap_or(MAX_VALUE_BYTES);
         if edition == Edition::Second && value_bytes < self.cached_value_bytes.get() {
             self.forget_transactions().map_err(SqlError::of)?;
@@ -201,16 +222,18 @@ impl Session {
         self.cached_value_bytes.set(value_bytes);
 
         let mut bytes_left = MAX_RESULT_BYTES;
-        let done = self.supervised(edition, Purpose::Transaction, budget, || {
-            let mut results = Vec::with_capacity(all.len());
-            for statement in all {
+        let outcome = self.supervised(edition, Purpose::Transaction, budget, || {
+            let mut results = Vec::with_capacity(statements.len());
+            for statement in statements {
                 let result = self.run(statement, &mut bytes_left)?;
                 if edition == Edition::Second {
                     check_column_names(result.columns.iter().map(String::as_str))?;
                 }
                 results.push(result);
             }
-            // Only the rules of edition 1 ever report `ReadsSchema`.
+
+            // Edition 1 rejects a transaction that reads `sqlite_schema` without changing the
+            // schema. The rules of edition 2 never report `ReadsSchema`.
             let why = "the rows of `sqlite_schema` differ between nodes: read them in a query";
             match self.with_rules(|it| it.access) {
                 Access::ReadsSchema => Err(SqlError::rejected(why)),
@@ -218,19 +241,20 @@ impl Session {
             }
         });
 
-        // A statement that has failed because of an overlong literal would skip that check when it
-        // runs again. So make the next write drop the cached statements.
-        if done.is_err() {
+        // A statement that has failed because of an overlong literal stays cached, and would skip
+        // the size check when it runs again. Every limit is lower than `usize::MAX`, so this value
+        // makes the next write drop the cached statements.
+        if outcome.is_err() {
             self.cached_value_bytes.set(usize::MAX);
         }
-        done
+        outcome
     }
 
     /// Runs a statement that must not write.
     pub(super) fn read(&self, statement: &Statement, budget: Budget) -> Result<Rows, SqlError> {
         let mut bytes_left = MAX_RESULT_BYTES;
         let _allowance = Allowance::of(memory::QUERY_BYTES);
-        // A query is not replicated, so it need not keep to an old edition.
+        // A query is not replicated, so it uses the newest rules even in a database of edition 1.
         let rows = self.supervised(Edition::Second, Purpose::Query, budget, || {
             self.run(statement, &mut bytes_left)
         });
@@ -246,7 +270,7 @@ impl Session {
         edition: Edition,
     ) -> Result<(), SqlError> {
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false).map_err(SqlError::of)?;
-        let done =
+        let outcome =
             self.supervised(edition, Purpose::Migration, Budget::default(), || match edition {
                 Edition::First => self.db.execute_batch(sql).map_err(SqlError::of),
                 Edition::Second => {
@@ -254,7 +278,7 @@ impl Session {
                 }
             });
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true).map_err(SqlError::of)?;
-        done?;
+        outcome?;
 
         self.check_foreign_keys()?;
         self.db.pragma_update(None, "user_version", version).map_err(SqlError::of)
@@ -262,9 +286,9 @@ impl Session {
 
     /// Checks the foreign keys of all rows.
     pub(super) fn check_foreign_keys(&self) -> Result<(), SqlError> {
-        let violated =
+        let violating_table =
             self.db.query_row("PRAGMA foreign_key_check", [], |row| row.get::<_, String>(0));
-        match violated.optional().map_err(SqlError::of)? {
+        match violating_table.optional().map_err(SqlError::of)? {
             Some(table) => {
                 let why = format!("FOREIGN KEY constraint failed in `{table}`");
                 Err(SqlError::new(ffi::SQLITE_CONSTRAINT_FOREIGNKEY, why))
@@ -286,15 +310,15 @@ impl Session {
         *lock(&self.supervisor) =
             Some(Supervision { budget, rules, unknown_tables, rejection: None });
 
-        // Limit the size of values only during the work, because the node's checkpoint may be
-        // larger.
-        let limit = |bytes| {
+        // Limit the size of values only while `work` runs. At each commit, the node stores its own
+        // state (its checkpoint) as one blob on this connection, and that blob may be larger.
+        let set_value_limit = |bytes| {
             self.db.set_limit(Limit::SQLITE_LIMIT_LENGTH, bytes).checked().map_err(SqlError::of)
         };
-        let done =
-            limit(budget.value_bytes.unwrap_or(MAX_VALUE_BYTES) as i32).and_then(|()| work());
+        let value_bytes = budget.value_bytes.unwrap_or(MAX_VALUE_BYTES);
+        let outcome = set_value_limit(value_bytes as i32).and_then(|()| work());
         let supervision = lock(&self.supervisor).take().expect("invariant: it was set above");
-        limit(i32::MAX)?;
+        set_value_limit(i32::MAX)?;
 
         // Do not cache a statement that uses the schema: the rules would not see its actions again.
         let access = supervision.rules.access;
@@ -303,18 +327,19 @@ impl Session {
         }
 
         // An error that is local to this node takes precedence over a rejection by the rules.
-        let done = match (done, supervision.rejection) {
+        let output = match (outcome, supervision.rejection) {
             (Err(error), _) if !error.is_same_on_all_nodes() => return Err(error),
             (_, Some(rejection)) => return Err(rejection),
-            (done, None) => done?,
+            (outcome, None) => outcome?,
         };
         if purpose != Purpose::Query {
             self.finish_write(edition, access == Access::ChangesSchema)?;
         }
-        Ok(done)
+        Ok(output)
     }
 
-    /// Reads or changes the rules of the running SQL. The function must not use the connection.
+    /// Reads or changes the rules of the running SQL. `function` must not use the connection,
+    /// because SQLite's callbacks would deadlock on the lock that is held here.
     fn with_rules<T>(&self, function: impl FnOnce(&mut Rules) -> T) -> T {
         let mut supervision = lock(&self.supervisor);
         function(&mut supervision.as_mut().expect("invariant: the SQL is supervised").rules)
@@ -324,9 +349,9 @@ impl Session {
     /// application's.
     fn unsupervised<T>(&self, work: impl FnOnce(&mut Rules) -> T) -> T {
         let mut supervision = lock(&self.supervisor).take().expect("invariant: it is supervised");
-        let done = work(&mut supervision.rules);
+        let output = work(&mut supervision.rules);
         *lock(&self.supervisor) = Some(supervision);
-        done
+        output
     }
 
     /// Ends a transaction or a migration. This does the work that SQLite would postpone until the
@@ -335,24 +360,25 @@ impl Session {
         match edition {
             Edition::First if has_changed_schema => {
                 first_edition::check_schema(&self.db).map_err(SqlError::of)??;
-                // Release 0.1.2 acknowledges a transaction that drops a violated deferred foreign
-                // key. Reset the count of violations, so that the next commit does not fail.
+                // Edition 1 must behave like release 0.1.2, which accepts a transaction that
+                // violates a deferred foreign key and then drops the key. SQLite still counts the
+                // violation, so reset the count, or the node's next commit would fail.
                 self.expire_statements().map_err(SqlError::of)
             }
             Edition::First => Ok(()),
             Edition::Second => {
                 deferred::check(&self.db)?;
                 if has_changed_schema || self.has_virtual_tables() {
-                    self.settle_virtual_tables().map_err(SqlError::of)?;
+                    self.flush_virtual_tables().map_err(SqlError::of)?;
                 }
                 if has_changed_schema { self.check_schema() } else { Ok(()) }
             }
         }
     }
 
-    /// Makes FTS5 write its pending terms, and then drop its counters and caches. FTS5 does the
-    /// first at a savepoint, and the second at a rollback.
-    fn settle_virtual_tables(&self) -> rusqlite::Result<()> {
+    /// Makes FTS5 write its pending terms, and then drop its counters and caches. A savepoint
+    /// triggers the write, and a rollback to that savepoint clears the counters and caches.
+    fn flush_virtual_tables(&self) -> rusqlite::Result<()> {
         self.own("SAVEPOINT written")?;
         self.own("ROLLBACK TO written")?;
         self.load_virtual_tables()
