@@ -7,8 +7,8 @@
 //!
 //! In virtual time, the same seed gives the same trace, byte for byte. That requires one thread, no
 //! wall clock, no unordered map and no unseeded random number, which `.clippy.toml` enforces.
-//! Servers, clients and the network use separate random streams, so that one does not shift
-//! another.
+//! Servers, clients and the network use separate random streams, so that an extra draw in one of
+//! them does not change the numbers that the others get.
 
 #![forbid(unsafe_code)]
 

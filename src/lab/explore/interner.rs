@@ -1,6 +1,9 @@
-//! An [`Interner`] stores each distinct value once and gives it a four-byte number, which keeps the
-//! explorer's states small. Numbers are given in insertion order, so nothing depends on the order
-//! of hashes.
+//! An [`Interner`] stores each distinct value once and gives it a four-byte number. The explorer
+//! (the model checker) keeps millions of states in memory, and makes them small by storing these
+//! numbers instead of the values.
+//!
+//! Numbers count up from 0 in insertion order, so the explorer's results do not depend on hash
+//! values.
 
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::Index;
@@ -15,11 +18,13 @@ impl<T: Hash + Eq> Interner<T> {
         Self(IndexSet::default())
     }
 
-    /// Returns the value's number, and whether it is new.
+    /// Stores the value unless it is already present. Returns the value's number, and whether this
+    /// call added the value.
     pub(crate) fn insert(&mut self, value: T) -> (u32, bool) {
-        let (number, new) = self.0.insert_full(value);
-        let number = u32::try_from(number);
-        (number.expect("invariant: the bound of states keeps every table below 2^32"), new)
+        let (index, is_new) = self.0.insert_full(value);
+        let number = u32::try_from(index)
+            .expect("invariant: the bound of states keeps every table below 2^32");
+        (number, is_new)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -42,8 +47,11 @@ struct FastHasher(u64);
 
 impl Hasher for FastHasher {
     fn write(&mut self, bytes: &[u8]) {
-        // An odd number without structure: the fractional digits of the golden ratio.
+        // The multiplier must be odd and have irregular bits. These are the fractional digits of
+        // the golden ratio.
         const KEY: u128 = 0x9e37_79b9_7f4a_7c15;
+
+        // Mix in eight bytes at a time: multiply, and fold the two halves of the product together.
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);

@@ -1,6 +1,7 @@
 //! The explorer is a model checker that tries every schedule of a few servers, within bounds. It
 //! checks the production core, [`raft::Node`](jangada_raft::Node), instead of a model of the
-//! protocol. The checks are those of the monitor in [`invariants`](jangada_invariants).
+//! protocol. The monitor from [`invariants`](jangada_invariants) checks the safety properties after
+//! every event.
 //!
 //! These events may happen at any time and in any order: a timer fires; a message arrives; a client
 //! proposes a command; an operator requests a membership change; a disk completes its oldest write;
@@ -32,9 +33,10 @@
 //! * The term and the vote are durable immediately. A real server sends nothing until they are
 //!   durable, so a crash in between is equivalent to a crash before the event.
 //!
-//! The least advanced states are expanded first, so that few of them turn out to be redundant
-//! later. After a violation, a second, breadth-first search finds a shortest counterexample, which
-//! is reported in words.
+//! The search expands the least advanced states first (low terms, short logs). In that order, it
+//! rarely expands a state and only later finds the same state with more messages. After a
+//! violation, a second, breadth-first search finds a shortest counterexample, which is reported in
+//! words.
 
 mod bit_set;
 mod cache;

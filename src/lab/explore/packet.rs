@@ -1,5 +1,8 @@
-//! Raft's messages only name ranges of the log. In the explorer's network, a [`Packet`] therefore
-//! holds a message together with the entries that it carries.
+//! A [`Packet`] is a message in the network of the explorer (the model checker).
+//!
+//! The Raft core's AppendEntries does not contain entries: it only names a range of the sender's
+//! log. That log may change before the message arrives, so a packet also holds a copy of the
+//! entries.
 
 use std::fmt;
 
@@ -54,6 +57,7 @@ impl Packet {
         packet
     }
 
+    /// Returns whether the message denies a vote or rejects an AppendEntries.
     pub(crate) fn is_refusal(&self) -> bool {
         match &self.message {
             Message::RequestVoteReply(reply) => reply.vote.is_err(),
@@ -64,7 +68,7 @@ impl Packet {
         }
     }
 
-    /// Whether the message is useless once its receiver has moved past the message's term.
+    /// Returns whether the message is useless once its receiver has moved past the message's term.
     pub(crate) fn is_of_one_term(&self) -> bool {
         matches!(
             self.message,
@@ -84,7 +88,7 @@ impl Packet {
         }
     }
 
-    /// Whether the message makes its receiver begin the next term.
+    /// Returns whether the message makes its receiver start an election, and thus the next term.
     pub(crate) fn begins_a_term(&self) -> bool {
         matches!(self.message, Message::TimeoutNow(_))
     }
@@ -92,7 +96,7 @@ impl Packet {
 
 impl fmt::Display for Packet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // All rounds are 0 here.
+        // Omit the heartbeat round, which `Packet::new` has set to 0 in every message.
         let text = self.message.to_string();
         f.write_str(&text.replace(" round=0", ""))
     }

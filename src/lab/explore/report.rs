@@ -1,5 +1,5 @@
-//! An exploration takes [`Bounds`], and returns a [`Report`] of what it has covered and found. This
-//! module defines both, and their text.
+//! The explorer (the model checker for the Raft core) takes [`Bounds`], and returns a [`Report`] of
+//! what it has covered and found. This module defines both types, and formats them for the user.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,11 +13,12 @@ use jangada_raft::ServerId;
 pub struct Bounds {
     /// The number of initial members, all of which vote; their IDs start at 1.
     pub servers: u64,
-    /// The voters that an operator requests from a leader, once, at any time; if empty, there is no
-    /// membership change. Servers that are not initial members join with an empty disk. The total
-    /// is limited to [`MOST_SERVERS`](Self::MOST_SERVERS).
+    /// The voters after a membership change, which an operator may request once, at any time. If
+    /// the list is empty, there is no membership change. Servers that are not initial members join
+    /// with an empty disk. The total number of servers is limited to
+    /// [`MOST_SERVERS`](Self::MOST_SERVERS).
     pub members: Vec<ServerId>,
-    /// The last term that any server enters.
+    /// The highest term that a server may enter.
     pub terms: u64,
     /// The total number of client commands, not counting the no-ops of leaders.
     pub entries: u8,
@@ -32,35 +33,37 @@ pub struct Bounds {
 /// The progress of an exploration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// States reached.
+    /// The number of states reached so far.
     pub states: usize,
     /// The length of the longest path so far.
     pub depth: usize,
-    /// Transitions that changed something.
+    /// The number of transitions so far that changed the state.
     pub transitions: u64,
 }
 
 /// The result of an exploration.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The bounds.
+    /// The bounds within which the exploration ran.
     pub bounds: Bounds,
     /// The number of states reached. States that differ only in the IDs of servers count once. A
     /// state is not counted if a known state has the same servers and a superset of its messages.
     pub states: usize,
-    /// States that differ in more than the messages in flight.
+    /// The number of distinct states if the messages in flight are ignored. This has nothing to do
+    /// with Raft's membership configurations.
     pub configurations: usize,
     /// The length of the longest path.
     pub depth: usize,
-    /// Transitions that changed something.
+    /// The number of transitions that changed the state.
     pub transitions: u64,
-    /// Distinct states of single servers.
+    /// The number of distinct states of individual servers.
     pub servers: usize,
-    /// Distinct messages.
+    /// The number of distinct messages.
     pub messages: usize,
-    /// Distinct states of the invariant monitor, which summarizes the history of a run.
+    /// The number of distinct states of the invariant monitor, which summarizes the history of a
+    /// run.
     pub monitors: usize,
-    /// Transitions by role and event.
+    /// The number of transitions for each role and event, under labels such as `leader: heartbeat`.
     pub coverage: BTreeMap<String, u64>,
     /// How the exploration ended.
     pub verdict: Verdict,
@@ -83,10 +86,11 @@ pub enum Verdict {
 }
 
 impl Bounds {
-    /// The maximum number of servers, because states are compared under all permutations.
+    /// The maximum number of servers. It is low because the explorer compares states under all
+    /// permutations of the server IDs, of which five servers already have 120.
     pub const MOST_SERVERS: u64 = 5;
 
-    /// The total number of servers, including those that join.
+    /// Returns the total number of servers, including those that join.
     pub(crate) fn all_servers(&self) -> u64 {
         self.members.iter().map(|member| member.0).fold(self.servers, u64::max)
     }
@@ -108,15 +112,18 @@ impl Default for Bounds {
 
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = |number: u64, one: &str, many: &str| match number {
-            1 => format!("1 {one}"),
-            _ => format!("{number} {many}"),
+        let count = |number: u64, singular: &str, plural: &str| match number {
+            1 => format!("1 {singular}"),
+            _ => format!("{number} {plural}"),
         };
         f.write_str(&count(self.servers, "server", "servers"))?;
         if !self.members.is_empty() {
             f.write_str(" that change to")?;
-            self.members.iter().try_for_each(|member| write!(f, " {member}"))?;
+            for member in &self.members {
+                write!(f, " {member}")?;
+            }
         }
+
         let terms = count(self.terms, "term", "terms");
         let commands = count(self.entries.into(), "command", "commands");
         let crashes = count(self.crashes.into(), "crash", "crashes");

@@ -1,5 +1,9 @@
 //! This is the main loop of the explorer, the model checker for the Raft core. It expands states in
 //! order of priority until none is left, a property is violated, or the limit of states is reached.
+//!
+//! To *expand* a state is to take every possible transition from it. One state *subsumes* another
+//! if it has the same servers and can do everything that the other can, for example because it has
+//! more messages in flight. A subsumed state need not be expanded.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,10 +21,12 @@ const PROGRESS_INTERVAL: usize = 1 << 16;
 /// Explores every schedule within the bounds, or until a property is violated. Calls `on_progress`
 /// from time to time.
 ///
-/// The states with the least progress are expanded first. By the time a state is expanded, most
-/// other states with the same servers have been reached, so only the one with the most messages in
-/// flight remains to be expanded. After a violation, a second, breadth-first search finds one of
-/// the shortest counterexamples.
+/// Of several states that differ only in their messages in flight, a state whose messages are a
+/// subset of another's need not be expanded. To skip as many as possible, the search expands the
+/// least advanced states (low terms, short logs) first. By the time a state's turn comes, most
+/// states with the same servers are then already known.
+///
+/// After a violation, a second, breadth-first search finds one of the shortest counterexamples.
 pub fn explore(bounds: &Bounds, on_progress: impl FnMut(&Progress)) -> Report {
     search(bounds, |_| true, on_progress)
 }
@@ -36,6 +42,9 @@ pub(crate) fn search(
     if !matches!(report.verdict, Verdict::Violated { .. }) {
         return report;
     }
+
+    // Search again for a shorter counterexample. Breadth-first search needs more states, and may
+    // reach the limit before it finds the violation. In that case, keep the first report.
     let shortest = Search::new(bounds, setup, Order::Depth).run(&mut on_progress);
     if matches!(shortest.verdict, Verdict::Violated { .. }) { shortest } else { report }
 }
@@ -54,7 +63,8 @@ struct Search {
     order: Order,
     world: World,
     visited: VisitedStates,
-    /// The states that are yet to be expanded, by priority.
+    /// The numbers of the states that are yet to be expanded, by priority. The lowest key is
+    /// expanded first.
     frontier: BTreeMap<u64, VecDeque<u32>>,
     transitions: u64,
     depth: usize,
@@ -62,11 +72,15 @@ struct Search {
 
 impl Search {
     fn new(bounds: &Bounds, setup: Setup, order: Order) -> Self {
-        let world = World::new(bounds, setup);
-        let visited = VisitedStates::new();
-        let bounds = bounds.clone();
-        let frontier = BTreeMap::new();
-        Self { bounds, order, world, visited, frontier, transitions: 0, depth: 0 }
+        Self {
+            bounds: bounds.clone(),
+            order,
+            world: World::new(bounds, setup),
+            visited: VisitedStates::new(),
+            frontier: BTreeMap::new(),
+            transitions: 0,
+            depth: 0,
+        }
     }
 
     fn run(mut self, on_progress: &mut impl FnMut(&Progress)) -> Report {
@@ -96,9 +110,10 @@ impl Search {
         number
     }
 
-    /// Makes every possible transition from a state.
+    /// Takes every possible transition from the state with this number, and adds the resulting
+    /// states to the frontier. Returns `Err` with the result of the search if the search must stop.
     fn expand(&mut self, number: u32) -> Result<(), Verdict> {
-        // Skip a state that a later one has superseded.
+        // Skip the state if a state that was reached later subsumes it.
         let Some(state) = self.visited.state(number) else { return Ok(()) };
         for (place, action) in self.world.moves(&state) {
             match self.world.apply(&state, place, action) {
@@ -124,15 +139,16 @@ impl Search {
     fn add(&mut self, state: &State, parent: Option<u32>) {
         let (row, network) = self.world.canonical(state);
         let canonical = (row, network, state.spent.crashes);
-        let shortest = self.order == Order::Depth;
-        let Some(number) = self.visited.add(canonical, parent, shortest) else { return };
+        let keep_shortest_paths = self.order == Order::Depth;
+        let Some(number) = self.visited.add(canonical, parent, keep_shortest_paths) else { return };
+
         let depth = self.visited.depth(number);
         self.depth = self.depth.max(depth);
-        let order = match self.order {
+        let priority = match self.order {
             Order::Progress => self.world.progress(state),
             Order::Depth => depth as u64,
         };
-        self.frontier.entry(order).or_default().push_back(number);
+        self.frontier.entry(priority).or_default().push_back(number);
     }
 
     fn progress(&self) -> Progress {

@@ -26,17 +26,18 @@ use super::report::Bounds;
 pub(crate) struct Server {
     pub(crate) id: ServerId,
     pub(crate) node: Node,
-    /// The log, whether on disk or not.
+    /// The whole log, including the entries that are not yet durable.
     pub(crate) log: Vec<Entry>,
     disk: Disk,
 }
 
-/// What survives a crash, and the pending writes, oldest first.
+/// A server's simulated disk. Everything except `staged` survives a crash.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 struct Disk {
     term: Term,
     voted_for: Option<ServerId>,
     log: Vec<Entry>,
+    /// The pending writes to the log, oldest first.
     staged: VecDeque<Write>,
     /// The initial configuration; empty for a server that joins.
     founding: Arc<Configuration>,
@@ -58,7 +59,7 @@ struct Write {
 pub(crate) enum Action {
     /// The message with this number arrives.
     Deliver(u32),
-    /// The server's timer fires. As time stands still, every deadline has always been reached.
+    /// The server's timer fires. All timeouts are zero in the explorer, so the timer is always due.
     Timer,
     /// A client proposes the command with this number.
     Propose(u8),
@@ -71,6 +72,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    /// Returns the number of the message that this action delivers, if any.
     pub(crate) fn packet(self) -> Option<u32> {
         match self {
             Self::Deliver(packet) => Some(packet),
@@ -106,7 +108,8 @@ pub(crate) enum ServerFact {
     WroteRecovered { write: u64 },
     /// The writes up to this one are durable.
     Durable { write: u64 },
-    /// The server sent a vote or an acknowledgement. Other messages make no promise to check.
+    /// The server sent a vote or acknowledged entries. These messages promise that something is
+    /// durable, which the monitor checks. Other messages are not reported.
     Sent { to: ServerId, message: Message },
     /// The server changed its role or its term.
     Became { role: RoleKind, term: Term, why: RoleChangeReason },
@@ -170,7 +173,7 @@ pub(crate) struct Setup {
     pub(crate) servers: u64,
     pub(crate) founding: Arc<Configuration>,
     pub(crate) pre_vote: bool,
-    /// The operator's request.
+    /// The membership change that the operator requests in `Action::Change`.
     request: ChangeRequest,
     /// Whether an effect is carried out: always true, except in the explorer's own tests.
     effect_filter: fn(&Effect) -> bool,
@@ -191,21 +194,24 @@ impl Setup {
         }
     }
 
-    /// Returns a kind for each server. Only servers of the same kind are interchangeable.
+    /// Returns a number, the *kind*, for each server in order of ID. The explorer treats two states
+    /// as equal if they differ only by swapping servers of the same kind.
     pub(crate) fn kinds(&self) -> Vec<u8> {
-        let Change::Voters(wanted) = &self.request.change else { return Vec::new() };
+        let Change::Voters(new_voters) = &self.request.change else { return Vec::new() };
         let is_initial = |id: &ServerId| self.founding.is_voter(*id);
-        let leaves = |id: &ServerId| is_initial(id) && !wanted.contains(id);
-        let may_leave =
-            !wanted.is_empty() && (1..=self.servers).map(ServerId).any(|id| leaves(&id));
+        let is_removed = |id: &ServerId| is_initial(id) && !new_voters.contains(id);
+        let change_removes_server =
+            !new_voters.is_empty() && (1..=self.servers).map(ServerId).any(|id| is_removed(&id));
+
         let kind = |id: u64| {
-            if may_leave {
+            if change_removes_server {
                 // A removed leader breaks ties by ID when it picks a successor, so every ID
                 // matters.
                 id as u8
             } else {
                 // One bit for being a voter initially, and one for being a voter after the change.
-                u8::from(is_initial(&ServerId(id))) + 2 * u8::from(wanted.contains(&ServerId(id)))
+                u8::from(is_initial(&ServerId(id)))
+                    + 2 * u8::from(new_voters.contains(&ServerId(id)))
             }
         };
         (1..=self.servers).map(kind).collect()
@@ -224,7 +230,8 @@ impl Setup {
         Server { id, node, log: disk.log.clone(), disk }
     }
 
-    /// A server in its initial state, as an initial member or as one that joins.
+    /// Returns the server with this ID in its initial state. An initial member starts with the
+    /// initial configuration, and any other server with an empty disk.
     pub(crate) fn server(&self, id: ServerId) -> Server {
         let disk = if self.founding.is_voter(id) {
             Disk { founding: self.founding.clone(), ..Disk::default() }
@@ -240,40 +247,42 @@ impl Server {
         self.node.role() == RoleKind::Leader
     }
 
-    /// A measure of how far the server has advanced. Few transitions decrease it, so a search in
-    /// ascending order reaches most states after all of their predecessors.
+    /// Returns a measure of how far the server has advanced. Few transitions decrease it, so a
+    /// search in ascending order reaches most states after all of their predecessors.
     pub(crate) fn progress(&self) -> u64 {
         // The weights are a heuristic, which affects only the order of the search.
         let status = self.node.status(now());
-        let sums = status.peers.iter().map(|peer| peer.match_index.0 + peer.next_index.0);
+        let peer_indexes: u64 =
+            status.peers.iter().map(|peer| peer.match_index.0 + peer.next_index.0).sum();
         let role = match status.role {
             RoleKind::Follower => u64::from(status.leader.is_some()),
             RoleKind::PreCandidate | RoleKind::Candidate => 0,
             RoleKind::Leader => 2,
         };
         let log = status.last_log.term.0 * 8 + status.last_log.index.0 * 2 + status.durable_index.0;
-        let known = status.commit_index.0 + sums.sum::<u64>();
-        status.term.0 * 64 + u64::from(status.voted_for.is_some()) + role + log + known
+        let replication = status.commit_index.0 + peer_indexes;
+        status.term.0 * 64 + u64::from(status.voted_for.is_some()) + role + log + replication
     }
 
     pub(crate) fn is_recovering(&self) -> bool {
         self.disk.recovering
     }
 
+    /// Returns the fact that the server has started from the current contents of its disk.
     pub(crate) fn started(&self) -> ServerFact {
         let Disk { term, voted_for, recovering, .. } = self.disk;
         let founding = self.disk.founding.clone();
-        let log = &self.disk.log;
-        let log = log.iter().map(EntryDigest::of).collect();
+        let log = self.disk.log.iter().map(EntryDigest::of).collect();
         ServerFact::Started { term, voted_for, founding, log, recovering }
     }
 
-    /// Whether the disk has pending writes.
+    /// Returns whether the disk has pending writes.
     pub(crate) fn may_sync(&self) -> bool {
         !self.disk.staged.is_empty()
     }
 
-    /// Returns the result of an event, or the message if an assertion of the core fails.
+    /// Applies an action to a copy of this server. If an assertion in the Raft core fails, returns
+    /// the panic message as the error.
     pub(crate) fn step(
         &self,
         action: Action,
@@ -333,13 +342,14 @@ impl Step {
         let mut effects = Vec::new();
         self.server.node.step(now(), input, &mut no_randomness, &mut effects);
 
-        let mut synced = None;
+        // The `Input::Persisted` for the core, if an immediate sync completes pending log writes.
+        let mut persisted = None;
         for effect in effects.into_iter().filter(setup.effect_filter) {
             match effect {
                 Effect::SaveVote { term, voted_for } => {
                     let write = self.server.disk.next_number();
                     self.facts.push(ServerFact::WroteVote { write, term, voted_for });
-                    synced = self.server.disk.sync(write).or(synced);
+                    persisted = self.server.disk.sync(write).or(persisted);
                     self.server.disk.term = term;
                     self.server.disk.voted_for = voted_for;
                     self.facts.push(ServerFact::Durable { write });
@@ -358,7 +368,7 @@ impl Step {
                 Effect::SaveRecovered => {
                     let write = self.server.disk.next_number();
                     self.facts.push(ServerFact::WroteRecovered { write });
-                    synced = self.server.disk.sync(write).or(synced);
+                    persisted = self.server.disk.sync(write).or(persisted);
                     self.server.disk.recovering = false;
                     self.facts.push(ServerFact::Durable { write });
                 }
@@ -378,7 +388,7 @@ impl Step {
 
         // If saving the vote or the recovery also completed earlier writes, report that to the
         // core.
-        if let Some(input) = synced {
+        if let Some(input) = persisted {
             self.input(input, &[], setup);
         }
     }
@@ -405,6 +415,8 @@ impl Step {
             }
             _ => Vec::new(),
         };
+
+        // The monitor checks only votes and acknowledgements of entries.
         let acknowledges = matches!(&message, Message::AppendEntriesReply(reply)
             if matches!(reply.outcome, AppendOutcome::Matched(_)));
         if acknowledges || vote_in(&message, id, to).is_some() {
@@ -434,11 +446,12 @@ impl Disk {
         self.staged.back().map_or(1, |write| write.number + 1)
     }
 
-    /// Completes all writes up to this one. Returns the report to the core, if any.
+    /// Makes the pending writes up to `number` durable. Returns the `Input::Persisted` that tells
+    /// the core about them, or `None` if no such write was pending.
     fn sync(&mut self, number: u64) -> Option<Input<'static>> {
         let mut report = None;
-        let waiting = self.staged.partition_point(|write| write.number <= number);
-        for write in self.staged.drain(..waiting) {
+        let count = self.staged.partition_point(|write| write.number <= number);
+        for write in self.staged.drain(..count) {
             write.put(&mut self.log);
             let last = Index(self.log.len() as u64);
             report = Some(Input::Persisted { term: write.asked_in, last });
@@ -454,7 +467,7 @@ impl Write {
     }
 }
 
-/// Time stands still.
+/// Returns the current time, which is always zero because the explorer has no clock.
 fn now() -> Time {
     Time::default()
 }

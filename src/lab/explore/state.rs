@@ -3,7 +3,15 @@
 //! them, and brings states into a canonical form.
 //!
 //! Server states, monitors and messages are stored in the [`TransitionCache`], and appear here as
-//! `u32` numbers. A server's *place* is its ID minus 1.
+//! `u32` numbers. A server's *place* is its ID minus 1. An *outcome* is the cached result of one
+//! action at one server state.
+//!
+//! Two rules keep the number of states low:
+//!
+//! - A delivered message stays in the network, so that it can arrive again. It is removed only when
+//!   it is *dead*, which means that it can no longer affect any server.
+//! - A message that a server can send without changing its own state, such as a heartbeat, is added
+//!   to the network immediately and not by a transition of its own. This is an *implied send*.
 
 use std::collections::BTreeMap;
 
@@ -29,15 +37,18 @@ pub(crate) struct State {
     pub(crate) network: BitSet,
 }
 
-/// The part of a state that must be equal for one state to subsume another: everything but the
-/// network and the crash count. It lists the servers (at most
+/// A state without its network and its crash count. The search compares states with equal rows, and
+/// skips a state if another has at least its messages and no more crashes.
+///
+/// A row lists the servers (at most
 /// [`MOST_SERVERS`](Bounds::MOST_SERVERS)), the monitor, and the result of [`rest`](Spent::rest).
 pub(crate) type Row = SmallVec<[u32; 8]>;
 
-/// How much of the bounds has been used.
+/// Counts the bounded events that have happened on the path to a state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Spent {
     pub(crate) crashes: u8,
+    /// The number of commands that clients have proposed.
     pub(crate) entries: u8,
     /// Whether a membership change has been requested.
     pub(crate) changed: bool,
@@ -49,7 +60,7 @@ impl Spent {
         Self { crashes, entries: rest as u8, changed: rest >> 8 > 0 }
     }
 
-    /// The bounds used after this action.
+    /// Returns the counts after this action.
     fn after(self, action: Action) -> Self {
         match action {
             Action::Propose(entries) => Self { entries, ..self },
@@ -69,7 +80,8 @@ impl Spent {
 pub(crate) struct World {
     pub(crate) cache: TransitionCache,
     bounds: Bounds,
-    /// The number of transitions that changed something, by label.
+    /// The number of transitions that changed something, for each label in `cache.labels`. A label
+    /// names a role and an event, such as `leader: heartbeat`.
     coverage: Vec<u64>,
     /// The work list of `saturate`: events that may send messages without changing any server.
     pending: Vec<(usize, Action)>,
@@ -94,16 +106,18 @@ impl World {
         State { servers, monitor, spent: Spent::default(), network: BitSet::default() }
     }
 
-    /// Whether a server's timer may fire: an election must not exceed the last term.
+    /// Returns whether a server's timer may fire. A leader's timer only sends heartbeats. Any other
+    /// timer starts an election, which is not allowed in the last term within the bounds.
     fn may_fire(&self, server: u32) -> bool {
         let summary = &self.cache.summaries[server as usize];
         summary.is_leader || summary.term.0 < self.bounds.terms
     }
 
-    /// A measure of how far the cluster has advanced.
+    /// Returns a measure of how far the cluster has advanced, by which the search orders states.
+    /// The weights are a heuristic.
     pub(crate) fn progress(&self, state: &State) -> u64 {
         let servers = state.servers.iter();
-        let sum: u64 = servers.map(|it| self.cache.summaries[*it as usize].progress).sum();
+        let sum: u64 = servers.map(|server| self.cache.summaries[*server as usize].progress).sum();
         sum + 1024 * u64::from(state.spent.crashes) + u64::from(state.spent.rest())
     }
 
@@ -136,7 +150,8 @@ impl World {
         moves
     }
 
-    /// Returns the next state after a transition; `None` if nothing changes.
+    /// Applies an action to the server at `place`. Returns the next state, or `None` if nothing
+    /// changes.
     pub(crate) fn apply(
         &mut self,
         state: &State,
@@ -147,18 +162,18 @@ impl World {
 
         // Look up what the event does to the server, and let the monitor check the result.
         let server = state.servers[place];
-        let number = self.cache.outcome(server, action);
-        let outcome = &self.cache.outcomes[number as usize];
+        let outcome_number = self.cache.outcome(server, action);
+        let outcome = &self.cache.outcomes[outcome_number as usize];
         if let Some(text) = &outcome.failed {
             return Err(Violation { property: Property::Assertion, text: text.clone() });
         }
         let next = outcome.next;
         let label = outcome.label as usize;
-        let monitor = self.cache.observe(state.monitor, number)?;
+        let monitor = self.cache.observe(state.monitor, outcome_number)?;
 
         // If nothing changes, there is no new state. Remember a message that has no effect at all,
         // so that it is not delivered to this server state again.
-        let outcome = &self.cache.outcomes[number as usize];
+        let outcome = &self.cache.outcomes[outcome_number as usize];
         if next == server && monitor == state.monitor {
             if outcome.sent.is_empty()
                 && outcome.facts.is_empty()
@@ -166,7 +181,7 @@ impl World {
             {
                 self.cache.summaries[server as usize].ignored.insert(packet);
             }
-            // Any messages that the event sends are in the network already.
+            // If the event sends messages, `saturate` has already added them as implied sends.
             return Ok(None);
         }
 
@@ -185,7 +200,7 @@ impl World {
         // In its new state, the server may respond to its timer or to earlier messages without
         // changing. Send those responses now, together with the messages of this event.
         self.queue_pending_events(&after, place);
-        self.send(&mut after, number, None);
+        self.send(&mut after, outcome_number, None);
         self.saturate(&mut after);
         Ok(Some(after))
     }
@@ -209,46 +224,52 @@ impl World {
         }
     }
 
-    /// Queues the events that the server at `place` may respond to without changing: its timer, and
-    /// the messages to it that are known neither to be ignored nor to change it.
+    /// Queues the events that might make the server at `place` send something without changing its
+    /// state: its timer, and the messages addressed to it. Skips the messages that are known to be
+    /// ignored, or known to change the server.
     fn queue_pending_events(&mut self, state: &State, place: usize) {
         let server = state.servers[place];
         if self.may_fire(server) {
             self.pending.push((place, Action::Timer));
         }
         let ServerSummary { ignored, state_changing, .. } = &self.cache.summaries[server as usize];
-        let old = state.network.intersection_without(&self.cache.addressed[place], ignored);
-        let old = old.filter(|packet| !state_changing.contains(*packet));
-        self.pending.extend(old.map(|packet| (place, Action::Deliver(packet))));
+        let incoming = state.network.intersection_without(&self.cache.addressed[place], ignored);
+        let candidates = incoming.filter(|packet| !state_changing.contains(*packet));
+        self.pending.extend(candidates.map(|packet| (place, Action::Deliver(packet))));
     }
 
-    /// The number of transitions so far, by role and event.
+    /// Returns the number of transitions so far, by role and event.
     pub(crate) fn coverage(&self) -> BTreeMap<String, u64> {
         let label =
             |(label, count): (usize, &u64)| (self.cache.labels[label as u32].clone(), *count);
         self.coverage.iter().enumerate().map(label).filter(|(_, count)| *count > 0).collect()
     }
 
-    /// The messages that a server sends in response to an event.
+    /// Returns the messages that a server sends in response to an event.
     pub(crate) fn sent(&mut self, server: u32, action: Action) -> &[u32] {
         let number = self.cache.outcome(server, action);
         &self.cache.outcomes[number as usize].sent
     }
 
-    /// Adds the messages of an outcome to the network. If they are sent without changing the
-    /// server, `cause` has the server's state and the action, for `implied_sends`.
+    /// Adds the messages of an outcome to the network, and queues their delivery for `saturate`.
+    ///
+    /// For an implied send, `cause` is the sender's state and the action that made it send, which
+    /// are recorded in `implied_sends`. For the messages of a real transition, `cause` is `None`.
     fn send(&mut self, state: &mut State, outcome: u32, cause: Option<(u32, Action)>) {
-        for place in 0..self.cache.outcomes[outcome as usize].sent.len() {
-            let packet = self.cache.outcomes[outcome as usize].sent[place];
+        for index in 0..self.cache.outcomes[outcome as usize].sent.len() {
+            let packet = self.cache.outcomes[outcome as usize].sent[index];
             let sent = &self.cache.packets[packet];
             let exceeds_terms = sent.begins_a_term() && sent.message.term().0 >= self.bounds.terms;
             if exceeds_terms || state.network.contains(packet) || self.is_dead(state, packet) {
                 continue;
             }
+
             state.network.insert(packet);
             let to = self.cache.packets[packet].to.0 as usize - 1;
             self.pending.push((to, Action::Deliver(packet)));
-            self.implied_sends.extend(cause.map(|(server, action)| (packet, server, action)));
+            if let Some((server, action)) = cause {
+                self.implied_sends.push((packet, server, action));
+            }
         }
     }
 
@@ -258,19 +279,24 @@ impl World {
     fn saturate(&mut self, state: &mut State) {
         while let Some((place, action)) = self.pending.pop() {
             let server = state.servers[place];
-            let number = self.cache.outcome(server, action);
-            let outcome = &self.cache.outcomes[number as usize];
-            if outcome.next != server
-                && let Action::Deliver(packet) = action
-            {
-                self.cache.summaries[server as usize].state_changing.insert(packet);
+            let outcome_number = self.cache.outcome(server, action);
+            let outcome = &self.cache.outcomes[outcome_number as usize];
+
+            // An event that changes the server needs a transition of its own. Remember such a
+            // message, so that it is not queued for this server state again.
+            if outcome.next != server {
+                if let Action::Deliver(packet) = action {
+                    self.cache.summaries[server as usize].state_changing.insert(packet);
+                }
+                continue;
             }
-            if outcome.next == server
-                && outcome.failed.is_none()
-                && !outcome.sent.is_empty()
-                && self.cache.observe(state.monitor, number) == Ok(state.monitor)
-            {
-                self.send(state, number, Some((server, action)));
+            if outcome.failed.is_some() || outcome.sent.is_empty() {
+                continue;
+            }
+
+            // The send is implied only if it leaves the monitor unchanged as well.
+            if self.cache.observe(state.monitor, outcome_number) == Ok(state.monitor) {
+                self.send(state, outcome_number, Some((server, action)));
             }
         }
     }
@@ -287,20 +313,25 @@ impl World {
         state.network.retain(|packet| !dead.contains(packet));
     }
 
-    /// Whether a message no longer matters. That requires all of the following:
+    /// Returns whether a message no longer matters. That requires all of the following:
     ///
     /// - The receiver has moved past the message's term.
     /// - So has the sender, unless the message is useless outside its term, like a reply.
     /// - The receiver's core would ignore the message, or at most refuse it.
     fn is_dead(&mut self, state: &State, number: u32) -> bool {
         let packet = &self.cache.packets[number];
-        let at = |id: ServerId| state.servers[id.0 as usize - 1];
-        let past = |server: u32| packet.message.term() < self.cache.summaries[server as usize].term;
-        let receiver = at(packet.to);
-        let from = packet.from;
-        if !past(receiver) || !(packet.is_of_one_term() || past(at(from))) {
+        let state_of = |id: ServerId| state.servers[id.0 as usize - 1];
+        let is_in_later_term =
+            |server: u32| packet.message.term() < self.cache.summaries[server as usize].term;
+
+        let receiver = state_of(packet.to);
+        if !is_in_later_term(receiver) {
             return false;
         }
+        if !packet.is_of_one_term() && !is_in_later_term(state_of(packet.from)) {
+            return false;
+        }
+
         let outcome = self.cache.outcome(receiver, Action::Deliver(number));
         let outcome = &self.cache.outcomes[outcome as usize];
         outcome.failed.is_none()
@@ -309,27 +340,32 @@ impl World {
             && outcome.sent.iter().all(|answer| self.cache.packets[*answer].is_refusal())
     }
 
-    /// The canonical form of a state: equal for states that differ only in the names of equivalent
-    /// servers.
+    /// Returns the canonical form of a state, as its row and its network. States that differ only
+    /// in the IDs of equivalent servers have the same canonical form: the smallest result of
+    /// permuting those IDs.
     pub(crate) fn canonical(&self, state: &State) -> (Row, BitSet) {
         let cache = &self.cache;
         let class = |place: usize| cache.summaries[state.servers[place] as usize].class;
 
-        // Find the permutations that give the smallest row. Only a permutation that sorts
-        // equivalent servers by ascending class is a candidate.
+        // Find the permutations that give the smallest row. A server's `class` identifies its state
+        // regardless of IDs. To save time, try only the permutations that sort equivalent servers
+        // by ascending class.
         let mut least: Option<Row> = None;
         let mut permutations = Vec::new();
         for (permutation, origins) in cache.symmetry.origins.iter().enumerate() {
             let neighbours = &cache.symmetry.neighbours;
             let ascends =
-                |(one, next): &(usize, usize)| class(origins[*one]) <= class(origins[*next]);
+                |(left, right): &(usize, usize)| class(origins[*left]) <= class(origins[*right]);
             if !neighbours.iter().all(ascends) {
                 continue;
             }
+
+            // Build the permuted row. The *image* of a value is that value with its IDs permuted.
             let image = |place: &usize| cache.server_images.all(state.servers[*place])[permutation];
             let mut row: Row = origins.iter().map(image).collect();
             row.push(cache.monitor_images.all(state.monitor)[permutation]);
             row.push(state.spent.rest());
+
             if least.as_ref().is_none_or(|least| row < *least) {
                 permutations.clear();
                 permutations.push(permutation);
@@ -345,7 +381,6 @@ impl World {
             state.network.iter().map(image).collect()
         };
         let network = permutations.iter().map(permuted_network).min();
-        let both = least.zip(network);
-        both.expect("invariant: some order of the servers is ascending")
+        least.zip(network).expect("invariant: some order of the servers is ascending")
     }
 }

@@ -8,7 +8,7 @@
 
 use jangada_raft::ServerId;
 
-/// An unused entry.
+/// Marks an element of `Images::numbers` whose image has not been recorded yet.
 const NOTHING: u32 = u32::MAX;
 
 /// New names for the servers: element `n` is the new name of server `n + 1`.
@@ -16,7 +16,8 @@ const NOTHING: u32 = u32::MAX;
 pub(crate) struct Permutation(Vec<ServerId>);
 
 impl Permutation {
-    /// All permutations that map each server to one of the same kind, beginning with the identity.
+    /// Returns all permutations that map each server to one of the same kind, beginning with the
+    /// identity.
     fn all(kinds: &[u8]) -> Vec<Self> {
         // Assign the servers one by one: extend each partial permutation by every unused name of
         // the server's kind.
@@ -36,7 +37,7 @@ impl Permutation {
         self.0[server.0 as usize - 1]
     }
 
-    /// The composition: first this permutation, then `next`.
+    /// Returns the composition: first this permutation, then `next`.
     fn then(&self, next: &Self) -> Self {
         Self(self.0.iter().map(|name| next.apply(*name)).collect())
     }
@@ -45,10 +46,11 @@ impl Permutation {
 /// All permutations of servers of the given kinds.
 pub(crate) struct SymmetryGroup {
     pub(crate) all: Vec<Permutation>,
-    /// Each pair of a position and the next position of the same kind.
+    /// Pairs each position with the next position of the same kind. For the kinds `[1, 2, 1, 1]`,
+    /// the pairs are `(0, 2)` and `(2, 3)`.
     pub(crate) neighbours: Vec<(usize, usize)>,
-    /// For each permutation and each position, the previous position of the server that moves
-    /// there.
+    /// The inverse permutations: `origins[p][n]` is the position of the server that permutation `p`
+    /// moves to position `n`.
     pub(crate) origins: Vec<Vec<usize>>,
     /// `products[a][b]` is the index in `all` of permutation `a` followed by permutation `b`.
     products: Vec<Vec<usize>>,
@@ -59,36 +61,42 @@ impl SymmetryGroup {
         let servers = kinds.len() as u64;
         let all = Permutation::all(kinds);
 
-        let next = |place: usize| {
-            let later = kinds.iter().skip(place + 1).position(|kind| *kind == kinds[place]);
-            later.map(|distance| (place, place + 1 + distance))
+        let pair_with_next = |position: usize| {
+            let gap = kinds.iter().skip(position + 1).position(|kind| *kind == kinds[position])?;
+            Some((position, position + 1 + gap))
         };
-        let neighbours = (0..kinds.len()).filter_map(next).collect();
+        let neighbours = (0..kinds.len()).filter_map(pair_with_next).collect();
 
-        // Invert each permutation, and compose each pair of permutations.
-        let origins = |permutation: &Permutation| {
-            let place = |id: u64| {
+        // Invert each permutation.
+        let invert = |permutation: &Permutation| {
+            let old_position = |id: u64| {
                 let old =
                     (1..=servers).find(|old| permutation.apply(ServerId(*old)) == ServerId(id));
                 old.expect("invariant: a renaming gives every name") as usize - 1
             };
-            (1..=servers).map(place).collect()
+            (1..=servers).map(old_position).collect()
         };
+        let origins = all.iter().map(invert).collect();
+
+        // Compose each pair of permutations.
         let index_of = |permutation: Permutation| {
             let index = all.iter().position(|other| *other == permutation);
             index.expect("invariant: renamings are a group")
         };
-        let products =
-            all.iter().map(|one| all.iter().map(|two| index_of(one.then(two))).collect());
-        let origins = all.iter().map(origins).collect();
-        let products = products.collect();
+        let products = all
+            .iter()
+            .map(|first| all.iter().map(|second| index_of(first.then(second))).collect())
+            .collect();
+
         Self { neighbours, origins, products, all }
     }
 }
 
 /// For each value in an interner, the numbers of its images under all permutations.
 pub(crate) struct Images {
+    /// The number of permutations.
     permutations: usize,
+    /// A flattened table with a row for each value and a column for each permutation.
     numbers: Vec<u32>,
 }
 
@@ -97,7 +105,7 @@ impl Images {
         Self { permutations, numbers: Vec::new() }
     }
 
-    /// The images of a value, by permutation.
+    /// Returns the images of the value with this number, indexed by permutation.
     pub(crate) fn all(&self, number: u32) -> &[u32] {
         &self.numbers[number as usize * self.permutations..][..self.permutations]
     }
@@ -105,19 +113,22 @@ impl Images {
     /// Records the images of a value, one for each permutation; the first is the value itself. The
     /// images of each image follow by composing the permutations, and are recorded too.
     pub(crate) fn add(&mut self, images: &[u32], symmetry: &SymmetryGroup) {
-        let most = images.iter().max().copied().unwrap_or_default() as usize;
-        let length = self.numbers.len().max((most + 1) * self.permutations);
+        // Grow the table until it has a row for every image.
+        let highest = images.iter().max().copied().unwrap_or_default() as usize;
+        let length = self.numbers.len().max((highest + 1) * self.permutations);
         self.numbers.resize(length, NOTHING);
-        for (one, number) in images.iter().enumerate() {
+
+        // Applying `second` to the image under `first` gives the image under their composition.
+        for (first, number) in images.iter().enumerate() {
             let row =
                 &mut self.numbers[*number as usize * self.permutations..][..self.permutations];
-            for (two, place) in row.iter_mut().enumerate() {
-                let image = images[symmetry.products[one][two]];
+            for (second, cell) in row.iter_mut().enumerate() {
+                let image = images[symmetry.products[first][second]];
                 debug_assert!(
-                    *place == NOTHING || *place == image,
+                    *cell == NOTHING || *cell == image,
                     "invariant: names decide nothing"
                 );
-                *place = image;
+                *cell = image;
             }
         }
     }

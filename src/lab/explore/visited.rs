@@ -1,6 +1,7 @@
 //! The explorer (the model checker) remembers the states that it has reached, so that it can skip
-//! any state that a known one *subsumes*, that is, can do everything that it can. Each state names
-//! its parent, which gives the path to a violation.
+//! redundant ones. State A *subsumes* state B if every behaviour that is possible from B is also
+//! possible from A, in which case B need not be explored. Each state records its parent, which
+//! gives the path to a violation.
 //!
 //! A state is stored as its *row* (the servers, the monitor, and the commands and membership change
 //! used), its network, and its crash count. Only states with the same row can subsume each other,
@@ -10,11 +11,12 @@ use super::bit_set::BitSet;
 use super::interner::Interner;
 use super::state::{Row, Spent, State};
 
-/// The reached states by number, without those that others subsume.
+/// The states that the search has reached, by number. A state is not added if a known state
+/// subsumes it.
 pub(crate) struct VisitedStates {
     rows: Interner<Row>,
     networks: Interner<BitSet>,
-    /// The most recently reached state of each row.
+    /// For each row, the number of its most recently reached state: the head of its linked list.
     newest: Vec<u32>,
     states: Vec<VisitedState>,
 }
@@ -23,17 +25,18 @@ pub(crate) struct VisitedStates {
 struct VisitedState {
     row: u32,
     network: u32,
-    /// The state that it was first reached from.
+    /// The state from which this state was first reached, or `NONE` for the initial state.
     parent: u32,
-    /// The previously reached state of the same row.
+    /// The previously reached state of the same row, or `NONE` at the end of the linked list.
     older: u32,
     /// The number of transitions from the initial state.
     depth: u16,
     crashes: u8,
-    /// Another state can do everything that this one can.
+    /// Whether a state that was reached later subsumes this one.
     superseded: bool,
 }
 
+/// Stands for "no state" in place of a state's number. An `Option<u32>` would be twice as large.
 const NONE: u32 = u32::MAX;
 
 impl VisitedStates {
@@ -50,7 +53,8 @@ impl VisitedStates {
         self.states.len()
     }
 
-    /// The number of states that differ in more than the messages in flight.
+    /// Returns the number of distinct rows, that is, of states regardless of their messages in
+    /// flight and their crash counts.
     pub(crate) fn configurations(&self) -> usize {
         self.rows.len()
     }
@@ -59,42 +63,48 @@ impl VisitedStates {
     ///
     /// Returns `None` if a known state subsumes the new one: the known state has the same row, has
     /// used no more crashes, and has at least the same messages in flight. Conversely, known states
-    /// that the new one subsumes are marked as superseded. If `shortest` is set, a state with a
-    /// shorter path is never marked, so that shortest paths are preserved.
+    /// that the new one subsumes are marked as superseded. If `keep_shortest_paths` is set, a state
+    /// with a shorter path is never marked, so that shortest paths are preserved.
     pub(crate) fn add(
         &mut self,
         (row, network, crashes): (Row, BitSet, u8),
         parent: Option<u32>,
-        shortest: bool,
+        keep_shortest_paths: bool,
     ) -> Option<u32> {
         let depth = parent.map_or(0, |parent| self.states[parent as usize].depth + 1);
-        let (row, new) = self.rows.insert(row);
-        if new {
+        let (row, is_new_row) = self.rows.insert(row);
+        if is_new_row {
             self.newest.push(NONE);
         }
 
         // Compare the state with every known state of the same row, newest first.
-        let mut at = self.newest[row as usize];
-        while at != NONE {
-            let known = self.states[at as usize];
+        let mut known_number = self.newest[row as usize];
+        while known_number != NONE {
+            let known = self.states[known_number as usize];
             let known_network = &self.networks[known.network];
             if known.crashes <= crashes && network.is_subset(known_network) {
                 return None;
             }
-            let may_supersede = !shortest || known.depth >= depth;
+            let may_supersede = !keep_shortest_paths || known.depth >= depth;
             if may_supersede && crashes <= known.crashes && known_network.is_subset(&network) {
-                self.states[at as usize].superseded = true;
+                self.states[known_number as usize].superseded = true;
             }
-            at = known.older;
+            known_number = known.older;
         }
 
         // No known state subsumes it, so it becomes the newest state of its row.
         let (network, _) = self.networks.insert(network);
         let number = self.states.len() as u32;
         let older = std::mem::replace(&mut self.newest[row as usize], number);
-        let parent = parent.unwrap_or(NONE);
-        let superseded = false;
-        self.states.push(VisitedState { row, network, parent, older, depth, crashes, superseded });
+        self.states.push(VisitedState {
+            row,
+            network,
+            parent: parent.unwrap_or(NONE),
+            older,
+            depth,
+            crashes,
+            superseded: false,
+        });
         Some(number)
     }
 
@@ -102,7 +112,7 @@ impl VisitedStates {
         usize::from(self.states[number as usize].depth)
     }
 
-    /// The state with this number; `None` if another supersedes it.
+    /// Returns the state with this number, or `None` if a state that was reached later subsumes it.
     pub(crate) fn state(&self, number: u32) -> Option<State> {
         if self.states[number as usize].superseded {
             return None;
@@ -118,13 +128,14 @@ impl VisitedStates {
         })
     }
 
-    /// The canonical form that was passed to [`add`](Self::add).
+    /// Returns the row, the network and the crash count that were passed to [`add`](Self::add).
     pub(crate) fn canonical(&self, number: u32) -> (&Row, &BitSet, u8) {
         let reached = self.states[number as usize];
         (&self.rows[reached.row], &self.networks[reached.network], reached.crashes)
     }
 
-    /// The states on the path to this one, from the initial state to itself.
+    /// Returns the numbers of the states on the path from the initial state to the state `number`,
+    /// including both ends.
     pub(crate) fn path_to(&self, number: u32) -> Vec<u32> {
         let parent = |number: &u32| {
             let parent = self.states[*number as usize].parent;

@@ -2,9 +2,10 @@
 //! commands such as `hint` and `check`, and refuses the student's commands (*moves*) that the
 //! lesson does not allow.
 //!
-//! The student hands in the first prediction, or else the last run that has passed a `check`. Later
-//! commands are appended as comments, so that the student can resume the session without changing
-//! the grade.
+//! `save` writes the file that the student *hands in* for grading. In a prediction lesson, the
+//! first prediction is graded. In any other lesson, the last run that has passed a `check` is
+//! graded. If the student goes on after that `check`, the later run is appended to the file as
+//! comments, so that the student can resume the session without changing the grade.
 
 use jangada_script::Scenario;
 use jangada_script::internal::{Statement, TimeTravel};
@@ -29,15 +30,18 @@ pub struct Attempt {
     /// The lesson's set-up, which forms the first steps of the timeline.
     setup: Scenario,
     hints_shown: usize,
-    /// The first prediction.
+    /// The student's first prediction, as an index into the lesson's `choices`.
     prediction: Option<usize>,
-    /// The run that has solved the lesson.
+    /// The student's run that has solved the lesson, as the text of a scenario.
     solution: Option<String>,
-    /// The verdict on the first prediction or on the solution. Later moves do not change it.
-    settled: Option<Verdict>,
+    /// The verdict that counts for the grade: on `prediction` or on `solution`. A later failed
+    /// `check` does not change it.
+    graded: Option<Verdict>,
     /// The result of the last `check` or `predict`.
     latest: Option<Verdict>,
-    /// After `fix` has replayed the moves without the bug, the original run with the bug.
+    /// The command `fix` replays the student's moves on servers without the lesson's bug. While the
+    /// debugger shows that replay, this holds the student's original run, as the text of a
+    /// scenario.
     before_fix: Option<String>,
 }
 
@@ -56,19 +60,21 @@ impl Attempt {
     /// debugger's current run, and starts at time zero.
     ///
     /// # Errors
-    /// If it is not a scenario, or breaks the rules of the lesson.
+    /// If the text is not a scenario, or breaks the rules of the lesson.
     pub fn resume(lesson: Lesson, text: &str, debugger: &mut Debugger) -> Result<Self, Failure> {
         // If the student went on after a successful `check`, resume that later run.
         let later: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(LATER)).collect();
-        let present = if later.is_empty() { text } else { &later.join("\n") };
+        let latest_run = if later.is_empty() { text } else { &later.join("\n") };
+
         let run = match lesson.kind {
-            Kind::Predict => match Scenario::parse(present.as_bytes()) {
+            Kind::Predict => match Scenario::parse(latest_run.as_bytes()) {
                 Ok(saved) if !saved.steps.is_empty() => saved,
                 _ => scenario(&[&lesson.setup]).map_err(other)?,
             },
-            Kind::Make | Kind::Break => lesson.run_of(present).map_err(other)?,
+            Kind::Make | Kind::Break => lesson.run_of(latest_run).map_err(other)?,
         };
         debugger.restart(timeline(&run)).map_err(other)?;
+
         let mut attempt = Self::new(lesson)?;
         attempt.recall(text);
         Ok(attempt)
@@ -81,7 +87,7 @@ impl Attempt {
             hints_shown: 0,
             prediction: None,
             solution: None,
-            settled: None,
+            graded: None,
             latest: None,
             before_fix: None,
         })
@@ -96,38 +102,39 @@ impl Attempt {
         match (self.lesson.grade(text), self.lesson.run_of(text)) {
             (Ok(verdict), _) if prediction.is_some() => {
                 self.prediction = prediction;
-                self.settled = Some(verdict);
+                self.graded = Some(verdict);
             }
             (Ok(verdict), Ok(run)) if verdict.passed && self.solution.is_none() => {
                 self.solution = Some(run.to_string());
-                self.settled = Some(verdict);
+                self.graded = Some(verdict);
             }
             _ => {}
         }
     }
 
-    /// The lesson.
+    /// Returns the lesson.
     pub fn lesson(&self) -> &Lesson {
         &self.lesson
     }
 
-    /// The verdict on what is handed in, as of the last `check` or `predict`.
+    /// Returns the verdict that the student's work would get, as of the last `check` or `predict`.
+    /// Returns `None` if there is no such verdict yet.
     pub fn verdict(&self) -> Option<&Verdict> {
-        self.settled.as_ref().or(self.latest.as_ref())
+        self.graded.as_ref().or(self.latest.as_ref())
     }
 
-    /// The result of the last `check` or `predict`, if it differs from the verdict on what is
-    /// handed in.
+    /// Returns the result of the last `check` or `predict` if it differs from the verdict that
+    /// counts for the grade, for example after a second prediction.
     pub fn later_verdict(&self) -> Option<&Verdict> {
         self.latest.as_ref().filter(|latest| Some(*latest) != self.verdict())
     }
 
-    /// The letter of the first prediction.
+    /// Returns the letter of the first prediction, if the student has made one.
     pub fn prediction(&self) -> Option<char> {
         self.prediction.map(letter)
     }
 
-    /// How many hints were asked for.
+    /// Returns how many hints the student has been shown.
     pub fn hints_shown(&self) -> usize {
         self.hints_shown
     }
@@ -139,11 +146,15 @@ impl Attempt {
     pub fn hand_in(&self, debugger: &Debugger) -> Result<String, Failure> {
         let mut text = self.lesson.heading().join("\n") + "\n";
         text.extend(self.prediction().map(|letter| format!("# predict {letter}\n")));
-        let present = self.whole_run(debugger)?;
-        let Some(solution) = &self.solution else { return Ok(text + &present) };
+
+        let current_run = self.whole_run(debugger)?;
+        let Some(solution) = &self.solution else { return Ok(text + &current_run) };
+
+        // The solution is graded. If the student has gone on since, add the current run as
+        // comments, for `resume`.
         text.extend([solution, CHECKED]);
-        if present != *solution {
-            text.extend(present.lines().flat_map(|line| [LATER, line, "\n"]));
+        if current_run != *solution {
+            text.extend(current_run.lines().flat_map(|line| [LATER, line, "\n"]));
         }
         Ok(text)
     }
@@ -157,8 +168,11 @@ impl Attempt {
         }
     }
 
-    /// Executes a lesson command, or refuses a line that the lesson does not allow. Returns `None`
-    /// for any other line, which the caller must execute.
+    /// Handles a line that the student has typed. Returns:
+    ///
+    /// - `Some(Ok(text))` with the output of a lesson command, such as `hint` or `check`;
+    /// - `Some(Err(_))` if such a command fails, or if the lesson does not allow the line;
+    /// - `None` for any other line, which the caller must execute.
     pub fn take(&mut self, line: &str, debugger: &mut Debugger) -> Option<Result<String, Failure>> {
         let lower = line.split('#').next().unwrap_or_default().to_lowercase();
         Some(match jangada_text::words(&lower).collect::<Vec<_>>()[..] {
@@ -201,15 +215,18 @@ impl Attempt {
         format!("hint {} of {}: {hint}", self.hints_shown, self.lesson.hints.len())
     }
 
-    /// Whether the debugger is at a point before the end of the set-up.
+    /// Returns whether the debugger is at a point before the end of the set-up.
     fn is_in_setup(&self, debugger: &Debugger) -> bool {
-        let (begun, under_way) = debugger.progress();
-        begun - usize::from(under_way) < self.setup.steps.len()
+        let (steps_begun, is_last_running) = debugger.progress();
+        let steps_finished = steps_begun - usize::from(is_last_running);
+        steps_finished < self.setup.steps.len()
     }
 
     /// Checks that the lesson allows this statement at the current point of the run.
     fn permit(&self, statement: &Statement, debugger: &Debugger) -> Result<(), String> {
         let changes_run = match Move::of(statement) {
+            // Inspecting and time travel change nothing, except for `fork`, which discards the
+            // steps that lie ahead.
             Move::Look => matches!(statement, Statement::TimeTravel(TimeTravel::Fork)),
             student_move => {
                 self.lesson.permit(&student_move)?;
@@ -227,7 +244,7 @@ impl Attempt {
 
     /// Writes the file to hand in, and says whether it would pass.
     fn save(&mut self, path: &str, debugger: &Debugger) -> Result<String, Failure> {
-        let judged = match self.settled.clone() {
+        let judged = match self.graded.clone() {
             Some(verdict) => Ok(verdict),
             None => self.judge(debugger),
         };
@@ -239,31 +256,45 @@ impl Attempt {
         })
     }
 
-    /// Grades the run up to this moment. If that fails, grades it again with the moves that lie
-    /// ahead after a `rewind`. A run that passes becomes the solution.
+    /// Grades the student's prediction or run. A run that passes becomes the solution.
+    ///
+    /// After a `rewind`, the run up to the current moment is graded first. If that part does not
+    /// pass, the whole run is graded, including the moves that lie ahead.
     fn judge(&mut self, debugger: &Debugger) -> Result<Verdict, Failure> {
         if self.lesson.kind == Kind::Predict {
             return self.lesson.judge_prediction(self.prediction).map_err(other);
         }
-        let is_midway =
+
+        let is_rewound =
             debugger.has_future() && self.before_fix.is_none() && !self.is_in_setup(debugger);
-        let grade = |run: String| self.lesson.grade(&run).map(|it| (run, it)).map_err(other);
-        let (run, verdict) = match is_midway.then(|| debugger.script().and_then(grade)) {
-            Some(Ok((run, verdict))) if verdict.passed => (run, verdict),
-            _ => grade(self.whole_run(debugger)?)?,
+        let grade = |run: String| -> Result<(String, Verdict), Failure> {
+            let verdict = self.lesson.grade(&run).map_err(other)?;
+            Ok((run, verdict))
         };
+        let (run, verdict) = if is_rewound
+            && let Ok((run_so_far, verdict)) = debugger.script().and_then(grade)
+            && verdict.passed
+        {
+            (run_so_far, verdict)
+        } else {
+            grade(self.whole_run(debugger)?)?
+        };
+
         if verdict.passed {
             self.solution = Some(run);
-            self.settled = Some(verdict.clone());
+            self.graded = Some(verdict.clone());
         }
         Ok(verdict)
     }
 
+    /// Executes the command `check`, and returns its output.
     fn check(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
         let verdict = self.judge(debugger)?;
         if verdict.passed && self.lesson.kind != Kind::Predict && self.before_fix.is_none() {
-            // The goal may have waited for the cluster, so advance to the time at which it held.
-            // Moves that lie ahead and were not graded must not run on the way.
+            // An `expect` line of the goal may have waited, for example for an election. Move the
+            // debugger to the time at which the goal held, so that the student sees that state. If
+            // only the run up to a `rewind` was graded, set a horizon, which keeps the later moves
+            // from running on the way.
             if debugger.has_steps() && self.solution == Some(debugger.script()?) {
                 let (steps_begun, _) = debugger.progress();
                 debugger.set_horizon(verdict.at, steps_begun).map_err(other)?;
@@ -273,13 +304,14 @@ impl Attempt {
         Ok(self.announce(verdict))
     }
 
-    /// Keeps a verdict as the latest, and says what it means for the grade.
+    /// Stores a verdict as the latest. Returns the text for the student: which lines of the goal
+    /// hold, and what that means for the grade.
     fn announce(&mut self, verdict: Verdict) -> String {
         let Lesson { kind, moral, .. } = &self.lesson;
         let at = verdict.at;
         // The first prediction or an earlier solution determines the grade, whatever this verdict
         // says.
-        let graded = self.settled.as_ref().unwrap_or(&verdict);
+        let graded = self.graded.as_ref().unwrap_or(&verdict);
         let meaning = match (self.prediction(), graded.passed, verdict.passed) {
             (Some(_), true, true) => format!("Solved.\n{moral}"),
             (Some(first), true, false) => {
@@ -316,13 +348,15 @@ impl Attempt {
         format!("{}\n\n{}", goals.join("\n"), meaning.trim_end())
     }
 
-    /// Notes the prediction if it is the first, and lets the student see what happens.
+    /// Executes the command `predict`. Records the prediction if it is the student's first. Then
+    /// restarts the lesson and runs its `then` lines, which show the student what really happens.
     fn predict(&mut self, choice: &str, debugger: &mut Debugger) -> Result<String, Failure> {
         let choice = self.lesson.choice(choice).map_err(other)?;
         let verdict = self.lesson.judge_prediction(Some(choice)).map_err(other)?;
         self.again(debugger)?;
         self.prediction.get_or_insert(choice);
-        self.settled.get_or_insert_with(|| verdict.clone());
+        self.graded.get_or_insert_with(|| verdict.clone());
+
         for line in &self.lesson.then {
             let statement =
                 jangada_script::internal::parse(line, debugger.variables()).map_err(other)?;
@@ -335,20 +369,27 @@ impl Attempt {
         Ok(self.announce(verdict))
     }
 
-    /// Replaces the run by one with the same moves and without the bug.
+    /// Executes the command `fix`, which replays the student's moves on servers without the
+    /// lesson's bug.
     fn fix(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
         let Some(bug) = &self.lesson.bug else {
             return Err(other("the servers of this lesson have no bug"));
         };
-        let present = self.whole_run(debugger)?;
-        let moves = self.solution.as_ref().unwrap_or(&present);
+
+        // Replace the line `bug NAME` by `bug none`. The added newline lets the pattern match the
+        // first line, too.
+        let current_run = self.whole_run(debugger)?;
+        let moves = self.solution.as_ref().unwrap_or(&current_run);
         let fixed = format!("\n{moves}").replacen(&format!("\nbug {bug}\n"), "\nbug none\n", 1);
         let fixed = Scenario::parse(fixed.as_bytes()).map_err(other)?;
+
         debugger.restart(timeline(&fixed)).map_err(other)?;
         // Ignore failures: a move may refer to a message that the correct code does not send.
         debugger.finish_unseen(fixed.steps.len());
-        self.before_fix = Some(present);
-        Ok(if debugger.violated()() {
+        self.before_fix = Some(current_run);
+
+        let has_violation = debugger.violated();
+        Ok(if has_violation() {
             "A property is violated without the bug, too. Please report this run.".into()
         } else {
             format!(
@@ -364,10 +405,14 @@ impl Attempt {
         self.latest = None;
         self.before_fix = None;
         debugger.restart(timeline(&self.setup)).map_err(other)?;
-        debugger.finish_unseen(self.setup.steps.len()).map_or(Ok(()), Err)
+        match debugger.finish_unseen(self.setup.steps.len()) {
+            Some(failure) => Err(failure),
+            None => Ok(()),
+        }
     }
 }
 
+/// Formats one line of a goal. If the line does not hold, `unmet` says what was found instead.
 fn goal_line((line, unmet): &(String, Option<String>)) -> String {
     match unmet {
         None => format!("  yes  {line}"),
@@ -375,6 +420,7 @@ fn goal_line((line, unmet): &(String, Option<String>)) -> String {
     }
 }
 
+/// Converts any error to a `Failure::Other`.
 fn other(error: impl std::fmt::Display) -> Failure {
     Failure::Other(format!("{error}"))
 }

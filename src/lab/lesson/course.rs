@@ -3,13 +3,14 @@
 
 use super::Lesson;
 
+/// Pairs each lesson's name with the contents of `course/NAME.lesson`.
 macro_rules! course {
     ($($name:literal),* $(,)?) => {
         &[$(($name, include_str!(concat!("course/", $name, ".lesson")))),*]
     };
 }
 
-/// Names and texts, in the order of the paper.
+/// The name and the file contents of each lesson, in the order of the topics in the Raft paper.
 const COURSE: &[(&str, &str)] = course![
     "new-leader",
     "old-leader",
@@ -32,7 +33,7 @@ const COURSE: &[(&str, &str)] = course![
 ];
 
 impl Lesson {
-    /// Returns the course, in the order of the paper.
+    /// Returns all lessons of the course, in the order of the topics in the Raft paper.
     pub fn all() -> Vec<Self> {
         COURSE.iter().map(read).collect()
     }
@@ -40,9 +41,9 @@ impl Lesson {
     /// Returns a lesson of the course.
     ///
     /// # Errors
-    /// If none has this name.
+    /// If no lesson has this name.
     pub fn named(name: &str) -> Result<Self, String> {
-        let found = COURSE.iter().find(|(it, _)| it.eq_ignore_ascii_case(name));
+        let found = COURSE.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         found.map(read).ok_or_else(|| {
             format!("there is no lesson `{name}`; `jangada lesson list` shows the course")
         })

@@ -1,10 +1,11 @@
-//! A lesson is written as a text file of parts, each under a line `== NAME`; docs/teaching.md lists
-//! them. This module parses such a file, and checks it for its author's mistakes.
+//! A lesson is written as a text file that consists of *parts*. Each part begins with a heading
+//! such as `== setup` or `== goal`; docs/teaching.md lists all parts. This module parses such a
+//! file, and checks it for its author's mistakes.
 
 use std::path::Path;
 
 use jangada_script::Scenario;
-use jangada_script::internal::Variables;
+use jangada_script::internal::{Statement, Variables};
 
 use super::{Kind, Lesson};
 use crate::replay::Timeline;
@@ -13,13 +14,13 @@ const PARTS: &str =
     "title, section, text, setup, allowed, goal, then, choice, hint, solution and moral";
 
 impl Lesson {
-    /// The longest file of a lesson, in bytes.
+    /// The maximum size of a lesson file, in bytes.
     pub const MAX_BYTES: usize = 64 << 10;
 
-    /// Reads a lesson.
+    /// Parses the text of a lesson file.
     ///
     /// # Errors
-    /// What is wrong with the text, and where.
+    /// If the text is not a valid lesson. The message says what is wrong, and where.
     pub fn parse(name: &str, text: &str) -> Result<Self, String> {
         if text.len() > Self::MAX_BYTES {
             return Err(format!(
@@ -27,9 +28,12 @@ impl Lesson {
                 Self::MAX_BYTES >> 10
             ));
         }
-        let text = plain(text);
+
+        // Add the parts one by one. Each extends from its heading to the next heading.
+        let text = normalize(text);
         let mut lesson = Self { name: name.to_owned(), ..Self::default() };
-        let mut lines = (1..).zip(text.lines()).skip_while(|(_, it)| is_remark(it)).peekable();
+        let mut lines =
+            (1..).zip(text.lines()).skip_while(|(_, line)| is_blank_or_comment(line)).peekable();
         while let Some((number, heading)) = lines.next() {
             let mut body = Vec::new();
             while let Some((_, line)) = lines.next_if(|(_, line)| !line.starts_with("==")) {
@@ -37,6 +41,8 @@ impl Lesson {
             }
             lesson.add(heading, &body).map_err(|why| format!("line {number}: {why}"))?;
         }
+
+        // The file does not state the lesson's kind. It follows from the choices and the bug.
         let bug = lesson.setup.iter().find_map(|line| line.strip_prefix("bug "));
         lesson.bug = bug.map(str::to_owned);
         lesson.kind = match (&lesson.choices[..], &lesson.bug) {
@@ -44,13 +50,18 @@ impl Lesson {
             ([], Some(_)) => Kind::Break,
             _ => Kind::Predict,
         };
+
         lesson.check()?;
         Ok(lesson)
     }
 
-    /// Whether a text is meant as a lesson, and not as a scenario.
+    /// Returns whether a text is a lesson file rather than a scenario: apart from comments, it
+    /// begins with a `==` heading.
     pub fn is_in(text: &str) -> bool {
-        plain(text).lines().find(|line| !is_remark(line)).is_some_and(|line| line.starts_with("=="))
+        normalize(text)
+            .lines()
+            .find(|line| !is_blank_or_comment(line))
+            .is_some_and(|line| line.starts_with("=="))
     }
 
     /// Returns the text of a lesson file without the parts that may reveal the answer: the
@@ -58,7 +69,7 @@ impl Lesson {
     pub fn for_exam(text: &str) -> String {
         let mut exam = String::new();
         let mut part = String::new();
-        for line in plain(text).lines() {
+        for line in normalize(text).lines() {
             if let Some(heading) = line.strip_prefix("==") {
                 part = heading.split_whitespace().next().unwrap_or_default().to_ascii_lowercase();
             }
@@ -79,10 +90,14 @@ impl Lesson {
         };
         let (part, rest) = heading.split_once(char::is_whitespace).unwrap_or((heading, ""));
 
-        // A part is read either as prose or as commands. Both may begin on the heading line.
+        // Depending on its name, a part contains prose or commands, so prepare both forms. The
+        // content may begin on the heading line, as in `== title Split a vote`.
         let prose = format!("{rest}\n{}", body.join("\n")).trim().to_owned();
         let commands = |text: &[&str]| -> Vec<String> {
-            text.iter().filter(|it| !is_remark(it)).map(|it| it.trim().to_owned()).collect()
+            text.iter()
+                .filter(|line| !is_blank_or_comment(line))
+                .map(|line| line.trim().to_owned())
+                .collect()
         };
         let lines = commands(&[&[rest], body].concat());
 
@@ -123,19 +138,24 @@ impl Lesson {
                     .to_owned(),
             );
         }
-        goals.iter().try_for_each(|goal| scenario(&[&self.setup, &self.then, goal]).map(drop))
+
+        for goal in goals {
+            scenario(&[&self.setup, &self.then, goal])?;
+        }
+        Ok(())
     }
 }
 
 /// Concatenates these lists of lines, and parses them as one scenario.
 pub(super) fn scenario(parts: &[&[String]]) -> Result<Scenario, String> {
     Scenario::parse(parts.concat().join("\n").as_bytes()).map_err(|error| {
-        let mistakes = error.errors.iter().map(|it| format!("`{}`: {}", it.text, it.error));
+        let mistakes = error.errors.iter().map(|line| format!("`{}`: {}", line.text, line.error));
         mistakes.collect::<Vec<_>>().join("\n")
     })
 }
 
-/// Returns the timeline of a lesson's scenario. With a bug switched on, it expects a violation.
+/// Converts a lesson's scenario to a `Timeline`, which can be replayed. If the scenario switches a
+/// bug on, the timeline treats the violation of an invariant as expected.
 pub(super) fn timeline(scenario: &Scenario) -> Timeline {
     let mut timeline = Timeline::new(scenario, Path::new("lesson"));
     timeline.expects_violation |= scenario.steps.iter().any(|step| step.text.starts_with("bug "));
@@ -143,7 +163,7 @@ pub(super) fn timeline(scenario: &Scenario) -> Timeline {
 }
 
 /// Removes a byte order mark, and converts the line endings to `\n`.
-fn plain(text: &str) -> String {
+fn normalize(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
@@ -152,35 +172,37 @@ fn plain(text: &str) -> String {
 fn without_comment(line: &str) -> &str {
     let mut is_quoted = false;
     let mut is_escaped = false;
-    for (place, letter) in line.char_indices() {
-        let before = &line[..place];
-        if letter == '#' && !is_quoted && before.ends_with(char::is_whitespace) {
-            // Parses a line as a command. Skips a leading `== NAME`, and puts a number in place of
-            // each variable.
-            let meaning = |line: &str| {
-                let words = line.trim_start_matches('=').split_whitespace();
-                let words = words.skip(usize::from(line.starts_with("==")));
-                let words: Vec<_> =
-                    words.map(|it| if it.contains('$') { "1" } else { it }).collect();
-                jangada_script::internal::parse(&words.join(" "), &Variables::new()).ok()?
-            };
-            let is_comment = match meaning(line) {
+    for (offset, character) in line.char_indices() {
+        let before = &line[..offset];
+        if character == '#' && !is_quoted && before.ends_with(char::is_whitespace) {
+            let is_comment = match parse_loosely(line) {
                 // In a command, the rest is a comment if the command means the same without it.
-                Some(whole) => meaning(before) == Some(whole),
+                Some(command) => parse_loosely(before) == Some(command),
                 // In other text, such as the label of a choice, `#2` is not a comment.
-                None => !line[place + 1..].starts_with(|it: char| it.is_ascii_digit()),
+                None => !line[offset + 1..].starts_with(|next: char| next.is_ascii_digit()),
             };
             if is_comment {
                 return before.trim_end();
             }
         }
-        is_quoted ^= letter == '"' && !is_escaped;
-        is_escaped = letter == '\\' && !is_escaped;
+
+        if character == '"' && !is_escaped {
+            is_quoted = !is_quoted;
+        }
+        is_escaped = character == '\\' && !is_escaped;
     }
     line
 }
 
-/// Whether a line is blank or a comment.
-fn is_remark(line: &str) -> bool {
+/// Parses a line of a lesson file on its own, or returns `None` if it is not a command. Skips a
+/// leading `== NAME`. The values of variables are unknown here, so `1` stands in for each.
+fn parse_loosely(line: &str) -> Option<Statement> {
+    let has_heading = line.starts_with("==");
+    let words = line.trim_start_matches('=').split_whitespace().skip(usize::from(has_heading));
+    let words: Vec<_> = words.map(|word| if word.contains('$') { "1" } else { word }).collect();
+    jangada_script::internal::parse(&words.join(" "), &Variables::new()).ok()?
+}
+
+fn is_blank_or_comment(line: &str) -> bool {
     line.trim().is_empty() || line.trim().starts_with('#')
 }

@@ -17,20 +17,22 @@ use super::{Kind, Lesson, letter};
 use crate::replay::{StopReason, Until};
 use crate::run::Failure;
 
-/// The longest run of a lesson, in virtual time.
-const LONGEST: Duration = Duration::from_secs(10 * 60);
+/// The maximum duration of a graded run, in virtual time.
+const MAX_DURATION: Duration = Duration::from_secs(10 * 60);
 
-/// Whether a lesson is solved.
+/// The result of grading a student's work.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Verdict {
     /// Whether the whole goal is met.
     pub passed: bool,
-    /// Each line of the goal, and what was found if it does not hold.
+    /// Each `expect` line of the goal, paired with `None` if the line holds, or else with a
+    /// description of what was found instead.
     pub goals: Vec<(String, Option<String>)>,
     /// How many orders the student gave.
     pub orders: usize,
-    /// The time at which the whole goal held or, if it did not, at which the moves ended.
+    /// If the work passed, the time at which the whole goal held. Otherwise, the time at which the
+    /// student's moves ended.
     pub at: Time,
     /// The letter of the prediction that was graded, in a prediction lesson.
     pub prediction: Option<char>,
@@ -43,10 +45,10 @@ impl Lesson {
     /// # Errors
     /// If the text is not a scenario, is for another lesson, or breaks this lesson's rules.
     pub fn grade(&self, text: &str) -> Result<Verdict, String> {
-        let Work { prediction, lines, orders, mistake, .. } = self.moves(text)?;
+        let Work { prediction, lines, orders, mistake, .. } = self.read_for_grading(text)?;
         let verdict = match self.kind {
             Kind::Predict => self.judge_prediction(prediction),
-            Kind::Make | Kind::Break => self.verdict(&lines, &self.goal, orders),
+            Kind::Make | Kind::Break => self.run_and_judge(&lines, &self.goal, orders),
         }?;
         // A line that was rejected matters only if the other lines do not solve the lesson.
         match mistake {
@@ -55,7 +57,9 @@ impl Lesson {
         }
     }
 
-    /// Runs the lesson's `then` lines, and checks the outcome that this choice predicts.
+    /// Grades a prediction: runs the lesson's `then` lines, and checks the `expect` lines of the
+    /// chosen answer. `choice` is an index into `choices`, or `None` if the student predicted
+    /// nothing, which does not pass.
     pub(super) fn judge_prediction(&self, choice: Option<usize>) -> Result<Verdict, String> {
         let Some(choice) = choice else {
             let goals = vec![("a prediction".to_owned(), Some("no line like `predict a`".into()))];
@@ -67,15 +71,18 @@ impl Lesson {
                 at: Time::default(),
             });
         };
-        // At the prompt, these lines run as if the student had typed them. Run them the same way.
+
+        // At the prompt, the `then` lines run as if the student had typed them. The statement
+        // `as-typed` gives them the same timing in a scenario.
         let then = [&[Statement::AsTyped.to_string()], &self.then[..]].concat();
-        let verdict = self.verdict(&then, &self.outcomes[choice], 0)?;
+        let verdict = self.run_and_judge(&then, &self.outcomes[choice], 0)?;
         Ok(Verdict { prediction: Some(letter(choice)), ..verdict })
     }
 
-    /// Returns the set-up, followed by the moves of a text.
+    /// Returns a scenario that consists of the lesson's set-up and the student's moves in `text`.
+    /// Fails if any line of the text is rejected.
     pub(super) fn run_of(&self, text: &str) -> Result<Scenario, String> {
-        let Work { lines, mistake, .. } = self.moves(text)?;
+        let Work { lines, mistake, .. } = self.read_for_grading(text)?;
         if let Some(mistake) = mistake {
             return Err(mistake);
         }
@@ -85,25 +92,28 @@ impl Lesson {
     /// Runs the set-up alone, and returns the moment at which the student begins.
     ///
     /// # Errors
-    /// If it fails.
+    /// If the set-up fails.
     pub fn try_setup(&self) -> Result<Time, String> {
-        self.verdict(&[], &[], 0)?;
+        self.run_and_judge(&[], &[], 0)?;
         timeline(&scenario(&[&self.setup])?).finish().map_err(|error| error.to_string())
     }
 
-    /// The position in `choices` of the choice with this letter.
+    /// Converts a letter that the student typed, such as `b` or `(B)`, to an index into `choices`.
     pub(super) fn choice(&self, given: &str) -> Result<usize, String> {
         let Some(last) = self.choices.len().checked_sub(1) else {
             return Err("this lesson asks for no prediction; `lesson` shows its task".to_owned());
         };
         let given = given.trim_matches(['(', ')', '.']);
-        (0..=last).find(|place| given.eq_ignore_ascii_case(&letter(*place).to_string())).ok_or_else(
-            || format!("a prediction is a line from `predict a` to `predict {}`", letter(last)),
-        )
+        let found =
+            (0..=last).find(|index| given.eq_ignore_ascii_case(&letter(*index).to_string()));
+        found.ok_or_else(|| {
+            format!("a prediction is a line from `predict a` to `predict {}`", letter(last))
+        })
     }
 
-    /// Reads a text, and returns its lines as those of a scenario.
-    fn moves(&self, text: &str) -> Result<Work, String> {
+    /// Reads a student's work, and prepares its lines to run as a scenario. Prepends `as-typed`,
+    /// which gives the lines the same timing as at the prompt.
+    fn read_for_grading(&self, text: &str) -> Result<Work, String> {
         let mut work = self.read(text)?;
         if work.needs_prompt {
             return Err(
@@ -116,8 +126,14 @@ impl Lesson {
         Ok(work)
     }
 
-    /// Runs the set-up, the moves and the goal's `expect` lines in a new sandbox.
-    fn verdict(&self, moves: &[String], goal: &[String], orders: usize) -> Result<Verdict, String> {
+    /// Runs the set-up, the moves and the goal's `expect` lines in a new sandbox. `orders` is only
+    /// copied into the verdict.
+    fn run_and_judge(
+        &self,
+        moves: &[String],
+        goal: &[String],
+        orders: usize,
+    ) -> Result<Verdict, String> {
         let run = scenario(&[&self.setup, moves, goal])?;
         let first_goal = run.steps.len() - goal.len();
         let timeline = timeline(&run);
@@ -125,10 +141,11 @@ impl Lesson {
         let steps = &timeline.steps()[..run.steps.len()];
 
         // Run the set-up, the moves and the goal, and record each line of the goal that fails.
-        let until = Until { time: Time::default() + LONGEST, finished: true, seen: None };
+        let until = Until { time: Time::default() + MAX_DURATION, finished: true, seen: None };
         let mut goals: Vec<_> = goal.iter().map(|line| (line.clone(), None)).collect();
         loop {
             match replayer.follow(steps, &BTreeSet::new(), until) {
+                // The steps before the moves are the set-up.
                 StopReason::Failed { step, failure } if step < first_goal - moves.len() => {
                     return Err(format!("the lesson cannot be set up: {failure}"));
                 }
@@ -145,14 +162,14 @@ impl Lesson {
                     return Err(format!(
                         "the solution runs longer than {} min of simulated time: shorten its \
                          waits",
-                        LONGEST.as_secs() / 60
+                        MAX_DURATION.as_secs() / 60
                     ));
                 }
             }
         }
 
-        // A failing verdict is dated at the end of the moves, which is when the goal's checks
-        // began.
+        // A failed `expect` line may have waited until its timeout. So if the goal is not met,
+        // report the time at which the moves ended, which is when the first `expect` line began.
         let passed = goals.iter().all(|(_, unmet)| unmet.is_none());
         let at = match replayer.played().get(first_goal) {
             Some(first_check) if !passed => first_check.began,

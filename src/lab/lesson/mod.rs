@@ -28,11 +28,11 @@ pub use work::Work;
 pub struct Lesson {
     /// The name on the command line.
     pub name: String,
-    /// A few words for lists.
+    /// A short title, which lists of lessons show.
     pub title: String,
     /// What the student does.
     pub kind: Kind,
-    /// The section of the Raft paper.
+    /// The section of the Raft paper that the lesson is about; may be empty.
     pub section: String,
     /// The situation and the task: paragraphs, with commands in backticks.
     pub text: String,
@@ -51,10 +51,12 @@ pub struct Lesson {
     pub moral: String,
     /// The name of the deliberate Raft bug that the set-up switches on, if any.
     pub bug: Option<String>,
-    /// The scenario that leads to the situation.
+    /// The *set-up*: the scenario lines that bring the cluster into the lesson's starting
+    /// situation.
     #[serde(skip)]
     setup: Vec<String>,
-    /// The lines that run once a prediction is made.
+    /// The scenario lines that run after the student has made a prediction, and whose result the
+    /// student predicts.
     #[serde(skip)]
     then: Vec<String>,
     /// For each choice, the `expect` lines that hold if it is right.
@@ -77,7 +79,7 @@ pub enum Kind {
 }
 
 impl Lesson {
-    /// Returns the task, and how to go about it.
+    /// Returns the text that a student sees first: the task, and the commands for working on it.
     pub fn introduction(&self) -> String {
         let Lesson { title, section, text, goal, choices, allowed, .. } = self;
         let heading = if section.is_empty() {
@@ -87,9 +89,9 @@ impl Lesson {
         };
         let mut lines = vec![heading];
         if self.kind == Kind::Predict {
-            lines.extend(
-                choices.iter().enumerate().map(|(at, it)| format!("  {}  {it}", letter(at))),
-            );
+            for (index, choice) in choices.iter().enumerate() {
+                lines.push(format!("  {}  {choice}", letter(index)));
+            }
             lines.push(
                 "\n`status` and `log all` show the cluster. Answer as in `predict a`; the first counts.".into(),
             );
@@ -102,6 +104,7 @@ impl Lesson {
             );
             lines.push("`check` says whether you are there, `again` starts over.".into());
         }
+
         let help = if self.solution.is_empty() { "" } else { "`hint` and `solution` help. " };
         lines.push(format!("{help}`save FILE` writes what you hand in."));
         lines.join("\n")
@@ -109,7 +112,7 @@ impl Lesson {
 }
 
 impl Kind {
-    /// The name in lists.
+    /// Returns the name of this kind, as lists of lessons show it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Predict => "predict",
@@ -119,7 +122,7 @@ impl Kind {
     }
 }
 
-/// The letter of the choice at this position.
-fn letter(place: usize) -> char {
-    ('a'..='z').nth(place).expect("invariant: a lesson has no more choices than there are letters")
+/// Returns the letter that names the choice with this index: `a` for 0, and so on.
+fn letter(index: usize) -> char {
+    ('a'..='z').nth(index).expect("invariant: a lesson has no more choices than there are letters")
 }

@@ -12,11 +12,12 @@ use super::file::scenario;
 pub(super) enum Move {
     /// The line inspects the cluster, or travels in time.
     Look,
-    /// The line lets time pass.
+    /// The line lets time pass, or checks an expectation without acting on the cluster.
     Wait,
     /// The line defines this variable.
     Let(String),
-    /// The line acts on the cluster, with this keyword.
+    /// The line acts on the cluster. The string is its keyword, such as `crash`, which the lesson
+    /// must list in `allowed`.
     Order(String),
     /// The line reads or writes a local file. This is never allowed, because students' lines are
     /// graded on the teacher's machine.
@@ -24,6 +25,7 @@ pub(super) enum Move {
 }
 
 impl Move {
+    /// Classifies a statement.
     pub(super) fn of(statement: &Statement) -> Self {
         match statement {
             Statement::Status
@@ -52,8 +54,8 @@ impl Move {
             Statement::Remove(_) => Self::Order("remove".to_owned()),
             Statement::Try(order) => Self::keyword(order),
             Statement::TryIntervene(order) => Self::keyword(order),
-            // Any other statement counts as an order, so a new one is refused until a lesson allows
-            // it.
+            // Any other statement counts as an order. A statement that is added to the language is
+            // therefore refused unless a lesson allows it.
             other => Self::keyword(other),
         }
     }
@@ -77,13 +79,17 @@ impl Move {
         }
     }
 
+    /// Classifies a command for the file store. It is an order, unless it or a command nested in it
+    /// uses a local file.
     fn of_file(command: &FileCommand) -> Self {
         match command {
             FileCommand::Load(_)
             | FileCommand::Get { .. }
             | FileCommand::Write { content: Content::Path(_), .. }
             | FileCommand::Append { content: Content::Path(_), .. } => Self::Host,
-            FileCommand::Batch(all) if all.iter().any(|it| Self::of_file(it) == Self::Host) => {
+            FileCommand::Batch(parts)
+                if parts.iter().any(|part| Self::of_file(part) == Self::Host) =>
+            {
                 Self::Host
             }
             FileCommand::IfLock(_, change) if Self::of_file(change) == Self::Host => Self::Host,
@@ -103,13 +109,17 @@ impl Move {
 
 impl Lesson {
     /// Checks that the lesson allows this move. The error tells the student why it does not.
-    pub(super) fn permit(&self, it: &Move) -> Result<(), String> {
-        match it {
+    pub(super) fn permit(&self, student_move: &Move) -> Result<(), String> {
+        match student_move {
             Move::Look | Move::Wait => Ok(()),
             // The goal may refer to a variable of the set-up, so the student must not redefine one.
             Move::Let(name) => {
                 let setup = scenario(&[&self.setup])?;
-                if setup.statements().iter().any(|(_, own)| Move::of(own) == *it) {
+                let setup_defines_it = setup
+                    .statements()
+                    .iter()
+                    .any(|(_, statement)| Move::of(statement) == *student_move);
+                if setup_defines_it {
                     Err(format!(
                         "the lesson already uses the variable `${name}`: choose another name"
                     ))
@@ -117,7 +127,7 @@ impl Lesson {
                     Ok(())
                 }
             }
-            Move::Order(keyword) if self.allowed.iter().any(|it| means(it, keyword)) => Ok(()),
+            Move::Order(keyword) if self.allowed.iter().any(|word| means(word, keyword)) => Ok(()),
             Move::Host => Err("commands in a lesson cannot read or write local files".to_owned()),
             Move::Order(keyword) if self.allowed.is_empty() => Err(format!(
                 "`{keyword}` is not allowed in a prediction lesson: inspect the cluster, then \
@@ -131,8 +141,10 @@ impl Lesson {
     }
 }
 
-/// Whether a word in a lesson's `allowed` is this keyword, or another name for it.
+/// Returns whether `word`, from a lesson's `allowed` list, is `keyword` or an alias of it. For
+/// example, `create` is an alias of `add`.
 fn means(word: &str, keyword: &str) -> bool {
     word == keyword
-        || jangada_script::internal::displayed_keyword(word).is_some_and(|it| it == keyword)
+        || jangada_script::internal::displayed_keyword(word)
+            .is_some_and(|canonical| canonical == keyword)
 }

@@ -1,5 +1,11 @@
-//! A student may hand in a file that `save` has written, or lines copied from a terminal. This
-//! module extracts the prediction and the *moves*, the student's own commands, from either.
+//! For grading, a student may hand in a file that `save` has written, a handwritten list of
+//! commands, or a *transcript*: text copied from a terminal, with prompts and output. This module
+//! extracts the prediction and the *moves*, the student's own commands, from any of these.
+//!
+//! The text is read in two passes. The first pass takes out the lines that only the interactive
+//! prompt understands, such as `check` or `rewind`. The second parses the rest as a scenario, and
+//! skips the lesson's set-up if the text repeats it. A line that is invalid or not allowed is
+//! recorded as a *mistake*, and left out.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +17,18 @@ use super::file::scenario;
 use super::moves::Move;
 use super::{Kind, Lesson};
 
-/// The most lines that are handed in.
+/// The maximum number of accepted lines in a student's work.
 const MAX_LINES: usize = 2_000;
 
 /// The lines of a student, without headings, comments and the lesson's set-up.
 #[derive(Debug, Default)]
 pub struct Work {
-    /// The first prediction.
+    /// The student's first prediction, as an index into the lesson's `choices`.
     pub(super) prediction: Option<usize>,
     /// The lines that the prompt would have accepted.
     pub lines: Vec<String>,
-    /// Whether some of them, such as `play` or `check`, are understood at a prompt only.
+    /// Whether `lines` must be replayed at a prompt, because it has commands such as `play` or
+    /// `check` that a scenario cannot contain.
     pub needs_prompt: bool,
     /// The error in the first rejected line. It matters only if the accepted lines do not pass.
     pub mistake: Option<String>,
@@ -42,7 +49,7 @@ impl Lesson {
     /// Reads the work of a student.
     ///
     /// # Errors
-    /// If it is for another lesson, has other settings, or is too long.
+    /// If the text is for another lesson, has other settings, or is too long.
     pub fn read(&self, text: &str) -> Result<Work, String> {
         self.check_name(text)?;
 
@@ -52,38 +59,49 @@ impl Lesson {
 
         // First take out the lines that only a prompt understands.
         let mut rest = commands(text);
-        let is_transcript = text.lines().any(|it| after_prompt(it).is_some());
+        let is_transcript = text.lines().any(|line| after_prompt(line).is_some());
         let prediction =
             self.take_prompt_lines(&mut rest, is_transcript, &mut lines, &mut mistakes);
         let mut work = Work { prediction, needs_prompt: !lines.is_empty(), ..Work::default() };
 
         // Parse the rest as a scenario. The moves may use the set-up's variables even if the text
         // omits the set-up, so prepend the missing `let`s.
-        let is_missing =
-            |line: &&str| line.starts_with("let ") && !rest.iter().any(|it| it.starts_with(line));
-        let bound: Vec<&str> = self.setup.iter().map(String::as_str).filter(is_missing).collect();
-        let given = parse_skipping_mistakes(&bound, &mut rest, &mut mistakes)?;
+        let is_missing_let = |setup_line: &&str| {
+            setup_line.starts_with("let ") && !rest.iter().any(|line| line.starts_with(setup_line))
+        };
+        let missing_lets: Vec<&str> =
+            self.setup.iter().map(String::as_str).filter(is_missing_let).collect();
+        let given = parse_skipping_mistakes(&missing_lets, &mut rest, &mut mistakes)?;
 
         // Skip the steps that repeat the set-up, and keep the moves that the lesson allows.
-        let repeated = self.setup_steps_in(&given)?.max(bound.len());
-        for (step, statement) in given.statements().into_iter().skip(repeated) {
-            let it = Move::of(&statement);
-            let number = step.number - bound.len();
-            match (statement, self.permit(&it)) {
+        let setup_steps = self.setup_steps_in(&given)?.max(missing_lets.len());
+        for (step, statement) in given.statements().into_iter().skip(setup_steps) {
+            let student_move = Move::of(&statement);
+            let number = step.number - missing_lets.len();
+            match (statement, self.permit(&student_move)) {
+                // Nothing after a `quit` counts, including the lines from the first pass.
                 (Statement::Quit, _) => {
                     lines.retain(|other, _| *other < number);
                     break;
                 }
                 (Statement::AsTyped, _) => {}
-                // This `save` was meant to write the file that is handed in. Treat it as a `check`.
+                // A `save` after some moves was meant to write the file to hand in. Grading must
+                // not write files, so treat it as a `check`, which grades the run at the same
+                // point.
                 (Statement::Save(_), _) if work.orders > 0 => {
                     work.needs_prompt = true;
                     lines.insert(number, "check".to_owned());
                 }
-                (_, Err(why)) => _ = mistakes.insert(number, why),
-                (_, Ok(())) => _ = lines.insert(number, step.text.clone()),
+                (_, Err(why)) => {
+                    mistakes.insert(number, why);
+                }
+                (_, Ok(())) => {
+                    lines.insert(number, step.text.clone());
+                }
             }
-            work.orders += usize::from(matches!(it, Move::Order(_)));
+            if matches!(student_move, Move::Order(_)) {
+                work.orders += 1;
+            }
         }
 
         work.mistake = mistakes.pop_first().map(|(number, why)| format!("line {number}: {why}"));
@@ -102,9 +120,9 @@ impl Lesson {
     /// Handles the lines of `rest` that only a prompt understands, and returns the first
     /// prediction.
     ///
-    /// Those that must be replayed go to `lines`, and invalid predictions go to `mistakes`. Each
-    /// handled line, and each comment, is replaced by an empty line, so that the others keep their
-    /// line numbers.
+    /// Lines that must be replayed go to `lines`, and invalid predictions go to `mistakes`; both
+    /// maps are keyed by line number. In `rest`, each handled line and each comment is replaced by
+    /// an empty line, so that the remaining lines keep their numbers.
     fn take_prompt_lines(
         &self,
         rest: &mut [&str],
@@ -116,15 +134,19 @@ impl Lesson {
         for (number, line) in (1..).zip(rest) {
             let is_comment = line.starts_with('#');
             let lower = line.to_lowercase();
+            // Strip a leading `#` and a trailing comment.
             let bare = lower.trim_start_matches('#').split('#').next().unwrap_or_default();
             match jangada_text::words(bare).collect::<Vec<_>>()[..] {
                 // `save` writes the prediction as a comment, so it counts in a comment, too.
                 ["predict", choice] => match self.choice(choice) {
                     Ok(choice) => prediction = prediction.or(Some(choice)),
                     Err(_) if is_comment => {}
-                    Err(why) => _ = mistakes.insert(number, why),
+                    Err(why) => {
+                        mistakes.insert(number, why);
+                    }
                 },
                 _ if is_comment => {}
+                // These commands only print something, so they need not be replayed.
                 ["lesson" | "hint" | "solution" | "why", ..] => {}
                 [word @ ("check" | "again" | "fix" | "mend")] => {
                     lines.insert(number, word.to_owned());
@@ -138,6 +160,7 @@ impl Lesson {
                     _ if is_transcript && !line.is_empty() => {
                         lines.insert(number, line.to_string());
                     }
+                    // Leave any other line in `rest`, for the scenario parser.
                     _ => continue,
                 },
             }
@@ -146,15 +169,15 @@ impl Lesson {
         prediction
     }
 
-    /// Whether a text that was handed in is for this lesson. A matching title is enough, because
-    /// the lesson's file may have been renamed before it reached the student.
+    /// Returns whether a text that was handed in is for this lesson. A matching title is enough,
+    /// because the lesson's file may have been renamed before it reached the student.
     pub fn is_named_in(&self, text: &str) -> bool {
         let [_, title] = self.heading();
         Self::named_in(text).is_some_and(|name| name.eq_ignore_ascii_case(&self.name))
             || text.lines().any(|line| line.trim() == title)
     }
 
-    /// The first lines of what is handed in.
+    /// Returns the two lines with which a saved file begins: `# lesson NAME` and `# title: TITLE`.
     pub(super) fn heading(&self) -> [String; 2] {
         [("lesson", &self.name), ("title:", &self.title)].map(|(label, text)| {
             format!("# {label} {}", text.split_whitespace().collect::<Vec<_>>().join(" "))
@@ -165,26 +188,30 @@ impl Lesson {
     /// names no lesson of the course, is ignored.
     fn check_name(&self, text: &str) -> Result<(), String> {
         let was_saved = text.lines().any(|line| line.starts_with("# title: "));
-        match Self::named_in(text).filter(|name| was_saved || Self::named(name).is_ok()) {
-            Some(other) if !self.is_named_in(text) => {
-                Err(format!("this is for the lesson `{other}`, not for `{}`", self.name))
-            }
-            _ => Ok(()),
+        let Some(name) = Self::named_in(text) else { return Ok(()) };
+        let is_lesson_name = was_saved || Self::named(name).is_ok();
+        if is_lesson_name && !self.is_named_in(text) {
+            return Err(format!("this is for the lesson `{name}`, not for `{}`", self.name));
         }
+        Ok(())
     }
 
     /// Returns the number of steps in the set-up if the scenario begins with the whole set-up, and
     /// 0 otherwise. Fails if the scenario has a setting that the lesson does not have.
     fn setup_steps_in(&self, given: &Scenario) -> Result<usize, String> {
         let setup = scenario(&[&self.setup])?;
-        let mut own = setup.settings();
+        let mut lesson_settings = setup.settings();
         let sandbox = setup.sandbox();
-        own.extend([Setting::Servers(sandbox.servers), Setting::Seed(sandbox.seed)]);
-        if let Some(other) = given.settings().iter().find(|it| !own.contains(it)) {
+        lesson_settings.extend([Setting::Servers(sandbox.servers), Setting::Seed(sandbox.seed)]);
+        if let Some(other) =
+            given.settings().iter().find(|setting| !lesson_settings.contains(setting))
+        {
             return Err(format!("`{other}` is not a setting of this lesson"));
         }
-        // Compare without comments, whitespace and case. A comment after an unquoted text argument
-        // would otherwise count as part of that text.
+
+        // Compare the steps as text, ignoring comments, whitespace and case. Comparing the parsed
+        // statements would not work, because the parser takes a comment after an unquoted text
+        // argument as part of that text.
         let words = |scenario: &Scenario| -> Vec<String> {
             let bare = scenario.steps.iter().filter_map(|step| step.text.split('#').next());
             bare.map(|line| jangada_text::words(line).collect::<String>().to_lowercase()).collect()
@@ -213,8 +240,8 @@ fn parse_skipping_mistakes(
         }
     }
 
-    // The parser reports a limited number of errors. If more remain, ignore the text from the next
-    // one on.
+    // Parse again without the invalid lines. The parser reports only a limited number of errors, so
+    // more may remain. In that case, keep only the lines before the first remaining error.
     let error = match parse(&*rest) {
         Ok(given) => return Ok(given),
         Err(error) => error,
@@ -224,7 +251,8 @@ fn parse_skipping_mistakes(
     parse(&rest[..valid_lines]).map_err(|error| error.to_string())
 }
 
-/// Returns the lines of a text, with an empty one in place of each that is not meant as a command.
+/// Splits a text into lines, and blanks out every line that is not meant as a command. The other
+/// lines thus keep their numbers.
 fn commands(text: &str) -> Vec<&str> {
     let lines = || text.trim_start_matches('\u{feff}').lines().map(str::trim_start);
 
@@ -234,14 +262,17 @@ fn commands(text: &str) -> Vec<&str> {
     }
 
     // Otherwise, drop the headings before the first command, code fences and `//` comments.
-    let first = lines().position(is_command).unwrap_or(0);
-    let command = |(place, line): (usize, &str)| {
+    let first_command = lines().position(is_command).unwrap_or(0);
+    let should_keep = |index: usize, line: &str| {
         // A line that begins in lower case is more likely a mistyped command than a heading.
-        let is_heading =
-            place < first && !line.starts_with(|it: char| it.is_lowercase() || it == '#');
+        let is_heading = index < first_command
+            && !line.starts_with(|first: char| first.is_lowercase() || first == '#');
         !is_heading && !line.starts_with("```") && !line.starts_with("//")
     };
-    lines().enumerate().map(|it| if command(it) { it.1 } else { "" }).collect()
+    lines()
+        .enumerate()
+        .map(|(index, line)| if should_keep(index, line) { line } else { "" })
+        .collect()
 }
 
 fn is_command(line: &str) -> bool {

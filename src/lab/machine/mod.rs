@@ -29,7 +29,7 @@ use jangada_machine::internal::wire::{self, Item, Items, Message};
 use jangada_raft::{Index, Payload, ServerId, Time};
 use jangada_script::internal::pluralize;
 
-/// A command that was applied, with its reply.
+/// A command that was applied, with its reply, its log index and its time.
 #[derive(Clone)]
 pub(crate) struct Answered {
     pub(crate) command: Bytes,
@@ -47,9 +47,10 @@ pub(crate) struct MachineCall {
     pub(crate) request: Bytes,
     /// The consistency of a query; a command has none.
     pub(crate) read: Option<Consistency>,
-    /// When the call began and ended, by a shared counter, which orders the calls even within one
-    /// moment of virtual time.
+    /// When the call began, as the value of a counter that all calls share. Unlike virtual time,
+    /// the counter also orders events that happen at the same instant.
     pub(crate) began: u64,
+    /// When the call ended, by the same counter.
     pub(crate) ended: Option<u64>,
     /// The virtual time at which the call began.
     pub(crate) at: Time,
@@ -58,18 +59,16 @@ pub(crate) struct MachineCall {
 
 #[derive(Clone, Debug)]
 pub(crate) enum MachineOutcome {
-    /// The call has not ended, or it ended without telling whether it was applied.
+    /// The call has not ended, or the client could not find out whether it was applied.
     Unknown,
+    /// The client was told that the call was not applied.
     NotApplied,
     /// For a command, `index` is its log entry. For a query, it is the last entry that the answer
     /// includes.
-    Answered {
-        index: Index,
-        reply: Bytes,
-    },
+    Answered { index: Index, reply: Bytes },
 }
 
-/// The most bytes of the log that are kept.
+/// The maximum size of the recorded log, in bytes. A longer log cannot be checked.
 const MAX_LOG_BYTES: usize = 256 << 20;
 /// The total number of entries to replay. A short log is replayed on several copies until this
 /// total is reached. One replay could miss nondeterminism, because a small `HashMap` often iterates
@@ -81,15 +80,19 @@ const MAX_COPIES: usize = 32;
 /// A running server, the last entry that it has applied, and the digest of its state.
 pub(crate) type ServerState = (ServerId, Index, [u8; 32]);
 
-/// The committed log of a sandbox from its first entry on, although the servers compact theirs.
+/// A recording of a sandbox's whole committed log. The check cannot use the servers' own logs,
+/// because the servers compact them.
 #[derive(Default)]
 pub(crate) struct CommittedLog {
-    /// `None` for an entry that is not for the state machine.
+    /// The payload of each entry, from index 1 on. A no-op or a configuration is `None`, because it
+    /// is not for the state machine.
     entries: Vec<Option<Bytes>>,
+    /// The approximate memory use of `entries`.
     bytes: usize,
-    /// The time of the machine after each entry, in milliseconds.
+    /// The state machine's clock after each entry, in milliseconds since the Unix epoch. The
+    /// timestamps in the entries advance that clock.
     times: Vec<u64>,
-    /// The reason why entries are missing, if some are.
+    /// The reason why the recording has stopped, if it has.
     flaw: Option<String>,
 }
 
@@ -97,14 +100,14 @@ impl CommittedLog {
     /// Begins to record the log of a sandbox that has not committed anything yet.
     pub(crate) fn of(recorder: &Recorder) -> Rc<RefCell<Self>> {
         let committed_log = Rc::<RefCell<Self>>::default();
-        let watching = committed_log.clone();
+        let shared_log = committed_log.clone();
         recorder.watch_committed(move |first, entries| {
             for (index, entry) in (first.0..).map(Index).zip(entries.iter()) {
                 let command = match &entry.payload {
                     Payload::Command(command) => Some(command),
                     Payload::NoOp | Payload::Configuration(_) => None,
                 };
-                watching.borrow_mut().see(index, command);
+                shared_log.borrow_mut().see(index, command);
             }
         });
         committed_log
@@ -116,24 +119,32 @@ impl CommittedLog {
         if self.flaw.is_some() {
             return;
         }
-        self.flaw = match self.entries.get(index.previous().0 as usize) {
-            Some(known) if known.as_ref() == command => None,
-            Some(_) => {
-                Some(format!("two different entries {index} were applied, as after `salvage`"))
+
+        // Every server reports each entry, so the entry is often recorded already.
+        if let Some(known) = self.entries.get(index.previous().0 as usize) {
+            if known.as_ref() != command {
+                self.flaw =
+                    Some(format!("two different entries {index} were applied, as after `salvage`"));
             }
-            None if index != self.last().next() => {
-                Some(format!("entry {index} was applied, but not those before it"))
-            }
-            None => {
-                self.bytes += size_of::<Bytes>() + command.map_or(0, Bytes::len);
-                self.entries.push(command.cloned());
-                // The machine's time never goes back, and entries without a timestamp keep it.
-                let time = command.and_then(|it| wire::time_of(it)).max(self.times.last().copied());
-                self.times.push(time.unwrap_or(0));
-                let too_long = || format!("the log has more than {} MiB", MAX_LOG_BYTES >> 20);
-                (self.bytes > MAX_LOG_BYTES).then(too_long)
-            }
-        };
+            return;
+        }
+        if index != self.last().next() {
+            self.flaw = Some(format!("entry {index} was applied, but not those before it"));
+            return;
+        }
+
+        self.bytes += size_of::<Bytes>() + command.map_or(0, Bytes::len);
+        self.entries.push(command.cloned());
+
+        // The state machine's clock never goes back, and an entry without a timestamp leaves it
+        // unchanged.
+        let timestamp = command.and_then(|entry| wire::time_of(entry)).unwrap_or(0);
+        let previous_time = self.times.last().copied().unwrap_or(0);
+        self.times.push(timestamp.max(previous_time));
+
+        if self.bytes > MAX_LOG_BYTES {
+            self.flaw = Some(format!("the log has more than {} MiB", MAX_LOG_BYTES >> 20));
+        }
     }
 
     fn last(&self) -> Index {
@@ -149,26 +160,28 @@ impl CommittedLog {
         self.flaw.as_deref()
     }
 
-    /// Returns the entries after this one that are for the machine.
+    /// Returns the entries after `index`, without the no-ops and configurations.
     pub(crate) fn log_after(&self, index: Index) -> Vec<(Index, Bytes)> {
         let entries = self.entries().skip(index.0 as usize);
         entries.filter_map(|(index, entry)| Some((index, entry?.clone()))).collect()
     }
 
-    /// Returns the time of the machine after this entry, or after the last one.
+    /// Returns the state machine's clock after the entry at `index`. For an index beyond the
+    /// recorded log, returns the clock after the last entry.
     pub(crate) fn time_at(&self, index: Index) -> Duration {
         let known = index.min(self.last()).0 as usize;
         Duration::from_millis(self.times[..known].last().copied().unwrap_or(0))
     }
 
-    /// Returns the last entry up to `index` that is not a mere tick, which a leader logs only to
-    /// trigger an alarm.
+    /// Returns the index of the last entry up to `index` that is not a tick. A *tick* is an entry
+    /// without a command, which a leader appends only to trigger an alarm of the state machine.
     pub(crate) fn before_alarms(&self, index: Index) -> Index {
-        let is_alarm = |entry: &&Option<Bytes>| {
-            entry.as_ref().is_some_and(|it| Message::parse(it) == Some(Message::Tick))
+        let is_tick = |entry: &&Option<Bytes>| {
+            entry.as_ref().is_some_and(|payload| Message::parse(payload) == Some(Message::Tick))
         };
         let entries = self.entries.get(..index.0 as usize).unwrap_or_default();
-        Index(index.0 - entries.iter().rev().take_while(is_alarm).count() as u64)
+        let trailing_ticks = entries.iter().rev().take_while(is_tick).count();
+        Index(index.0 - trailing_ticks as u64)
     }
 
     /// Checks these calls, which must be sorted by when they began, and the states of the servers.
@@ -201,7 +214,8 @@ impl CommittedLog {
     }
 }
 
-/// Returns the encoded values; `None` for one that could not be read or written.
+/// Iterates over the encoded commands or replies in `items`. Yields `None` for an item that has no
+/// value, for example because it could not be decoded or encoded.
 fn values(items: Items<'_>) -> impl Iterator<Item = Option<&[u8]>> {
     items.map(|item| if let Item::Value(value) = item { Some(value) } else { None })
 }

@@ -12,16 +12,18 @@ use jangada_raft::Index;
 use super::replay::Execution;
 use super::{MachineCall, MachineOutcome};
 
-/// An answered call, with the number of executions that its answer reflects, including its own.
+/// A call that was answered, and how much of the log it saw.
 #[derive(Clone, Copy)]
-struct Sighting<'a> {
-    commands: usize,
+struct AnsweredCall<'a> {
+    /// The number of executions that the answer reflects, including the call's own.
+    executions_seen: usize,
     call: &'a MachineCall,
 }
 
 /// A call and its *predecessor*. Of the calls that ended before this call began, the predecessor is
-/// the one that saw the most executions.
-type Timed<'a> = (&'a MachineCall, Option<Sighting<'a>>);
+/// the one that saw the most executions. Linearizability requires that the call is ordered after
+/// all of those executions.
+type CallAndPredecessor<'a> = (&'a MachineCall, Option<AnsweredCall<'a>>);
 
 /// Checks the order of `calls`, which must be sorted by when they began. The replay has already
 /// shown that each answered command was executed at the index of its answer.
@@ -35,49 +37,63 @@ pub(super) fn check(
     check_commands(machine, &calls, executions)
 }
 
-fn sighting<'a>(call: &'a MachineCall, executions: &[Execution<'_>]) -> Option<Sighting<'a>> {
+/// Counts the executions that a call's answer reflects. Returns `None` if the call has no answer.
+fn as_answered<'a>(
+    call: &'a MachineCall,
+    executions: &[Execution<'_>],
+) -> Option<AnsweredCall<'a>> {
     let MachineOutcome::Answered { index, .. } = call.outcome else { return None };
-    Some(Sighting { commands: executions.partition_point(|it| it.index <= index), call })
+    let executions_seen = executions.partition_point(|execution| execution.index <= index);
+    Some(AnsweredCall { executions_seen, call })
 }
 
 /// Pairs each call with its predecessor.
-fn with_predecessors<'a>(calls: &'a [MachineCall], executions: &[Execution<'_>]) -> Vec<Timed<'a>> {
-    let ended = calls.iter().filter_map(|call| Some((call.ended?, sighting(call, executions)?)));
-    let mut ended: Vec<_> = ended.collect();
-    ended.sort_by_key(|(at, _)| *at);
-    let mut ended = ended.into_iter().peekable();
+fn with_predecessors<'a>(
+    calls: &'a [MachineCall],
+    executions: &[Execution<'_>],
+) -> Vec<CallAndPredecessor<'a>> {
+    // Sort the answered calls by the time at which they ended.
+    let mut by_end: Vec<_> = calls
+        .iter()
+        .filter_map(|call| Some((call.ended?, as_answered(call, executions)?)))
+        .collect();
+    by_end.sort_by_key(|(ended, _)| *ended);
+    let mut by_end = by_end.into_iter().peekable();
 
-    // Sweep over the calls by start time, and keep the best of those that have ended so far.
-    let mut predecessor = None::<Sighting<'_>>;
-    let mut timed = Vec::with_capacity(calls.len());
+    // Sweep over the calls by start time. Among the calls that have ended so far, track the one
+    // that saw the most executions.
+    let mut predecessor = None::<AnsweredCall<'_>>;
+    let mut pairs = Vec::with_capacity(calls.len());
     for call in calls {
-        while let Some((_, seen)) = ended.next_if(|(at, _)| *at < call.began) {
-            if predecessor.is_none_or(|best| seen.commands > best.commands) {
-                predecessor = Some(seen);
+        while let Some((_, earlier)) = by_end.next_if(|(ended, _)| *ended < call.began) {
+            if predecessor.is_none_or(|best| earlier.executions_seen > best.executions_seen) {
+                predecessor = Some(earlier);
             }
         }
-        timed.push((call, predecessor));
+        pairs.push((call, predecessor));
     }
-    timed
+    pairs
 }
 
 /// Checks that each query sees every command that another call had seen before the query began.
 /// Queries with `Consistency::Stale` are exempt.
 fn check_queries(
     machine: &Blueprint,
-    calls: &[Timed<'_>],
+    calls: &[CallAndPredecessor<'_>],
     executions: &[Execution<'_>],
 ) -> Result<(), String> {
-    for (call, before) in calls {
-        if call.read.is_some_and(|consistency| consistency != Consistency::Stale)
-            && let Some((seen, before)) = sighting(call, executions).zip(*before)
-            && seen.commands < before.commands
+    for (call, predecessor) in calls {
+        let must_be_fresh = call.read.is_some_and(|consistency| consistency != Consistency::Stale);
+        if must_be_fresh
+            && let Some(query) = as_answered(call, executions)
+            && let Some(predecessor) = predecessor
+            && query.executions_seen < predecessor.executions_seen
         {
             return Err(format!(
                 "{} is a stale read: it misses {}, although {} had been answered before it began",
                 describe(call),
-                describe_execution(machine, &executions[seen.commands]),
-                describe(before.call)
+                describe_execution(machine, &executions[query.executions_seen]),
+                describe(predecessor.call)
             ));
         }
     }
@@ -88,27 +104,27 @@ fn check_queries(
 /// that call began.
 fn check_commands(
     machine: &Blueprint,
-    calls: &[Timed<'_>],
+    calls: &[CallAndPredecessor<'_>],
     executions: &[Execution<'_>],
 ) -> Result<(), String> {
     // Queue the calls by command and, if they were answered, by index. Equal commands are
     // interchangeable, so the earliest call is the best match for each execution.
-    let mut unused = BTreeMap::<(&[u8], Option<Index>), VecDeque<Timed<'_>>>::new();
-    for timed @ (call, _) in calls.iter().filter(|(call, _)| call.read.is_none()) {
+    let mut unused = BTreeMap::<(&[u8], Option<Index>), VecDeque<CallAndPredecessor<'_>>>::new();
+    for pair @ (call, _) in calls.iter().filter(|(call, _)| call.read.is_none()) {
         let index = match call.outcome {
             MachineOutcome::Answered { index, .. } => Some(index),
             MachineOutcome::Unknown => None,
             MachineOutcome::NotApplied => continue,
         };
-        unused.entry((&call.request, index)).or_default().push_back(*timed);
+        unused.entry((&call.request, index)).or_default().push_back(*pair);
     }
 
     // Match the executions in log order. No request may be executed twice.
-    let mut requests = BTreeMap::new();
-    for (place, execution) in executions.iter().enumerate() {
+    let mut first_index_of_request = BTreeMap::new();
+    for (position, execution) in executions.iter().enumerate() {
         let Execution { index, command, request, .. } = *execution;
         let described = || describe_execution(machine, execution);
-        let first = *requests.entry(request).or_insert(index);
+        let first = *first_index_of_request.entry(request).or_insert(index);
         if first != index {
             return Err(format!(
                 "{} is a retry of entry {first}, and was applied a second time",
@@ -119,11 +135,11 @@ fn check_commands(
         // Prefer a call that was answered with this index to one whose outcome is unknown.
         let mut take = |index| unused.get_mut(&(command, index))?.pop_front();
         match take(Some(index)).or_else(|| take(None)) {
-            Some((call, Some(before))) if place < before.commands => {
+            Some((call, Some(predecessor))) if position < predecessor.executions_seen => {
                 return Err(format!(
                     "{} is applied at entry {index}, which {} had seen before it began",
                     describe(call),
-                    describe(before.call)
+                    describe(predecessor.call)
                 ));
             }
             Some(_) => {}
@@ -137,7 +153,8 @@ fn check_commands(
         }
     }
 
-    // An answered call that is left over shares its execution with another call.
+    // A call with an unknown outcome may be left over, because it need not have been applied. An
+    // answered call may not: that would mean that two calls were answered from one execution.
     let left_over = unused.iter().find_map(|((_, index), calls)| index.zip(calls.front()));
     if let Some((index, (call, _))) = left_over {
         return Err(format!(
@@ -148,11 +165,11 @@ fn check_commands(
     Ok(())
 }
 
-/// Says why no call is left for an execution of this command.
-fn why_no_call_matches(calls: &[Timed<'_>], command: &[u8]) -> String {
+/// Returns the end of the error message for an execution of `command` that matches no call.
+fn why_no_call_matches(calls: &[CallAndPredecessor<'_>], command: &[u8]) -> String {
     let is_refused = |call: &&MachineCall| {
-        let is_equal = call.read.is_none() && call.request == command;
-        is_equal && matches!(call.outcome, MachineOutcome::NotApplied)
+        let is_same_command = call.read.is_none() && call.request == command;
+        is_same_command && matches!(call.outcome, MachineOutcome::NotApplied)
     };
     match calls.iter().map(|(call, _)| *call).find(is_refused) {
         Some(call) => format!("although {} was told that it is not", describe(call)),

@@ -14,7 +14,7 @@ use jangada_raft::{Index, ServerId};
 
 use super::{CommittedLog, MachineCall, MachineOutcome, ServerState, values};
 
-/// A command that reached the machine.
+/// A command that the reference executed while it applied the log.
 pub(super) struct Execution<'a> {
     pub(super) index: Index,
     /// The session and the serial number of its request.
@@ -23,8 +23,9 @@ pub(super) struct Execution<'a> {
     reply: Option<Vec<u8>>,
 }
 
-/// An observation that depends on the state after one entry.
-enum Seen<'a> {
+/// Something that a client or a server observed at one log index, and that the reference must
+/// reproduce.
+enum Observation<'a> {
     /// A client's command got this reply.
     Reply(&'a MachineCall, &'a [u8]),
     /// A client's query got this answer.
@@ -33,7 +34,9 @@ enum Seen<'a> {
     State(ServerId, [u8; 32]),
 }
 
+/// The new copy of the state machine, with the progress of its replay.
 struct Reference<'a> {
+    /// Creates copies of the user's state machine, and formats its values.
     blueprint: &'a Blueprint,
     machine: Box<dyn StateMachine>,
     /// During a rolling upgrade, a copy of the old version of the state machine. It is dropped once
@@ -52,16 +55,20 @@ pub(super) fn replay<'a>(
     calls: &[MachineCall],
     states: &[ServerState],
 ) -> Result<Vec<Execution<'a>>, String> {
-    let mut seen = by_index(calls, states);
-    let machine = blueprint.fresh();
-    let executions = Vec::new();
-    let earlier = blueprint.earlier().map(Blueprint::fresh);
-    let mut reference = Reference { blueprint, machine, earlier, index: Index(0), executions };
+    let mut observations = by_index(calls, states);
+    let mut reference = Reference {
+        blueprint,
+        machine: blueprint.fresh(),
+        earlier: blueprint.earlier().map(Blueprint::fresh),
+        index: Index(0),
+        executions: Vec::new(),
+    };
 
-    // After each entry, compare the copy with everything that was observed at that index. The state
-    // machine is the user's code, so report a panic as a difference.
+    // After each entry, compare the reference with everything that was observed at that index. The
+    // state machine is the user's code, so report a panic as a difference.
     let mut compare = |reference: &Reference<'_>| {
-        seen.remove(&reference.index).iter().flatten().try_for_each(|it| reference.compare(it))
+        let at_this_index = observations.remove(&reference.index).unwrap_or_default();
+        at_this_index.iter().try_for_each(|observation| reference.compare(observation))
     };
     let replayed = catch_unwind(AssertUnwindSafe(|| {
         compare(&reference)?;
@@ -77,7 +84,7 @@ pub(super) fn replay<'a>(
     })?;
 
     // Any observation that is left refers to an index that the committed log does not contain.
-    match seen.first_key_value() {
+    match observations.first_key_value() {
         Some((index, _)) => Err(format!(
             "a client saw the result of log entry {index}, but that entry is not committed"
         )),
@@ -89,20 +96,20 @@ pub(super) fn replay<'a>(
 fn by_index<'a>(
     calls: &'a [MachineCall],
     states: &[ServerState],
-) -> BTreeMap<Index, Vec<Seen<'a>>> {
-    let mut seen = BTreeMap::<_, Vec<_>>::new();
+) -> BTreeMap<Index, Vec<Observation<'a>>> {
+    let mut observations = BTreeMap::<_, Vec<_>>::new();
     for call in calls {
         if let MachineOutcome::Answered { index, reply } = &call.outcome {
-            seen.entry(*index).or_default().push(match call.read {
-                None => Seen::Reply(call, reply),
-                Some(_) => Seen::Answer(call, reply),
+            observations.entry(*index).or_default().push(match call.read {
+                None => Observation::Reply(call, reply),
+                Some(_) => Observation::Answer(call, reply),
             });
         }
     }
     for (server, index, digest) in states {
-        seen.entry(*index).or_default().push(Seen::State(*server, *digest));
+        observations.entry(*index).or_default().push(Observation::State(*server, *digest));
     }
-    seen
+    observations
 }
 
 impl<'a> Reference<'a> {
@@ -128,70 +135,84 @@ impl<'a> Reference<'a> {
     /// Applies an entry to the old version's copy, or drops that copy if the entry raises the
     /// cluster's version beyond it.
     fn apply_to_earlier(&mut self, index: Index, entry: &Bytes) {
-        let Some((copy, program)) = self.earlier.as_mut().zip(self.blueprint.earlier()) else {
-            return;
-        };
+        let Some(old_machine) = self.earlier.as_mut() else { return };
+        let Some(old_blueprint) = self.blueprint.earlier() else { return };
         match Message::parse(entry) {
             Some(Message::Raise(version) | Message::Open { bootstraps_at: Some(version), .. })
-                if version > program.version() =>
+                if version > old_blueprint.version() =>
             {
                 self.earlier = None;
             }
-            _ => drop(copy.apply(index, entry)),
+            _ => drop(old_machine.apply(index, entry)),
         }
     }
 
-    /// Whether an upgrade in progress excuses an unexpected answer. It does if the old version
-    /// gives that answer. It also does if the old version does not know the query, because such a
-    /// query may read data that is not stored yet.
+    /// Returns whether a rolling upgrade explains why a client got an answer that differs from the
+    /// reference's. There are two such cases:
+    ///
+    /// - The old version of the state machine gives the answer that the client got.
+    /// - The old version does not know the query. Such a query may read data that is not stored
+    ///   yet.
     fn is_allowed_by_upgrade(&self, query: &Bytes, got: &[u8]) -> bool {
-        self.earlier.as_ref().is_some_and(|earlier| {
-            let outcome = earlier.query(query);
-            results(&outcome).next().flatten().is_none_or(|it| self.blueprint.same_answer(it, got))
-        })
+        let Some(old_machine) = &self.earlier else { return false };
+        let outcome = old_machine.query(query);
+        let old_answer = results(&outcome).next().flatten();
+        old_answer.is_none_or(|answer| self.blueprint.same_answer(answer, got))
     }
 
     /// Compares an observation with the reference, which has just applied the observation's entry.
-    fn compare(&self, seen: &Seen<'_>) -> Result<(), String> {
+    fn compare(&self, observation: &Observation<'_>) -> Result<(), String> {
         let blueprint = self.blueprint;
         let index = self.index;
-        let copy = || format!("a new `{}` that applies the same commands", blueprint.name());
-        let differs = |call: &MachineCall,
-                       got,
-                       own: Option<&[u8]>,
-                       json: fn(&Blueprint, &[u8]) -> String| {
-            let own = own.map_or_else(|| "nothing".to_owned(), |own| json(blueprint, own));
-            let got = json(blueprint, got);
-            Err(format!("`{}` returns {got} at entry {index}, but {own} in {}", call.text, copy()))
+        let describe_reference =
+            || format!("a new `{}` that applies the same commands", blueprint.name());
+
+        // Builds the error for a call whose client received `got`, whereas the reference gives
+        // `expected`.
+        let mismatch = |call: &MachineCall,
+                        got,
+                        expected: Option<&[u8]>,
+                        to_json: fn(&Blueprint, &[u8]) -> String| {
+            let expected =
+                expected.map_or_else(|| "nothing".to_owned(), |value| to_json(blueprint, value));
+            let got = to_json(blueprint, got);
+            Err(format!(
+                "`{}` returns {got} at entry {index}, but {expected} in {}",
+                call.text,
+                describe_reference()
+            ))
         };
 
-        match *seen {
-            Seen::Reply(call, got) => {
-                // One entry may contain several commands.
-                let mut here = self.executions.iter().rev().take_while(|it| it.index == index);
-                match here.find(|it| it.command == call.request).map(|it| it.reply.as_deref()) {
+        match *observation {
+            Observation::Reply(call, got) => {
+                // One entry may contain several commands, so look for the command of this call.
+                let mut in_this_entry =
+                    self.executions.iter().rev().take_while(|execution| execution.index == index);
+                let matching = in_this_entry.find(|execution| execution.command == call.request);
+                match matching.map(|execution| execution.reply.as_deref()) {
                     None => Err(format!(
                         "the client was told that `{}` was applied at entry {index}, but that \
                          entry does not contain it",
                         call.text
                     )),
-                    Some(own) if own == Some(got) => Ok(()),
-                    Some(own) => differs(call, got, own, Blueprint::reply_to_json),
+                    Some(expected) if expected == Some(got) => Ok(()),
+                    Some(expected) => mismatch(call, got, expected, Blueprint::reply_to_json),
                 }
             }
-            Seen::Answer(call, got) => {
+            Observation::Answer(call, got) => {
                 let query = wire::query(blueprint.name(), Some(&call.request));
                 let outcome = self.machine.query(&query);
                 match results(&outcome).next().flatten() {
-                    Some(own) if blueprint.same_answer(own, got) => Ok(()),
+                    Some(expected) if blueprint.same_answer(expected, got) => Ok(()),
                     _ if self.is_allowed_by_upgrade(&query, got) => Ok(()),
-                    own => differs(call, got, own, Blueprint::answer_to_json),
+                    expected => mismatch(call, got, expected, Blueprint::answer_to_json),
                 }
             }
-            Seen::State(_, digest) if digest == self.machine.digest() => Ok(()),
-            Seen::State(server, _) => {
-                Err(format!("after entry {index}, {server} has another state than {}", copy()))
-            }
+            Observation::State(_, digest) if digest == self.machine.digest() => Ok(()),
+            Observation::State(server, _) => Err(format!(
+                "after entry {index}, {server} has another state than {}",
+                describe_reference()
+            )),
         }
     }
 }

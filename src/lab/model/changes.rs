@@ -2,6 +2,10 @@
 //! real one. This part predicts what each command does to the files. The caller passes a copy of
 //! the state and discards it after a refusal, so a refused command may leave that copy half
 //! changed.
+//!
+//! There are two kinds of upload. A *staged upload* collects the chunks of a large content in a
+//! client's session, until a command such as `Put` consumes it. A *multipart upload* is S3's, and
+//! is handled in `multiparts.rs`.
 
 use std::rc::Rc;
 
@@ -34,28 +38,34 @@ impl State {
     pub(super) fn execute(&mut self, entry: Entry<'_>, command: &Command) -> Verdict {
         match command {
             Command::If { file, revision, command } => {
-                let found = self.file(file).map_or(0, |file| file.revision);
-                require(found == *revision, "RevisionChanged")?;
+                // Revision 0 stands for a file that does not exist.
+                let current_revision = self.file(file).map_or(0, |file| file.revision);
+                require(current_revision == *revision, "RevisionChanged")?;
                 self.execute(entry, command)
             }
-            Command::IfVersion { file, versions, is, command } => {
-                let listed = |it: &File| versions.contains(&(it.uuid, it.revision));
-                let found = self.file(file).is_ok_and(|it| versions.is_empty() || listed(it));
-                require(found == *is, "OtherVersion")?;
+            Command::IfVersion { file, versions, is: must_match, command } => {
+                // An empty list of versions matches any existing file.
+                let is_listed = |file: &File| versions.contains(&(file.uuid, file.revision));
+                let is_match =
+                    self.file(file).is_ok_and(|file| versions.is_empty() || is_listed(file));
+                require(is_match == *must_match, "OtherVersion")?;
                 self.execute(entry, command)
             }
             Command::When { conditions, command } => {
                 // If this command repeats the completion of a multipart upload, skip its conditions
                 // on the file, because its own first success may have made them false.
-                let repeated = self.completed(command).is_some();
+                let is_repeated_completion = self.completed(command).is_some();
                 for condition in conditions {
-                    if !(repeated && matches!(condition, Condition::File { .. })) {
+                    let is_skipped =
+                        is_repeated_completion && matches!(condition, Condition::File { .. });
+                    if !is_skipped {
                         self.check(condition)?;
                     }
                 }
                 self.execute(entry, command)
             }
             Command::Batch { parts } => {
+                // The entry's data is the concatenated data of all parts.
                 let mut rest = entry.data.clone();
                 let mut answers = Vec::new();
                 for (place, part) in (1..).zip(parts) {
@@ -103,21 +113,28 @@ impl State {
                 Ok(written(self.file(name)?, replaced))
             }
             Command::CopyObject { file, uuid, name, attributes, tags, is_public } => {
+                // This is a `Copy` whose attributes and tags default to those of the source.
                 let mut original = self.file(file)?.attributes.clone();
                 original.modified = None;
                 let tags = tags.clone().unwrap_or_else(|| original.tags());
                 let mut attributes = attributes.clone().unwrap_or_else(|| Box::new(original));
                 set_tags(&mut attributes, &tags);
                 attributes.set_public_acl(*is_public);
-                let file = file.clone();
-                let name = name.clone();
-                let attributes = Some(attributes);
-                let copy = Command::Copy { file, uuid: *uuid, name, replace: true, attributes };
+
+                let copy = Command::Copy {
+                    file: file.clone(),
+                    uuid: *uuid,
+                    name: name.clone(),
+                    replace: true,
+                    attributes: Some(attributes),
+                };
                 self.execute(entry, &copy)
             }
-            Command::SetTags { file, tags } => self.amend(file, |it| set_tags(it, tags)),
+            Command::SetTags { file, tags } => {
+                self.amend(file, |attributes| set_tags(attributes, tags))
+            }
             Command::SetAcl { file, is_public } => {
-                self.amend(file, |it| it.set_public_acl(*is_public))
+                self.amend(file, |attributes| attributes.set_public_acl(*is_public))
             }
             Command::SetAttributes { file, attributes } => {
                 let mut file = self.file(file)?.clone();
@@ -135,9 +152,12 @@ impl State {
             }
             Command::DeleteBucket { name } => {
                 self.check_bucket(name)?;
+                // The file `BUCKET/` only records that the bucket exists, so the bucket is empty if
+                // it has no other file.
                 let record = format!("{name}/");
                 let is_empty = self.below(&record).all(|file| file.name.as_str() == record);
                 require(is_empty, "BucketNotEmpty")?;
+
                 self.uploads.retain(|_, upload| !upload.name.starts_with(&record));
                 self.buckets.remove(name);
                 if self.files.contains_key(&record) {
@@ -147,6 +167,7 @@ impl State {
             }
             Command::ConfigureBucket { name, change } => self.configure(name, (**change).clone()),
             Command::Rename { file, name } => {
+                // A missing file is reported before an invalid name.
                 self.file(file)?;
                 self.rename(file, check_no_trailing_slash(name)?, false)
             }
@@ -178,7 +199,9 @@ impl State {
                 DONE
             }
             Command::RevokeAccessKey { id } => {
-                require(self.access_keys.remove(id).is_some(), "NoSuchAccessKey").and(DONE)
+                let removed = self.access_keys.remove(id);
+                require(removed.is_some(), "NoSuchAccessKey")?;
+                DONE
             }
             _ => self.change_upload(entry, command),
         }
@@ -205,7 +228,8 @@ impl State {
         require(bytes == 0 || used + bytes <= self.capacity.store_bytes, "StoreFull")
     }
 
-    /// Checks that a file can be created. Returns the size of the one that it replaces.
+    /// Checks that a file can be created. Returns the size of the file that it would replace, or 0
+    /// if the name is free.
     pub(super) fn check_new(
         &self,
         entry: Entry<'_>,
@@ -236,7 +260,8 @@ impl State {
             return Ok(entry.data.clone());
         };
         let content = self.staged.remove(&(entry.session, upload)).ok_or("NoSuchUpload")?;
-        require(content.len() as u64 == size, "UploadIncomplete").map(|()| content)
+        require(content.len() as u64 == size, "UploadIncomplete")?;
+        Ok(content)
     }
 
     /// Adds a new file. Returns the UUID of the file that it replaces, if any.
@@ -248,16 +273,23 @@ impl State {
         attributes: Attributes,
         layout: Layout,
     ) -> Option<Uuid> {
-        let index = self.index;
         let replaced = self.files.get(name).map(|old| old.uuid);
-        let name = file_name(name);
-        let file = File { uuid, name, revision: 0, index, content, attributes, layout };
+        // `revise` increments the revision, so the file is stored with revision 1.
+        let file = File {
+            uuid,
+            name: file_name(name),
+            revision: 0,
+            index: self.index,
+            content,
+            attributes,
+            layout,
+        };
         let kind = ChangeKind::Created { size: file.size(), replaced };
         self.revise(file, kind);
         replaced
     }
 
-    /// Stores the next revision of a file.
+    /// Increments a file's revision, stores the file, and records the change for watchers.
     fn revise(&mut self, file: File, kind: ChangeKind) -> Rc<File> {
         let file = Rc::new(File { revision: file.revision + 1, index: self.index, ..file });
         self.announce(&file, kind);
@@ -268,6 +300,7 @@ impl State {
     /// Changes some attributes of a file. The file keeps its modification time and its ETag.
     fn amend(&mut self, file: &str, change: impl FnOnce(&mut Attributes)) -> Verdict {
         let mut file = self.file(file)?.clone();
+        // Store the current ETag, because the default ETag depends on the revision.
         file.attributes.etag = Some(file.etag());
         change(&mut file.attributes);
         Ok(written(&self.revise(file, ChangeKind::AttributesSet), None))
@@ -275,12 +308,17 @@ impl State {
 
     /// Records the change that watchers must see.
     fn announce(&mut self, file: &File, kind: ChangeKind) {
-        let index = self.index;
-        let File { uuid, revision, .. } = file;
-        let name = file.name.clone();
-        self.changes.push(Change { index, uuid: *uuid, name, revision: *revision, kind });
+        self.changes.push(Change {
+            index: self.index,
+            uuid: file.uuid,
+            name: file.name.clone(),
+            revision: file.revision,
+            kind,
+        });
     }
 
+    /// Appends `added` bytes to a file. They come from the staged `upload` if one is given, and
+    /// otherwise from the entry's data.
     fn append(
         &mut self,
         entry: Entry<'_>,
@@ -293,16 +331,22 @@ impl State {
         self.check_size(size)?;
         self.check_quota(file.name.as_str(), added, 0)?;
         file.content = joined(&file.content, &self.content(entry, upload, added, 0)?);
+
+        // The ETag, the checksum and the list of parts described the old content.
         let attributes = &mut file.attributes;
         attributes.modified = entry.time;
         attributes.etag = None;
         attributes.checksum = None;
         file.layout.clear();
+
         let file = self.revise(file, ChangeKind::Appended { added, size });
-        let uuid = file.uuid;
-        let name = file.name.clone();
-        let revision = file.revision;
-        Ok(Seen::Plain(Answer::Appended { uuid, name, size, revision, added }))
+        Ok(Seen::Plain(Answer::Appended {
+            uuid: file.uuid,
+            name: file.name.clone(),
+            size,
+            revision: file.revision,
+            added,
+        }))
     }
 
     pub(super) fn delete(&mut self, file: &str) -> Verdict {
@@ -313,6 +357,8 @@ impl State {
         Ok(Seen::Plain(Answer::Deleted { uuid: file.uuid, name: file.name, size }))
     }
 
+    /// Deletes one file of a `DeleteEach`, if the file exists and passes all of the deletion's
+    /// tests.
     fn delete_if(&mut self, Deletion { name, tests, .. }: &Deletion) -> Result<Removal, String> {
         match self.file(name).map(|file| tests.iter().all(|test| file.passes(test))) {
             Ok(true) => self.delete(name).map(|_| Removal::Deleted),
@@ -327,10 +373,14 @@ impl State {
         let from = file.name.clone();
         let name = file_name(to);
         let mut revision = file.revision;
+
         require(replace || !self.files.contains_key(to), "NameExists")?;
-        if split(from.as_str()).0 != split(to).0 {
-            self.check_quota(to, file.size(), self.file(to).map_or(0, File::size))?;
+        let changes_bucket = split(from.as_str()).0 != split(to).0;
+        if changes_bucket {
+            let freed = self.file(to).map_or(0, File::size);
+            self.check_quota(to, file.size(), freed)?;
         }
+
         if from != name {
             if self.files.contains_key(to) {
                 self.delete(to)?;
@@ -348,9 +398,11 @@ impl State {
         let moves = names.map(|old| (old.to_owned(), format!("{name}{}", &old[folder.len()..])));
         let moves: Vec<_> = moves.collect();
         require(!moves.is_empty(), "NoSuchFile")?;
-        let before = self.files.clone();
+
+        // No new name may exist before the command, even if its file is moved away by this command.
+        let files_before = self.files.clone();
         for (old, new) in moves {
-            require(!before.contains_key(&new), "NameExists")?;
+            require(!files_before.contains_key(&new), "NameExists")?;
             self.rename(&old, &new, false)?;
         }
         Ok(Seen::Plain(Answer::FolderRenamed))
@@ -360,13 +412,17 @@ impl State {
 /// Returns the feature level that a command needs.
 pub(super) fn level_of(command: &Command) -> FeatureLevel {
     let is_version = |test: &Test| matches!(test, Test::Version(..));
-    let has_version =
-        |it: &Condition| matches!(it, Condition::File { test, .. } if is_version(test));
+    let has_version = |condition: &Condition| match condition {
+        Condition::File { test, .. } => is_version(test),
+        _ => false,
+    };
     match command {
         Command::When { conditions, .. } if conditions.iter().any(has_version) => {
             FeatureLevel::BUCKET_SETTINGS
         }
-        Command::DeleteEach { files } if files.iter().flat_map(|it| &it.tests).any(is_version) => {
+        Command::DeleteEach { files }
+            if files.iter().flat_map(|file| &file.tests).any(is_version) =>
+        {
             FeatureLevel::BUCKET_SETTINGS
         }
         Command::If { command, .. } | Command::IfVersion { command, .. } => level_of(command),
@@ -390,13 +446,15 @@ pub(super) fn level_of(command: &Command) -> FeatureLevel {
     }
 }
 
-/// Returns the staged contents that a command uses up.
+/// Returns the IDs of the staged uploads that a command consumes.
 pub(super) fn uploads_of(command: &Command) -> Vec<Uuid> {
     match command {
         Command::If { command, .. }
         | Command::IfVersion { command, .. }
         | Command::When { command, .. } => uploads_of(command),
-        Command::Batch { parts } => parts.iter().flat_map(|it| uploads_of(&it.command)).collect(),
+        Command::Batch { parts } => {
+            parts.iter().flat_map(|part| uploads_of(&part.command)).collect()
+        }
         Command::Create { upload, .. }
         | Command::Put { upload, .. }
         | Command::PutPart { staged: upload, .. } => Vec::from_iter(*upload),
@@ -405,12 +463,15 @@ pub(super) fn uploads_of(command: &Command) -> Vec<Uuid> {
     }
 }
 
+/// Returns the answer to a command that wrote `file`. `replaced` is the UUID of the file that was
+/// overwritten, if any.
 pub(super) fn written(file: &File, replaced: Option<Uuid>) -> Seen {
     let modified = file.attributes.modified;
     Seen::Written { file: file.info(), modified, etag: file.etag(), replaced }
 }
 
-/// Returns the attributes with the time of the entry, unless they have one.
+/// Returns a copy of the attributes in which a missing modification time is set to the time of the
+/// entry.
 pub(super) fn with_entry_time(attributes: &Attributes, entry: Entry<'_>) -> Attributes {
     let mut attributes = attributes.clone();
     attributes.modified = attributes.modified.or(entry.time);

@@ -1,11 +1,13 @@
-//! The model is the reference against which simulations check the file store. This part computes an
-//! upper bound on the servers' clocks from the injected clock faults. An expiry rule must not
-//! delete anything before a majority of the clocks has reached its date. The bound is conservative:
-//! it ignores backward jumps, assumes that all clocks run at the fastest rate seen, and accepts a
-//! majority of any past set of voters.
+//! The model is the reference against which simulations check the file store. This part tracks the
+//! clock faults that a simulation injects, in order to check that one wrong clock cannot make files
+//! expire early. There are two checks:
 //!
-//! The model also checks that files which can expire never get their timestamps from a single slow
-//! clock.
+//! - An expiry rule must not delete anything before the clocks of a majority have reached its date.
+//!   For this, the model computes an upper bound on each server's clock. The bound is conservative:
+//!   it ignores backward jumps, assumes that all clocks run at the fastest rate seen, and accepts a
+//!   majority of any past set of voters.
+//! - A file that can expire must not get its timestamp from the only clock that is behind, because
+//!   the file would then seem older than it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,18 +19,22 @@ use jangada_raft::{ServerId, Time};
 /// The date at which every sandbox begins, in seconds since 1970.
 pub(crate) const FIRST_DATE: i64 = 1_000_000_000;
 
+/// A summary of the clock faults so far, and of the sets of voters.
 pub(crate) struct Clocks {
+    /// The sandbox's own clock, which no fault affects.
     true_time: Clock,
+    /// The highest rate at which any clock has run; 1.0 is the correct rate.
     fastest_rate: f64,
-    /// The sum of the forward jumps that are attributed to all clocks.
+    /// The sum of the forward jumps whose orders did not list their servers by ID. They are assumed
+    /// to have moved every clock.
     common_jumps: Duration,
-    /// The sum of the further forward jumps of each server's clock.
+    /// For each server, the sum of the forward jumps whose orders listed it by ID.
     own_jumps: BTreeMap<ServerId, Duration>,
     /// How far each clock has jumped back. The key `None` has the jumps that may have affected any
     /// server.
     jumps_back: BTreeMap<Option<ServerId>, Duration>,
     /// Whether the cluster has been at a feature level at which servers do not report their dates
-    /// to each other.
+    /// to each other. At such a level, a leader cannot notice that its own clock is wrong.
     pub(super) were_untold: bool,
     /// Every set of voters that any server has used.
     voters: BTreeSet<Vec<ServerId>>,
@@ -64,29 +70,34 @@ impl Clocks {
                 }
             }
             EventKind::OrderIssued(Order::ClockJump { servers, by, back: true }) => {
-                let named = match servers {
+                let affected = match servers {
                     Servers::Only(servers) => servers.iter().copied().map(Some).collect(),
                     // The leader's ID is unknown here, so use a placeholder. It matters only that
                     // this is a single server.
                     Servers::Leader => vec![Some(ServerId(0))],
                     _ => vec![None],
                 };
-                for server in named {
+                for server in affected {
                     *self.jumps_back.entry(server).or_default() += *by;
                 }
             }
             EventKind::Configured { configuration, .. } => {
                 self.voters.insert(configuration.incoming().to_vec());
             }
-            EventKind::Salvaged { server, .. } => drop(self.voters.insert(vec![*server])),
+            EventKind::Salvaged { server, .. } => {
+                self.voters.insert(vec![*server]);
+            }
             _ => {}
         }
     }
 
-    /// Whether this date is so early that it must come from the only clock that was set back, so
-    /// that a majority of correct clocks should have overruled it.
+    /// Returns whether `date` provably comes from a single clock that was set back, while the other
+    /// clocks were a majority. A leader must not use such a date, because it should have noticed
+    /// that the majority disagrees.
     pub(super) fn is_outvoted(&self, date: Timestamp) -> bool {
         const HOUR: i64 = 60 * 60;
+
+        // A clock counts as behind if it has jumped back by more than 20 minutes in total.
         let behind: Vec<_> = self
             .jumps_back
             .iter()
@@ -96,17 +107,19 @@ impl Clocks {
         let is_far_too_early = date.seconds() < FIRST_DATE - HOUR;
         // With three or more voters that never changed, the other clocks are a majority.
         let has_fixed_majority =
-            self.voters.len() == 1 && self.voters.iter().all(|it| it.len() > 2);
+            self.voters.len() == 1 && self.voters.iter().all(|voters| voters.len() > 2);
         is_far_too_early && is_one_server_behind && has_fixed_majority && !self.were_untold
     }
 
-    /// Whether the clocks of a majority can have reached this date by now.
+    /// Returns whether the clocks of a majority can have reached this date by now.
     pub(super) fn majority_has_reached(&self, date: Timestamp) -> bool {
         let elapsed = self.true_time.now().since(Time::default()).as_secs_f64() * self.fastest_rate;
         let has_reached = |server: &&ServerId| {
             let jumps = self.common_jumps + self.own_jumps.get(server).copied().unwrap_or_default();
             (date.seconds() - FIRST_DATE) as f64 <= elapsed + jumps.as_secs_f64()
         };
-        self.voters.iter().any(|all| 2 * all.iter().filter(has_reached).count() > all.len())
+        self.voters
+            .iter()
+            .any(|voters| 2 * voters.iter().filter(has_reached).count() > voters.len())
     }
 }

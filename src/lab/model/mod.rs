@@ -10,13 +10,16 @@
 //! The names of these clients' files begin with [`PREFIX`]. Of all other files, the model knows
 //! only how much space they take.
 //!
-//! A refusal that the model does not predict is a violation. A page of a watch must have exactly
-//! the model's changes between its two indexes. Only the refusal of a query about the past is not
-//! predicted, because each server prunes its history independently.
+//! The model also predicts refusals, and the exact changes on each page that a watcher receives. A
+//! prediction is a `Verdict`: an answer, or the name of a refusal. Any difference from the store is
+//! a violation. The one exception is the refusal of a query about the past, which cannot be
+//! predicted because each server prunes its history independently.
 //!
-//! A session does not remember that a command was refused for needing a higher feature level. The
-//! client may then send a *stand-in*: a placeholder command that records the refusal in the session
-//! and under the idempotency key.
+//! The store saves each answer in the client's session, and under the request's idempotency key if
+//! it has one, so that a retry gets the same answer. It does not save the refusal of a command that
+//! needs a higher feature level, so a delayed copy of that command could still be executed after
+//! the level is raised. To prevent that, the client may send a *stand-in*: a placeholder command
+//! that saves the refusal in the session and under the idempotency key.
 
 mod buckets;
 mod changes;
@@ -45,33 +48,38 @@ pub(crate) use self::clocks::{Clocks, FIRST_DATE};
 use self::seen::{Seen, Verdict, require};
 pub(crate) use self::state::{File, State, Upload};
 
-/// What the names of all modelled files and access keys begin with.
+/// The prefix of the names of all modelled files and access keys.
 pub(crate) const PREFIX: &str = "model-";
-/// The most states that are kept. An answer that needs an older one is not checked.
+/// The maximum number of past states that the model keeps. An answer that depends on an older state
+/// is not checked.
 const MAX_STATES: usize = 4096;
-/// The refusal of a command that needs a higher feature level. It is the only refusal that a
-/// session does not remember, unless the client sends a stand-in.
+/// The name of the refusal of a command that needs a higher feature level. A session saves every
+/// other refusal for retries, but saves this one only if the client sends a stand-in (see the
+/// module's comment).
 const NEEDS_LEVEL: &str = "NeedsLevel";
 
-/// How often something has happened, by its name.
+/// A counter for each kind of command or query, for coverage statistics.
 pub(crate) type Counts = BTreeMap<&'static str, u64>;
 
 pub(crate) struct Model {
     /// The index of the last command that any server has applied.
     applied: u64,
-    /// The state after each of the latest entries that concerned the model. Never empty.
+    /// The model's recent states, oldest first, each labelled with the entry that produced it. The
+    /// last is the current state, so the queue is never empty.
     states: VecDeque<Rc<State>>,
     /// The number and the total size of the files that the model does not track.
     others: (u64, u64),
     sessions: BTreeMap<u64, Session>,
-    /// The answers to idempotency keys, by the client that each key names.
+    /// The answers that are saved under idempotency keys, grouped by the `client` field of the key.
     keys: BTreeMap<u64, Keys>,
     /// The clocks of the servers; `None` if the model checks a store without any servers.
     pub(crate) clocks: Option<Clocks>,
-    /// The first difference from the store. From then on, nothing is checked.
+    /// A description of the first difference between the model and the store. After that, nothing
+    /// is checked.
     violation: Option<String>,
-    /// How often each kind of command and query was run, and how often it was not refused.
+    /// How often each kind of command and query was run.
     pub(crate) run: Counts,
+    /// How often each kind of command and query was run without being refused.
     pub(crate) done: Counts,
 }
 
@@ -90,9 +98,10 @@ struct Session {
     acknowledged: u64,
     /// The answers that are not acknowledged yet, by serial number.
     answers: BTreeMap<u64, Verdict>,
-    /// The calls that may still be executed.
+    /// The calls that may still be executed: the current call, and earlier calls that the client
+    /// has abandoned without learning their outcome.
     open: Vec<Call>,
-    /// The calls that were applied since the current one began.
+    /// The calls that the log has applied since the current call began, each with its answer.
     applied: Vec<(Call, Verdict)>,
 }
 
@@ -101,13 +110,16 @@ struct Session {
 struct Keys {
     /// The highest serial number that the client has used.
     highest: u64,
-    /// Each request's fingerprint and answer, by serial number. The model keeps those that the
-    /// store has forgotten, because a client may have looked one up just before.
+    /// Each request's fingerprint and answer, by serial number. The store forgets old keys, but the
+    /// model keeps them all: a client may look a key up just before the store forgets it, and
+    /// report the answer afterwards.
     answers: BTreeMap<u64, (u64, Verdict)>,
 }
 
 impl Keys {
-    /// Returns the saved answer or the refusal for a key; `None` if the request must be executed.
+    /// Returns the store's response to a request with this key: the saved answer, or a refusal if
+    /// the key is too old or was used for a different request. Returns `None` if the key is new, so
+    /// that the request must be executed.
     fn answer(&self, key: IdempotencyKey) -> Option<Verdict> {
         if key.serial + KEY_WINDOW <= self.highest {
             return Some(Err("KeyForgotten".to_owned()));
@@ -118,7 +130,10 @@ impl Keys {
     /// Like `answer`, but ignores that the store forgets old keys.
     fn kept(&self, key: IdempotencyKey) -> Option<Verdict> {
         let (fingerprint, answer) = self.answers.get(&key.serial)?;
-        Some(require(*fingerprint == key.fingerprint, "KeyReused").and(answer.clone()))
+        if *fingerprint != key.fingerprint {
+            return Some(Err("KeyReused".to_owned()));
+        }
+        Some(answer.clone())
     }
 }
 
@@ -146,16 +161,18 @@ impl Model {
         self.applied
     }
 
-    /// Returns the state as it was this many changes ago, or else the oldest one.
+    /// Returns the state from `ago` changes ago; 0 is the current state. If that state is no longer
+    /// kept, returns the oldest one.
     pub(crate) fn state(&self, ago: usize) -> Rc<State> {
         Rc::clone(&self.states[(self.states.len() - 1).saturating_sub(ago)])
     }
 
-    /// Returns the highest serial number of a client of idempotency keys.
+    /// Returns the highest serial number that this client has used in an idempotency key, or 0.
     pub(crate) fn highest_key(&self, client: u64) -> u64 {
         self.keys.get(&client).map_or(0, |keys| keys.highest)
     }
 
+    /// Adds to the coverage statistics: `run` operations of this kind, of which `done` succeeded.
     pub(crate) fn count(&mut self, kind: &'static str, run: u64, done: u64) {
         *self.run.entry(kind).or_default() += run;
         *self.done.entry(kind).or_default() += done;
@@ -169,18 +186,23 @@ impl Model {
     }
 
     /// Checks the result that the client of session `id` got for its call.
-    pub(crate) fn end(&mut self, id: u64, call: &Call, told: &Result<ClientResponse, ClientError>) {
+    pub(crate) fn end(
+        &mut self,
+        id: u64,
+        call: &Call,
+        result: &Result<ClientResponse, ClientError>,
+    ) {
         let session = self.sessions.entry(id).or_default();
 
-        // The store has not answered. A call that is reported as not done must not have been
-        // applied.
-        let Some(told) = Seen::of_result(told) else {
-            if let Err(ClientError::NotDone(reason)) = told {
-                // The exception is a refusal for the feature level, which a client does not report
-                // until its stand-in is answered.
+        // Without a response from the store, there is only one thing to check: if the client claims
+        // that the call was not done, the log must not have applied it.
+        let Some(received) = Seen::of_result(result) else {
+            if let Err(ClientError::NotDone(reason)) = result {
+                // The log may, however, have refused the call for its feature level. A client does
+                // not report that refusal until its stand-in is answered.
                 let refused = (call.clone(), Err(NEEDS_LEVEL.to_owned()));
                 match session.open.iter().position(|open| open == call) {
-                    Some(place) => drop(session.open.remove(place)),
+                    Some(position) => drop(session.open.remove(position)),
                     None if session.applied == [refused] => {}
                     None => self.fail(format!("{call:?} is \"not done: {reason}\", but it was")),
                 }
@@ -189,12 +211,14 @@ impl Model {
         };
 
         // Normally, the answer is that of an entry that was applied during the call.
-        if session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
-            if told == Err(NEEDS_LEVEL.to_owned()) {
-                // The refused call must not be applied once the level is raised.
+        if session.applied.iter().any(|(applied, answer)| applied == call && *answer == received) {
+            if received == Err(NEEDS_LEVEL.to_owned()) {
+                // Close the refused call. It is then a violation if the log applies the call later,
+                // after the feature level is raised.
                 drop(session.open.pop_if(|open| open == call));
             } else {
-                // This request has acknowledged the abandoned ones, so they can no longer run.
+                // This request has acknowledged the session's earlier, abandoned requests, so the
+                // store will no longer execute them.
                 session.open.clear();
             }
             return;
@@ -202,15 +226,18 @@ impl Model {
 
         // Otherwise, the client must have looked the answer up by its idempotency key.
         let applied = std::mem::take(&mut session.applied);
-        if !call.key.is_some_and(|key| self.can_recall(key, &told)) {
-            self.fail(format!("{call:?} is answered {told:?}; meanwhile the log had {applied:?}"));
+        if !call.key.is_some_and(|key| self.could_lookup_return(key, &received)) {
+            self.fail(format!(
+                "{call:?} is answered {received:?}; meanwhile the log had {applied:?}"
+            ));
         }
     }
 
-    /// Whether looking up this idempotency key can have returned `told`.
-    fn can_recall(&self, key: IdempotencyKey, told: &Verdict) -> bool {
+    /// Returns whether a lookup of this idempotency key can have returned `received`, either before
+    /// or after the store forgot the key.
+    fn could_lookup_return(&self, key: IdempotencyKey, received: &Verdict) -> bool {
         let Some(keys) = self.keys.get(&key.client) else { return false };
-        [keys.answer(key), keys.kept(key)].iter().flatten().any(|answer| answer == told)
+        [keys.answer(key), keys.kept(key)].iter().flatten().any(|answer| answer == received)
     }
 
     /// Executes a command that a server has applied, and compares the server's answer and the usage
@@ -224,8 +251,10 @@ impl Model {
 
         // Predict the answer to a modelled client's request, or to an expiry.
         let logged = request_of(payload);
-        self.check_time(logged.as_ref().and_then(|it| it.time), store.level());
-        let expected = match logged.filter(|it| self.sessions.contains_key(&it.request.session)) {
+        self.check_time(logged.as_ref().and_then(|logged| logged.time), store.level());
+        let modelled_request =
+            logged.filter(|logged| self.sessions.contains_key(&logged.request.session));
+        let expected = match modelled_request {
             Some(logged) => self.request(logged, store.level()),
             None => match (expiry_of(payload), expiry_by_rules_of(payload)) {
                 (Some(now), _) => self.expire(now),
@@ -237,16 +266,19 @@ impl Model {
         // Compare the prediction with what the store did.
         let found = Seen::of_reply(&Answer::decode(answer));
         let usage = store.usage();
-        let entry = || match request_of(payload) {
+        let describe_entry = || match request_of(payload) {
             Some(logged) => format!("entry {index}, {:?},", logged.request.command),
             None => format!("the expiry in entry {index}"),
         };
         let (files, bytes) = self.state(0).usage(self.others);
         if found != expected {
-            self.fail(format!("{} is answered {found:?}; the model says {expected:?}", entry()));
+            self.fail(format!(
+                "{} is answered {found:?}; the model says {expected:?}",
+                describe_entry()
+            ));
         } else if (usage.files, usage.bytes) != (files, bytes) {
             let says = format!("the model says {files} files and {bytes} bytes");
-            self.fail(format!("{} leaves {usage:?}; {says}", entry()));
+            self.fail(format!("{} leaves {usage:?}; {says}", describe_entry()));
         }
     }
 
@@ -261,7 +293,8 @@ impl Model {
         }
     }
 
-    /// Executes a request, unless its session has seen it before.
+    /// Executes a request from the log, and returns the predicted answer. A retry is not executed
+    /// again, but gets the answer that its session has saved.
     fn request(&mut self, logged: LoggedRequest, level: FeatureLevel) -> Verdict {
         let LoggedRequest { request, key, time, data } = logged;
         let Request { session: id, serial, acknowledged, command } = request;
@@ -282,16 +315,18 @@ impl Model {
             return answer.clone();
         }
 
-        // A stand-in is encoded as an append to a name that begins with `//`.
+        // A stand-in, the placeholder that only records a refusal, is encoded as an append to a
+        // name that begins with `//`.
         if matches!(&call.command, Command::Append { file } if file.starts_with("//")) {
             return self.stand_in(id, serial, key);
         }
 
         // The request is new, so it must belong to an open call.
         match session.open.iter().position(|open| *open == call) {
-            Some(place) => drop(session.open.remove(place)),
+            Some(position) => drop(session.open.remove(position)),
             None => self.fail(format!("the log has {call:?}, which no client waits for")),
         }
+
         let entry = Entry { session: id, time, others: self.others, data: &call.data };
         let answer = self.execute(entry, &call);
         let session = self.sessions.entry(id).or_default();
@@ -304,17 +339,21 @@ impl Model {
     /// key, unless the key already has an answer. The modelled clients send stand-ins for no other
     /// refusal.
     fn stand_in(&mut self, id: u64, serial: u64, key: Option<IdempotencyKey>) -> Verdict {
-        let answer = key.and_then(|key| self.look_up(key)).unwrap_or_else(|| {
+        let saved_answer = key.and_then(|key| self.look_up(key));
+        let answer = saved_answer.unwrap_or_else(|| {
             let refused = Err(NEEDS_LEVEL.to_owned());
             if let Some(key) = key {
                 self.remember(key, refused.clone());
             }
             refused
         });
+
+        // The client reports this answer as the result of the original call, so record it for every
+        // open call with the same key.
         let session = self.sessions.entry(id).or_default();
         session.answers.insert(serial, answer.clone());
-        let refused = session.open.iter().filter(|open| open.key == key);
-        session.applied.extend(refused.map(|call| (call.clone(), answer.clone())));
+        let original_calls = session.open.iter().filter(|open| open.key == key);
+        session.applied.extend(original_calls.map(|call| (call.clone(), answer.clone())));
         answer
     }
 
@@ -330,6 +369,7 @@ impl Model {
             self.push(next);
             return answer;
         }
+
         let answer = next.execute(entry, &call.command);
         if answer.is_ok() {
             self.push(next);
@@ -346,6 +386,7 @@ impl Model {
         answer
     }
 
+    /// Saves an answer under an idempotency key.
     fn remember(&mut self, key: IdempotencyKey, answer: Verdict) {
         let answers = &mut self.keys.entry(key.client).or_default().answers;
         answers.insert(key.serial, (key.fingerprint, answer));
@@ -367,12 +408,16 @@ impl Model {
         Ok(Seen::Plain(Answer::Expired { files }))
     }
 
-    /// Checks the time that a leader has given to the entry that is being applied.
+    /// Checks the timestamp of the entry that is being applied. If any bucket has expiry rules, the
+    /// timestamp must not come from a single clock that is behind, because files would then expire
+    /// early.
     fn check_time(&mut self, time: Option<Timestamp>, level: FeatureLevel) {
         let Some(clocks) = &mut self.clocks else { return };
         clocks.were_untold |= level < FeatureLevel::BUCKET_SETTINGS;
-        if time.is_some_and(|time| clocks.is_outvoted(time))
-            && self.state(0).buckets.values().any(|it| !it.expiry.is_empty())
+
+        let is_from_slow_clock = time.is_some_and(|time| clocks.is_outvoted(time));
+        if is_from_slow_clock
+            && self.state(0).buckets.values().any(|settings| !settings.expiry.is_empty())
         {
             self.fail(format!(
                 "entry {} has the time of the one clock that is behind",
@@ -381,6 +426,8 @@ impl Model {
         }
     }
 
+    /// Executes an entry that applies the buckets' expiry rules to the files and uploads in `due`.
+    /// Also checks that the clocks of a majority can have reached the date `now`.
     fn expire_by_rules(&mut self, now: Timestamp, due: &[Uuid]) -> Verdict {
         if self.clocks.as_ref().is_some_and(|clocks| !clocks.majority_has_reached(now)) {
             let index = self.applied;
@@ -390,6 +437,7 @@ impl Model {
                  clocks of a majority have not reached"
             ));
         }
+
         let mut next = self.next_state();
         let files = next.expire_by_rules(now, due);
         self.push(next);
@@ -411,9 +459,9 @@ impl Model {
 
     /// Records a violation, unless there is an earlier one.
     fn fail(&mut self, mut text: String) {
-        /// The most bytes of a violation's text, which may quote long contents.
-        const SHOWN: usize = 4000;
-        text.truncate(text.floor_char_boundary(SHOWN));
+        /// The text is truncated to this length, because it may quote long file contents.
+        const MAX_TEXT_BYTES: usize = 4000;
+        text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
         self.violation.get_or_insert(text);
     }
 }

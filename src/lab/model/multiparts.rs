@@ -16,14 +16,18 @@ use super::seen::{PartSeen, Seen, UploadSeen, Verdict, require};
 use super::state::{File, Part, State, Upload};
 
 impl State {
+    /// Executes a command on a multipart upload. Returns the predicted answer, or the name of the
+    /// refusal.
     pub(super) fn change_upload(&mut self, entry: Entry<'_>, command: &Command) -> Verdict {
         match command {
             Command::BeginMultipart { upload, attributes } => {
-                let name = upload.name.clone();
-                let attributes = (**attributes).clone();
-                let began = entry.time;
-                let parts = BTreeMap::new();
-                let open = Upload { name, attributes, began, touched: began, parts };
+                let open = Upload {
+                    name: upload.name.clone(),
+                    attributes: (**attributes).clone(),
+                    began: entry.time,
+                    touched: entry.time,
+                    parts: BTreeMap::new(),
+                };
                 self.uploads.insert(upload.id, Rc::new(open));
                 Ok(Seen::Plain(Answer::Begun(upload.clone())))
             }
@@ -43,6 +47,7 @@ impl State {
                 self.add_part(entry, upload, label, content)
             }
             Command::CompleteMultipart { upload, completion } => {
+                // Repeating a successful completion succeeds again, and changes nothing.
                 if let Some(file) = self.completed(command) {
                     return Ok(written(file, None));
                 }
@@ -57,6 +62,7 @@ impl State {
         }
     }
 
+    /// Finds an open multipart upload. Both its ID and its file name must match.
     pub(super) fn upload(&self, upload: &Multipart) -> Result<&Upload, String> {
         let open = self.uploads.get(&upload.id).filter(|open| open.name == upload.name);
         open.map(Rc::as_ref).ok_or_else(|| "NoSuchMultipart".to_owned())
@@ -74,7 +80,8 @@ impl State {
         })
     }
 
-    /// Drops the abandoned uploads, and returns how many. An upload without a timestamp gets `now`.
+    /// Drops the uploads that have been idle for `MULTIPART_LIFETIME`, and returns how many. If an
+    /// upload has no time of last activity, its idle time starts at `now`.
     pub(super) fn expire_uploads(&mut self, now: Timestamp) -> u64 {
         let before = self.uploads.len();
         self.uploads.retain(|_, upload| {
@@ -84,12 +91,14 @@ impl State {
         (before - self.uploads.len()) as u64
     }
 
-    /// Checks that a part can be added. Returns the size of the one that it replaces.
+    /// Checks that a part can be added. Returns the size of the existing part with the same number,
+    /// which it would replace, or 0.
     fn check_part(&self, upload: &Multipart, label: &PartLabel, size: u64) -> Result<u64, String> {
         let open = self.upload(upload)?;
         let freed = open.parts.get(&label.number).map_or(0, |part| part.content.len() as u64);
         self.check_size(open.bytes() - freed + size)?;
-        self.check_quota(&open.name, size, freed).map(|()| freed)
+        self.check_quota(&open.name, size, freed)?;
+        Ok(freed)
     }
 
     fn add_part(
@@ -100,33 +109,44 @@ impl State {
         content: Bytes,
     ) -> Verdict {
         let part = Part { label: label.clone(), content, modified: entry.time };
+        let answer = Seen::Part(part.seen());
+
         let mut open = self.upload(upload)?.clone();
-        let seen = part.seen();
         open.touched = entry.time;
         open.parts.insert(label.number, part);
         self.uploads.insert(upload.id, Rc::new(open));
-        Ok(Seen::Part(seen))
+        Ok(answer)
     }
 
-    /// Joins the listed parts of an upload into a file.
-    fn complete(&mut self, entry: Entry<'_>, upload: &Multipart, wanted: &Completion) -> Verdict {
+    /// Joins the parts that `completion` lists into a file, and closes the upload.
+    fn complete(
+        &mut self,
+        entry: Entry<'_>,
+        upload: &Multipart,
+        completion: &Completion,
+    ) -> Verdict {
         let open = self.upload(upload)?;
-        let ascends = wanted.parts.windows(2).all(|pair| pair[0].0 < pair[1].0);
-        require(ascends && !wanted.parts.is_empty(), "PartsOutOfOrder")?;
+        let numbers_ascend = completion.parts.windows(2).all(|pair| pair[0].0 < pair[1].0);
+        require(numbers_ascend && !completion.parts.is_empty(), "PartsOutOfOrder")?;
+
+        // Concatenate the parts. Each must exist, and have the ETag that the client expects.
         let mut content = Vec::new();
         let mut layout = Vec::new();
-        for (number, etag) in &wanted.parts {
+        for (number, etag) in &completion.parts {
             let part = open.parts.get(number).filter(|part| part.label.etag == *etag);
             let part = part.ok_or("NoSuchPart")?;
             content.extend_from_slice(&part.content);
             layout.push((part.content.len() as u64, part.label.checksum.clone()));
         }
+
         let mut all_but_last = layout.iter().rev().skip(1);
-        require(all_but_last.all(|(size, _)| *size >= wanted.min_part_bytes), "PartTooSmall")?;
-        self.check_new(entry, &upload.name, content.len() as u64, wanted.replace)?;
+        require(all_but_last.all(|(size, _)| *size >= completion.min_part_bytes), "PartTooSmall")?;
+        self.check_new(entry, &upload.name, content.len() as u64, completion.replace)?;
+
+        // Replace the upload by the file, which takes the upload's ID as its UUID.
         let mut attributes = with_entry_time(&open.attributes, entry);
-        attributes.etag = wanted.etag.clone().or(attributes.etag);
-        attributes.checksum = wanted.checksum.clone().or(attributes.checksum);
+        attributes.etag = completion.etag.clone().or(attributes.etag);
+        attributes.checksum = completion.checksum.clone().or(attributes.checksum);
         self.uploads.remove(&upload.id);
         let replaced = self.add(upload.id, &upload.name, content.into(), attributes, layout);
         Ok(written(self.file(&upload.name)?, replaced))
@@ -134,6 +154,7 @@ impl State {
 }
 
 impl Upload {
+    /// Describes this upload as a client sees it in a response.
     pub(super) fn seen(&self, id: Uuid) -> UploadSeen {
         UploadSeen {
             upload: Multipart::new(self.name.as_str(), id),
@@ -146,6 +167,7 @@ impl Upload {
 }
 
 impl Part {
+    /// Describes this part as a client sees it in a response.
     pub(super) fn seen(&self) -> PartSeen {
         let size = self.content.len() as u64;
         PartSeen { label: self.label.clone(), size, modified: self.modified }

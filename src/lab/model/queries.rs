@@ -16,30 +16,33 @@ use super::state::{File, State};
 use super::{Model, PREFIX};
 
 impl Model {
-    /// Checks the response to a query. The response must reflect at least the entry `includes`,
-    /// which is `None` for a query that allows stale reads.
+    /// Checks the response to a query, and records a violation if it is wrong. The response must
+    /// reflect the log at least up to `min_index`, which is `None` for a query that allows stale
+    /// reads.
     pub(crate) fn check_query(
         &mut self,
         query: &Query,
-        includes: Option<u64>,
-        told: &Result<ClientResponse, ClientError>,
+        min_index: Option<u64>,
+        result: &Result<ClientResponse, ClientError>,
     ) {
-        let Some(found) = Seen::of_result(told) else { return };
+        let Some(found) = Seen::of_result(result) else { return };
 
         // Collect the states that the query could have seen. A successful stale query reflects
-        // exactly the index in its response. Any other may have seen a later state.
-        let (first, last) = match (includes, told.as_ref().map(|response| response.index.0)) {
+        // exactly the index in its response. Any other query may have seen any state from its lower
+        // bound on.
+        let response_index = result.as_ref().map(|response| response.index.0);
+        let (first, last) = match (min_index, response_index) {
             (None, Ok(index)) => (index, index),
-            (_, index) => (includes.unwrap_or(0).max(index.unwrap_or(0)), u64::MAX),
+            _ => (min_index.unwrap_or(0).max(response_index.unwrap_or(0)), u64::MAX),
         };
-        let Some(start) = self.place_of(first) else { return };
+        let Some(start) = self.position_of(first) else { return };
         let states = self.states.range(start..).take_while(|state| state.index <= last);
         let states: Vec<&State> = states.map(|state| &**state).collect();
 
-        // Find what the model expected, if the response matches none of these states.
-        let fault = match (query, told) {
+        // If the response matches none of these states, describe what the model expected instead.
+        let mismatch = match (query, result) {
             (_, Err(ClientError::Refused(refusal)))
-                if is_excused(query, refusal, includes.is_none(), &states) =>
+                if is_excused(query, refusal, min_index.is_none(), &states) =>
             {
                 None
             }
@@ -47,9 +50,11 @@ impl Model {
                 Query::Changes { after, limit },
                 Ok(ClientResponse { answer: Answer::Changes { changes, next }, .. }),
             ) => {
-                // Only a full page may end before the entry that the response must include.
+                // A page must have all changes up to the entry `first`, unless it has reached its
+                // limit.
                 let is_full = changes.len() as u64 >= *limit;
-                self.fault_of_page(*after..*next, if is_full { 0 } else { first }, changes)
+                let complete_up_to = if is_full { 0 } else { first };
+                self.page_mismatch(*after..*next, complete_up_to, changes)
             }
             _ => {
                 let expected = states.iter().map(|state| self.answer(state, query));
@@ -63,35 +68,46 @@ impl Model {
             }
         };
 
-        if let Some(says) = fault {
+        if let Some(expected) = mismatch {
             let asked = format!("{query:?}, as of entry {first},");
-            self.fail(format!("{asked} is answered {found:?}; the model says {says}"));
+            self.fail(format!("{asked} is answered {found:?}; the model says {expected}"));
         }
     }
 
-    /// Checks a page of a watch. If the page is wrong, returns the changes that it should have had.
+    /// Checks a page of changes that a watcher received. If the page is wrong, returns the changes
+    /// that it should have had, as text. Returns `None` if the page is right, or too old to check.
     ///
     /// The page advances its watcher from the index `cursor.start` to `cursor.end`. It must also
-    /// have all changes up to the entry `includes`.
-    fn fault_of_page(&self, cursor: Range<u64>, includes: u64, page: &[Change]) -> Option<String> {
+    /// have all changes up to the entry `complete_up_to`.
+    fn page_mismatch(
+        &self,
+        cursor: Range<u64>,
+        complete_up_to: u64,
+        page: &[Change],
+    ) -> Option<String> {
         let after = cursor.start;
-        let until = cursor.end.max(includes);
-        let states = self.states.range(self.place_of(after)? + 1..);
-        let expected = states.take_while(|it| it.index <= until).flat_map(|it| &it.changes);
-        let expected: Vec<&Change> = expected.collect();
+        let until = cursor.end.max(complete_up_to);
+        let states = self.states.range(self.position_of(after)? + 1..);
+        let expected: Vec<&Change> = states
+            .take_while(|state| state.index <= until)
+            .flat_map(|state| &state.changes)
+            .collect();
 
+        // The page may also have changes to files that the model does not track. For those changes,
+        // only the indexes are checked.
         let found = page.iter().filter(|change| change.name.as_str().starts_with(PREFIX));
         let in_order = after <= cursor.end
-            && page.is_sorted_by_key(|it| it.index)
-            && page.iter().all(|it| (after + 1..=cursor.end).contains(&it.index));
+            && page.is_sorted_by_key(|change| change.index)
+            && page.iter().all(|change| (after + 1..=cursor.end).contains(&change.index));
         if in_order && found.eq(expected.iter().copied()) {
             return None;
         }
         Some(format!("{expected:?}"))
     }
 
-    /// Returns the position in `states` of the state after an entry; `None` if it has been dropped.
-    fn place_of(&self, index: u64) -> Option<usize> {
+    /// Returns the position in `states` of the state after the entry `index`, or `None` if the
+    /// model no longer keeps that state.
+    fn position_of(&self, index: u64) -> Option<usize> {
         self.states.partition_point(|state| state.index <= index).checked_sub(1)
     }
 
@@ -103,23 +119,28 @@ impl Model {
             size: file.size(),
             bytes: file.bytes(offset, limit),
         };
-        let at = |file: &str, index: u64| Some(self.states[self.place_of(index)?].file(file));
+        // Looks a file up in a past state. The outer `Option` is `None` if that state has been
+        // dropped, and the inner `Result` is an error if the file did not exist.
+        let file_at =
+            |file: &str, index: u64| Some(self.states[self.position_of(index)?].file(file));
+
         let plain = match query {
             Query::StatAt { file, index } => {
-                at(file, *index)?.map(|it| Answer::Version(version(it)))
+                file_at(file, *index)?.map(|file| Answer::Version(version(file)))
             }
-            Query::AttributesAt { file, index } => at(file, *index)?.map(|it| {
-                let attributes = Box::new(it.attributes.clone());
-                Answer::VersionAttributes { version: version(it), attributes }
+            Query::AttributesAt { file, index } => file_at(file, *index)?.map(|file| {
+                let attributes = Box::new(file.attributes.clone());
+                Answer::VersionAttributes { version: version(file), attributes }
             }),
             Query::LayoutAt { file, index } => {
-                return Some(at(file, *index)?.map(|it| Seen::Layout(it.layout.clone())));
+                return Some(file_at(file, *index)?.map(|file| Seen::Layout(file.layout.clone())));
             }
             Query::ReadAt { file, index, offset, limit } => {
-                at(file, *index)?.map(|file| page(file, *offset, *limit))
+                file_at(file, *index)?.map(|file| page(file, *offset, *limit))
             }
             Query::ReadRevision { uuid, revision, offset, limit } => {
-                let mut versions = self.states.iter().rev().filter_map(|it| it.with_uuid(*uuid));
+                let mut versions =
+                    self.states.iter().rev().filter_map(|past| past.with_uuid(*uuid));
                 Ok(page(versions.find(|file| file.revision == *revision)?, *offset, *limit))
             }
             _ => return Some(state.answer(query)),
@@ -128,8 +149,11 @@ impl Model {
     }
 }
 
-/// Whether some server may rightly refuse this query about the past. Each server decides by itself
-/// how much history it keeps, so the model cannot predict these refusals.
+/// Returns whether a correct server could give this refusal to a query about the past. Each server
+/// decides by itself how much history it keeps, so the model cannot predict these refusals.
+///
+/// `is_stale` says whether the query allows stale reads, and `states` are the states that it could
+/// have seen.
 fn is_excused(query: &Query, refusal: &Refusal, is_stale: bool, states: &[&State]) -> bool {
     match (query, refusal) {
         (Query::Changes { after, .. }, Refusal::HistoryGone { first }) => first > after,
@@ -144,15 +168,19 @@ fn is_excused(query: &Query, refusal: &Refusal, is_stale: bool, states: &[&State
             Refusal::NotYet { applied, .. } => is_stale && applied < index,
             _ => false,
         },
+        // A server may refuse to read a revision that is no longer the file's current one.
         (
             Query::ReadRevision { uuid, revision, .. },
             Refusal::Gone { .. } | Refusal::RevisionChanged { .. } | Refusal::HistoryGone { .. },
-        ) => states.iter().any(|it| it.with_uuid(*uuid).is_none_or(|it| it.revision != *revision)),
+        ) => states
+            .iter()
+            .any(|state| state.with_uuid(*uuid).is_none_or(|file| file.revision != *revision)),
         _ => false,
     }
 }
 
 impl State {
+    /// Predicts the response to a query about this state.
     fn answer(&self, query: &Query) -> Verdict {
         match query {
             Query::InBucket { bucket, query } => self.check_bucket(bucket).and(self.answer(query)),
@@ -206,15 +234,17 @@ impl State {
         }
     }
 
+    /// Predicts one page of a listing of files and folders.
     fn browse(&self, selection: &Selection) -> Seen {
-        // Map each listed name to whether it is a folder, and to its file or its folder's first
-        // file.
+        // Each row of the listing is a name with the pair `(is_folder, file)`. For a folder, `file`
+        // is the first file in it, whose modification time the listing shows.
         let mut rows: BTreeMap<&str, (bool, &File)> = BTreeMap::new();
         for file in self.below(&selection.prefix) {
             let folder = folder_of(selection, file.name.as_str());
             rows.entry(folder.unwrap_or(file.name.as_str())).or_insert((folder.is_some(), file));
         }
         rows.retain(|name, _| Some(*name) > selection.after.as_deref());
+
         let mut files = Vec::new();
         let mut folders = Vec::new();
         let mut last = None;
@@ -226,11 +256,13 @@ impl State {
             }
             last = Some((*name).to_owned());
         }
+
         let has_more = rows.len() as u64 > selection.limit;
         let next = if has_more { last } else { None };
         Seen::Listing { files, folders, next }
     }
 
+    /// Predicts one page of a listing of the open multipart uploads.
     fn uploads(&self, selection: &Selection, after_id: Option<Uuid>) -> Seen {
         let after = selection.after.as_deref();
         // A row is the name and the ID of an upload, or the name of a folder with `None`.
@@ -238,7 +270,10 @@ impl State {
         for (id, open) in &self.uploads {
             let name = open.name.as_str();
             if name.starts_with(&selection.prefix) {
-                rows.push(folder_of(selection, name).map_or((name, Some(*id)), |it| (it, None)));
+                match folder_of(selection, name) {
+                    Some(folder) => rows.push((folder, None)),
+                    None => rows.push((name, Some(*id))),
+                }
             }
         }
 
@@ -249,6 +284,7 @@ impl State {
         });
         rows.sort_unstable();
         rows.dedup();
+
         let mut uploads = Vec::new();
         let mut folders = Vec::new();
         for (name, id) in rows.iter().take(selection.limit as usize) {
@@ -265,20 +301,23 @@ impl State {
 /// Returns the folder under which a selection lists a name: the name up to and including the first
 /// delimiter after the prefix. Returns `None` if there is no such delimiter.
 fn folder_of<'a>(selection: &Selection, name: &'a str) -> Option<&'a str> {
-    let (_, behind) = name[selection.prefix.len()..].split_once(selection.delimiter.as_deref()?)?;
-    name.strip_suffix(behind)
+    let (_, rest) = name[selection.prefix.len()..].split_once(selection.delimiter.as_deref()?)?;
+    name.strip_suffix(rest)
 }
 
+/// Predicts the response to a `Get`: the range of the file that `span` selects, and at most `limit`
+/// bytes of that range.
 fn excerpt(file: &File, span: Span, limit: u64) -> Verdict {
     let size = file.size();
     let span = match span {
         Span::From(offset) => offset.min(size)..size,
         Span::Last(bytes) => size - bytes.min(size)..size,
+        // A file that was not uploaded in parts counts as a single part. Parts are numbered from 1.
         Span::Part(1) if file.layout.is_empty() => 0..size,
         Span::Part(number) => {
-            let place = number as usize - 1;
-            let (length, _) = file.layout.get(place).ok_or("NoSuchPart")?;
-            let start: u64 = file.layout[..place].iter().map(|(size, _)| size).sum();
+            let index = number as usize - 1;
+            let (length, _) = file.layout.get(index).ok_or("NoSuchPart")?;
+            let start: u64 = file.layout[..index].iter().map(|(size, _)| size).sum();
             start..start + length
         }
         _ => return Err(format!("the simulation's reference model does not support {span:?}")),

@@ -15,10 +15,13 @@ use uuid::Uuid;
 
 use super::PREFIX;
 
-/// An answer, or the name of a refusal.
+/// A response, either predicted by the model or received from the store: an answer, or the name of
+/// a `Refusal` variant, such as `"NoSuchFile"`.
 pub(super) type Verdict = Result<Seen, String>;
 
-/// An answer in comparable form. `Plain` holds the answers that the model can construct itself.
+/// An answer as a client sees it, in a form that the model can construct and compare. `Plain` wraps
+/// the store's own `Answer` where the model can construct that. The other variants mirror the
+/// answers that it cannot construct.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Seen {
     Plain(Answer),
@@ -36,6 +39,7 @@ pub(super) enum Seen {
 /// The size and the checksum of each part of a file that a multipart upload created.
 pub(super) type Layout = Vec<(u64, Option<String>)>;
 
+/// Mirrors the store's `FileDetails`.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Details {
     pub(super) info: FileInfo,
@@ -43,6 +47,7 @@ pub(super) struct Details {
     pub(super) parts: usize,
 }
 
+/// Mirrors the store's `PartInfo`.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct PartSeen {
     pub(super) label: PartLabel,
@@ -50,6 +55,7 @@ pub(super) struct PartSeen {
     pub(super) modified: Option<Timestamp>,
 }
 
+/// Mirrors the store's `MultipartInfo`.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct UploadSeen {
     pub(super) upload: Multipart,
@@ -60,15 +66,17 @@ pub(super) struct UploadSeen {
 }
 
 impl Seen {
-    /// Returns what a client was told; `None` if the store has not answered.
-    pub(super) fn of_result(told: &Result<ClientResponse, ClientError>) -> Option<Verdict> {
-        match told {
+    /// Converts the result of a client's call. Returns `None` if the call failed without a response
+    /// from the store, for example by a timeout.
+    pub(super) fn of_result(result: &Result<ClientResponse, ClientError>) -> Option<Verdict> {
+        match result {
             Ok(response) => Some(Ok(Self::of(&response.answer))),
             Err(ClientError::Refused(refusal)) => Some(Err(name_of(refusal))),
             Err(_) => None,
         }
     }
 
+    /// Converts the reply that a server's store gave to a log entry.
     pub(super) fn of_reply(reply: &Reply) -> Verdict {
         reply.as_ref().map(Self::of).map_err(name_of)
     }
@@ -76,37 +84,44 @@ impl Seen {
     fn of(answer: &Answer) -> Self {
         match answer.clone() {
             Answer::Batch(answers) => Self::Batch(answers.iter().map(Self::of).collect()),
-            Answer::Written(it) => Self::Written {
-                file: it.file,
-                modified: it.modified,
-                etag: it.etag,
-                replaced: it.replaced,
+            Answer::Written(written) => Self::Written {
+                file: written.file,
+                modified: written.modified,
+                etag: written.etag,
+                replaced: written.replaced,
             },
-            Answer::Excerpt(it) => {
-                Self::Excerpt { file: Box::new(details(it.file)), span: it.span, bytes: it.bytes }
-            }
-            Answer::Listing(it) => Self::Listing {
-                files: it.files.into_iter().map(details).collect(),
-                folders: it.folders.into_iter().map(|it| (it.prefix, it.modified)).collect(),
-                next: it.next,
+            Answer::Excerpt(excerpt) => Self::Excerpt {
+                file: Box::new(details(excerpt.file)),
+                span: excerpt.span,
+                bytes: excerpt.bytes,
             },
-            Answer::Part(it) => Self::Part(part(it)),
-            Answer::Parts(it) => Self::Parts {
-                upload: Box::new(upload(it.upload)),
-                parts: it.parts.into_iter().map(part).collect(),
-                more: it.more,
+            Answer::Listing(page) => Self::Listing {
+                files: page.files.into_iter().map(details).collect(),
+                folders: page
+                    .folders
+                    .into_iter()
+                    .map(|folder| (folder.prefix, folder.modified))
+                    .collect(),
+                next: page.next,
             },
-            Answer::Multiparts(it) => Self::Uploads {
-                uploads: it.uploads.into_iter().map(upload).collect(),
-                folders: it.folders,
-                more: it.more,
+            Answer::Part(info) => Self::Part(part(info)),
+            Answer::Parts(page) => Self::Parts {
+                upload: Box::new(upload(page.upload)),
+                parts: page.parts.into_iter().map(part).collect(),
+                more: page.more,
+            },
+            Answer::Multiparts(page) => Self::Uploads {
+                uploads: page.uploads.into_iter().map(upload).collect(),
+                folders: page.folders,
+                more: page.more,
             },
             Answer::Layout(parts) => {
-                Self::Layout(parts.into_iter().map(|it| (it.size, it.checksum)).collect())
+                Self::Layout(parts.into_iter().map(|part| (part.size, part.checksum)).collect())
             }
             // Only the capacity is compared. The usage includes the files of other clients, and is
             // checked after every entry.
             Answer::Usage(usage) => Self::Capacity(usage.capacity),
+            // The model knows only the access keys of its own clients.
             Answer::AccessKeys(mut keys) => {
                 keys.retain(|key| key.id.starts_with(PREFIX));
                 Self::Plain(Answer::AccessKeys(keys))
@@ -121,11 +136,13 @@ pub(super) fn require(holds: bool, refusal: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(refusal.to_owned()) }
 }
 
+/// Returns the name of a batch's refusal, given the refusal of its command number `place`, which
+/// counts from 1.
 pub(super) fn in_batch(place: u64, refusal: &str) -> String {
     format!("command {place}: {refusal}")
 }
 
-/// The name of the refusal's variant, without its fields.
+/// Returns the name of the refusal's variant, without its fields.
 fn name_of(refusal: &Refusal) -> String {
     match refusal {
         Refusal::InBatch { place, reason } => in_batch(*place, &name_of(reason)),
@@ -133,15 +150,15 @@ fn name_of(refusal: &Refusal) -> String {
     }
 }
 
-fn details(it: FileDetails) -> Details {
-    Details { info: it.info, attributes: it.attributes, parts: it.parts as usize }
+fn details(file: FileDetails) -> Details {
+    Details { info: file.info, attributes: file.attributes, parts: file.parts as usize }
 }
 
-fn part(it: PartInfo) -> PartSeen {
-    PartSeen { label: it.label, size: it.size, modified: it.modified }
+fn part(info: PartInfo) -> PartSeen {
+    PartSeen { label: info.label, size: info.size, modified: info.modified }
 }
 
-fn upload(it: MultipartInfo) -> UploadSeen {
-    let MultipartInfo { upload, attributes, began, parts, bytes, .. } = it;
+fn upload(info: MultipartInfo) -> UploadSeen {
+    let MultipartInfo { upload, attributes, began, parts, bytes, .. } = info;
     UploadSeen { upload, attributes, began, parts: parts as usize, bytes }
 }

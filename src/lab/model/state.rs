@@ -1,6 +1,9 @@
 //! The model is a simple reimplementation of the file store, against which simulations compare the
 //! real one. Its state consists of plain maps of files, uploads, access keys and settings. This
 //! module defines the state, and evaluates the conditions of commands against it.
+//!
+//! A `String` error is the name of the refusal that the real store must give, such as
+//! `"NoSuchFile"`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,6 +26,7 @@ pub(crate) struct State {
     pub(crate) files: BTreeMap<String, Rc<File>>,
     /// The bytes received so far for each staged upload, by session and upload ID.
     pub(crate) staged: BTreeMap<(u64, Uuid), Bytes>,
+    /// The open multipart uploads, by ID.
     pub(crate) uploads: BTreeMap<Uuid, Rc<Upload>>,
     pub(super) access_keys: BTreeMap<String, AccessKey>,
     /// The settings of the buckets that have any.
@@ -35,9 +39,12 @@ pub(crate) struct File {
     pub(crate) uuid: Uuid,
     pub(crate) name: FileName,
     pub(crate) revision: u64,
+    /// The index of the entry that last changed the file.
     pub(super) index: u64,
     pub(crate) content: Bytes,
     pub(crate) attributes: Attributes,
+    /// The size and the checksum of each part, if the content comes from a multipart upload.
+    /// Otherwise, it is empty.
     pub(crate) layout: Layout,
 }
 
@@ -47,6 +54,7 @@ pub(crate) struct Upload {
     pub(crate) name: String,
     pub(super) attributes: Attributes,
     pub(super) began: Option<Timestamp>,
+    /// When the upload began or last received a part. An upload that stays idle expires.
     pub(super) touched: Option<Timestamp>,
     pub(crate) parts: BTreeMap<u32, Part>,
 }
@@ -59,9 +67,10 @@ pub(crate) struct Part {
 }
 
 impl State {
-    /// Returns the number of files and the bytes in use, added to the given totals of unmodelled
-    /// files.
-    pub(super) fn usage(&self, (files, bytes): (u64, u64)) -> (u64, u64) {
+    /// Returns the usage of the whole store, as `(files, bytes)`. `unmodelled` is the same pair for
+    /// the files that the model does not track.
+    pub(super) fn usage(&self, unmodelled: (u64, u64)) -> (u64, u64) {
+        let (files, bytes) = unmodelled;
         let stored = self.files.values().map(|file| file.size());
         let staged = self.staged.values().map(|content| content.len() as u64);
         let parts = self.uploads.values().map(|upload| upload.bytes());
@@ -84,9 +93,11 @@ impl State {
         files.filter(move |file| file.name.as_str().starts_with(prefix))
     }
 
+    /// Checks one condition of a `Command::When`.
     pub(super) fn check(&self, condition: &Condition) -> Result<(), String> {
         match condition {
             Condition::File { file, test } => match (self.file(file), test) {
+                // A missing file passes only these tests. In the other arms, `found?` refuses it.
                 (Err(_), Test::Absent | Test::EtagNotIn(_)) => Ok(()),
                 (found, Test::Size(_)) => require(found?.passes(test), "WrongSize"),
                 (found, _) => require(found?.passes(test), "ConditionFailed"),
@@ -97,11 +108,14 @@ impl State {
         }
     }
 
+    /// Checks that a bucket exists, which means that it has files or settings.
     pub(super) fn check_bucket(&self, name: &str) -> Result<(), String> {
         let has_files = self.below(&format!("{name}/")).count() > 0;
         require(has_files || self.buckets.contains_key(name), "NoSuchBucket")
     }
 
+    /// Checks that the access key `id` has at least this access to the bucket. A grant for `*`
+    /// applies to every bucket.
     pub(super) fn check_grant(&self, id: &str, bucket: &str, access: Access) -> Result<(), String> {
         let grants = &self.access_keys.get(id).ok_or("NoSuchAccessKey")?.grants;
         let suffices = |name: &str| grants.get(name).is_some_and(|granted| *granted >= access);
@@ -114,6 +128,8 @@ impl File {
         self.content.len() as u64
     }
 
+    /// Returns the file's stored ETag or, if it has none, the default that follows from its
+    /// version.
     pub(crate) fn etag(&self) -> String {
         let derived = || format!("{}-{}", self.uuid.simple(), self.revision);
         self.attributes.etag.clone().unwrap_or_else(derived)
@@ -136,7 +152,8 @@ impl File {
     }
 
     pub(super) fn passes(&self, test: &Test) -> bool {
-        // A file without a modification time passes both tests of the time.
+        // `newer` returns `None` if the file has no modification time. Such a file passes both
+        // `ModifiedSince` and `UnmodifiedSince`.
         let newer = |than: &Timestamp| Some(self.attributes.modified?.seconds() > than.seconds());
         match test {
             Test::Exists => true,

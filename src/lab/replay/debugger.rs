@@ -1,11 +1,15 @@
 //! The [`Debugger`] lets the console and the browser laboratory move backwards and forwards in a
-//! run. It goes back by replaying the run from the start. A new order in the past discards the
-//! recorded future.
+//! run. It goes back by replaying the run from the start. What was recorded after the current time
+//! is the *recorded future*. If the user goes back and gives a new order, the run *forks*: the
+//! recorded future is discarded.
 //!
 //! The [`Timeline`] records the run's lines, or *steps*, and a [`Replayer`] executes them on a live
 //! sandbox. A *moment* is one instant of virtual time, in which several steps may run. To stop
 //! between two such steps, the debugger sets a *horizon*, which holds the later steps back until
 //! time moves on.
+//!
+//! The *trace* is the list of a run's messages and events. The timeline keeps hashes of it, called
+//! *checkpoints*, to verify that each replay is identical to the original run.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,17 +30,19 @@ use crate::run::holders::RunnerHoldersExt;
 use crate::run::saving::RunnerSavingExt;
 use crate::run::{Failure, Flow, RunnerExt, Screen, check_line};
 
-/// Called with every event of a run, and whether it is shown or only replayed.
+/// Called with every event of a run. The flag is `true` if the event is shown to the user, and
+/// `false` if it happens in a hidden replay.
 pub type Watcher = Box<dyn FnMut(&Event, bool)>;
 
 /// Called with the sandbox of every replay, before anything happens in it.
 type Observer = Box<dyn Fn(&Sandbox)>;
 
-/// A replayer on its timeline, with the screen and the watcher of its output.
+/// An interactive run in virtual time, in which the user can go to any time and add new steps.
 pub struct Debugger {
     timeline: Timeline,
     pub(super) replayer: Replayer,
     screen: Rc<dyn Screen>,
+    /// Creates a new watcher for each replay.
     watcher: Box<dyn Fn() -> Watcher>,
     observer: Option<Observer>,
     /// The horizon `(time, steps)`: until the run passes `time`, only the first `steps` steps run.
@@ -48,7 +54,7 @@ pub struct Debugger {
 pub enum Submitted {
     /// The statement was read-only, and is done.
     Inspected,
-    /// It is now the last step of the timeline. The steps that lay ahead are discarded.
+    /// The statement is now the last step of the timeline. The steps that lay ahead are discarded.
     Scheduled {
         /// How many steps were discarded.
         forgotten: usize,
@@ -87,8 +93,11 @@ impl Debugger {
     fn begin_anew(&mut self) -> io::Result<()> {
         // Hide the events of the old servers' shutdown.
         self.replayer.show(false);
-        // With a horizon, the trace differs from that of the whole run, so it is not compared.
-        let checkpoints = self.horizon.is_none().then(|| self.timeline.checkpoints.clone());
+
+        // A horizon leaves steps out, which changes the trace. Such a replay must not be compared
+        // with the checkpoints of the whole run.
+        let checkpoints =
+            if self.has_horizon() { None } else { Some(self.timeline.checkpoints.clone()) };
         let screen = self.screen.clone();
         let watcher = (self.watcher)();
         self.replayer = Replayer::new(&self.timeline, checkpoints, None, screen, watcher)?;
@@ -98,7 +107,7 @@ impl Debugger {
         Ok(())
     }
 
-    /// Replaces the run by another, at its beginning.
+    /// Replaces the timeline, and goes to time zero of the new one.
     pub(crate) fn restart(&mut self, timeline: Timeline) -> io::Result<()> {
         self.timeline = timeline;
         self.horizon = None;
@@ -112,15 +121,21 @@ impl Debugger {
     pub(crate) fn finish_unseen(&mut self, steps: usize) -> Option<Failure> {
         self.timeline.truncate(steps);
         self.replayer.show(false);
-        let mut failed = None;
-        while self.has_steps()
-            && let StopReason::Failed { step, failure } = self.go(Until::end())
-            && step < steps
-        {
-            failed.get_or_insert(failure);
+
+        let mut first_failure = None;
+        while self.has_steps() {
+            match self.go(Until::end()) {
+                // Go on after a failed step. A higher index means that the run itself cannot
+                // continue.
+                StopReason::Failed { step, failure } if step < steps => {
+                    first_failure.get_or_insert(failure);
+                }
+                _ => break,
+            }
         }
+
         self.replayer.show(true);
-        failed
+        first_failure
     }
 
     /// Executes the steps without showing them, up to the first that fails.
@@ -130,13 +145,13 @@ impl Debugger {
         self.replayer.show(true);
     }
 
-    /// Writes a text as `save` does.
+    /// Writes `text` to the file `path`, under the same rules as the statement `save`.
     pub(crate) fn save(&self, path: &str, text: String) -> Result<(), Failure> {
         self.replayer.observer.save_with(path, |_| Ok(text))
     }
 
-    /// Calls `observer` with the sandbox of every replay from now on, before anything happens in
-    /// it. The run so far is replayed for it.
+    /// Registers a function that is called with the new sandbox at the start of every replay. Then
+    /// replays the run up to the current time, so that `observer` sees the whole run.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -172,7 +187,7 @@ impl Debugger {
         shown
     }
 
-    /// Whether a [horizon](Self::set_horizon) holds later steps back.
+    /// Returns whether a [horizon](Self::set_horizon) holds later steps back.
     pub fn has_horizon(&self) -> bool {
         self.horizon.is_some()
     }
@@ -197,17 +212,19 @@ impl Debugger {
         (self.replayer.next(), self.replayer.under_way().is_some())
     }
 
-    /// Whether the timeline has a recorded future: a step to execute, or time that was rewound.
+    /// Returns whether the timeline has a recorded future: a step to execute, or time that was
+    /// rewound.
     pub fn has_future(&self) -> bool {
         self.has_steps() || self.now() < self.timeline.end
     }
 
-    /// Whether a step lies ahead or is running.
+    /// Returns whether a step lies ahead or is running.
     pub fn has_steps(&self) -> bool {
         self.replayer.next() < self.timeline.steps.len() || self.replayer.under_way().is_some()
     }
 
-    /// Runs the timeline forwards until a stop condition holds or a step fails.
+    /// Runs the timeline forwards until a stop condition holds or a step fails. A failure that
+    /// belongs to no step is reported with the step index `usize::MAX`.
     pub fn go(&mut self, until: Until<'_>) -> StopReason {
         if self.now() >= Time::default() + LONGEST {
             let hours = LONGEST.as_secs() / 3600;
@@ -223,13 +240,16 @@ impl Debugger {
         }
         let reason = self.follow(until);
 
-        // A typed step that failed on the host might succeed in a replay, so replays must skip it.
+        // The step could not read or write a local file. A replay might succeed at that, and would
+        // then differ from this run. So mark a typed step as void, which makes replays skip it.
         if let StopReason::Failed { step, failure: Failure::Host(_) } = &reason {
             let step = &mut self.timeline.steps[*step];
             step.void = step.was_typed();
         }
-        // After any other kind of stop, the current moment may still produce more trace lines.
-        self.arrive(matches!(reason, StopReason::Reached | StopReason::Finished));
+
+        // After `Seen` or `Failed`, more may still happen at the current moment.
+        let is_moment_complete = matches!(reason, StopReason::Reached | StopReason::Finished);
+        self.record_progress(is_moment_complete);
         reason
     }
 
@@ -240,33 +260,35 @@ impl Debugger {
     /// If a runtime cannot be created.
     pub fn goto(&mut self, time: Time) -> io::Result<Option<Failure>> {
         self.pass_horizon(time)?;
-        let (begun, under_way) = self.progress();
-        let first_new_step = begun - usize::from(under_way);
-        let mut failed = None;
+        let (steps_begun, is_last_running) = self.progress();
+        let first_new_step = steps_begun - usize::from(is_last_running);
+
         if time < self.replayer.now() {
             self.begin_anew()?;
         }
         // Drop the queued output of the moment that the debugger is leaving.
         self.replayer.trace_sink.replace_queue(None);
         self.replayer.show(false);
-        // Going to time zero must not start a scenario, whose first step begins only once time
-        // passes.
+
+        // Run up to `time`, continuing after steps that fail. If `time` is zero and the scenario
+        // has not started, run nothing, so that the user sees the state before its first step.
+        let mut first_failure = None;
         while time > Time::default() || !self.replayer.is_untouched(&self.timeline.steps) {
             match self.follow(Until::time(time)) {
                 StopReason::Reached => {
-                    self.arrive(true);
+                    self.record_progress(true);
                     break;
                 }
                 StopReason::Failed { step, failure }
-                    if step >= first_new_step && failed.is_none() =>
+                    if step >= first_new_step && first_failure.is_none() =>
                 {
-                    failed = Some(self.placed(step, failure));
+                    first_failure = Some(self.placed(step, failure));
                 }
                 _ => {}
             }
         }
         self.replayer.show(true);
-        Ok(failed)
+        Ok(first_failure)
     }
 
     /// Goes back to the beginning, and holds back all but the first `steps` steps until the run
@@ -281,7 +303,9 @@ impl Debugger {
 
     /// If `time` is beyond the horizon, removes the horizon and replays the run with all its steps.
     fn pass_horizon(&mut self, time: Time) -> io::Result<()> {
-        if self.horizon.take_if(|(horizon, _)| time > *horizon).is_some() {
+        let is_beyond = self.horizon.is_some_and(|(horizon, _)| time > horizon);
+        if is_beyond {
+            self.horizon = None;
             let now = self.now();
             self.begin_anew()?;
             self.goto(now)?;
@@ -289,9 +313,13 @@ impl Debugger {
         Ok(())
     }
 
+    /// Runs the replayer on the timeline's steps, except for those that a horizon holds back.
     fn follow(&mut self, until: Until<'_>) -> StopReason {
-        let all = &self.timeline.steps[..];
-        let steps = self.horizon.and_then(|(_, steps)| all.get(..steps)).unwrap_or(all);
+        let all_steps = &self.timeline.steps[..];
+        let steps = match self.horizon {
+            Some((_, count)) => all_steps.get(..count).unwrap_or(all_steps),
+            None => all_steps,
+        };
         self.replayer.follow(steps, &BTreeSet::new(), until)
     }
 
@@ -301,7 +329,8 @@ impl Debugger {
         move || events.violation().is_some()
     }
 
-    /// Ends stepping through the output: results of steps are shown, other lines are dropped.
+    /// Stops queueing output, and empties the queue. The queued results of steps are shown, and the
+    /// queued messages and events are dropped.
     pub fn skip_output(&self) {
         for output in self.replayer.trace_sink.replace_queue(None).into_iter().flatten() {
             if let ReplayOutput::Screen(show) = output {
@@ -326,8 +355,11 @@ impl Debugger {
         self.replayer.trace_sink.waiting(kind)
     }
 
-    /// Lets time pass until this many outputs of this kind are queued. If that takes longer than
-    /// `timeout`, returns to the end of the current moment.
+    /// Lets the user step through the run, for example message by message. Queues the output, and
+    /// runs until the queue has `count` items for which `kind` returns `true`. Then returns `Seen`.
+    ///
+    /// If that would take longer than `timeout`, rewinds to the time at which the call began, and
+    /// returns `Reached`.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -337,28 +369,28 @@ impl Debugger {
         count: usize,
         timeout: Duration,
     ) -> io::Result<StopReason> {
-        let before = self.now();
-        let end = self.timeline.end;
-        self.pass_horizon(before + timeout)?;
+        let start = self.now();
+        let original_end = self.timeline.end;
+        self.pass_horizon(start + timeout)?;
 
-        // Start queueing output, and keep what is queued already. That may be enough.
+        // Start queueing all output. Keep the items that are queued already, which may be enough.
         let trace_sink = self.replayer.trace_sink.clone();
         let queue = trace_sink.replace_queue(None).unwrap_or_default();
         trace_sink.replace_queue(Some(queue));
         let queued = trace_sink.counter(kind);
-        let seen = || queued() >= count;
-        if seen() {
+        let has_enough = || queued() >= count;
+        if has_enough() {
             return Ok(StopReason::Seen);
         }
 
-        // Run to the end of the current moment first, and then until the timeout. A rewind leads to
-        // the end of this moment, so the output up to there must be kept. Time zero is an
-        // exception, because nothing has begun there.
-        let here = Some(before).filter(|now| *now > Time::default());
-        let mut waiting = 0;
-        for time in here.into_iter().chain([before + timeout]) {
-            waiting = trace_sink.waiting(|_| true);
-            let reason = self.go(Until { time, finished: false, seen: Some(&seen) });
+        // Run in two stages: to the end of the current moment, and then until the timeout. The
+        // rewind after a timeout undoes only the second stage, so count the items that are queued
+        // before that stage. At time zero there is no first stage, because nothing has begun there.
+        let first_stage = if start > Time::default() { Some(start) } else { None };
+        let mut items_to_keep = 0;
+        for time in first_stage.into_iter().chain([start + timeout]) {
+            items_to_keep = trace_sink.waiting(|_| true);
+            let reason = self.go(Until { time, finished: false, seen: Some(&has_enough) });
             if !matches!(reason, StopReason::Reached) {
                 return Ok(reason);
             }
@@ -366,9 +398,9 @@ impl Debugger {
 
         // The timeout has expired. Rewind, and discard the output of the time that is undone.
         let mut queue = trace_sink.replace_queue(None).unwrap_or_default();
-        queue.truncate(waiting);
-        self.goto(before)?;
-        self.timeline.end = end;
+        queue.truncate(items_to_keep);
+        self.goto(start)?;
+        self.timeline.end = original_end;
         self.replayer.trace_sink.replace_queue(Some(queue));
         Ok(StopReason::Reached)
     }
@@ -377,9 +409,14 @@ impl Debugger {
     /// steps that were discarded or interrupted.
     pub fn fork(&mut self) -> usize {
         let now = self.now();
-        if self.horizon.take().is_some() {
+
+        // With a horizon, this run has left steps out, so the recorded checkpoints do not apply to
+        // it.
+        if self.has_horizon() {
+            self.horizon = None;
             self.timeline.checkpoints = Rc::default();
         }
+
         let kept = self.replayer.next();
         let mut forgotten = self.timeline.steps.len().saturating_sub(kept);
         self.timeline.truncate(kept);
@@ -387,6 +424,7 @@ impl Debugger {
             self.interrupt(step);
             forgotten += 1;
         }
+
         self.timeline.checkpoints.borrow_mut().fork(now, self.replayer.fingerprint());
         self.timeline.end = now;
         forgotten
@@ -409,20 +447,21 @@ impl Debugger {
         self.timeline.checkpoints.borrow_mut().fork(now, self.replayer.fingerprint());
     }
 
-    /// Takes a statement, as a person typed it. A read-only one is executed at once. Any other
-    /// becomes the last step of the timeline, which discards what was recorded after this moment;
-    /// [`go`](Self::go) executes it.
+    /// Handles a statement that the user has typed as `text`. A read-only statement is executed at
+    /// once. Any other statement discards the recorded future and becomes the last step of the
+    /// timeline; [`go`](Self::go) then executes it.
     ///
     /// # Errors
-    /// If a runtime cannot be created. The inner error is that of a query, or a full timeline.
+    /// If a runtime cannot be created. The inner error means that the line cannot run in this
+    /// sandbox, that a read-only statement or `save` failed, or that the timeline is full.
     pub fn submit(
         &mut self,
         text: &str,
         statement: &Statement,
     ) -> io::Result<Result<Submitted, Failure>> {
         // A line that cannot run must not discard the future.
-        if let Err(misfit) = check_line(statement, text, self.timeline.machine()) {
-            return Ok(Err(misfit));
+        if let Err(failure) = check_line(statement, text, self.timeline.machine()) {
+            return Ok(Err(failure));
         }
 
         if let Statement::Save(path) = statement {
@@ -431,21 +470,25 @@ impl Debugger {
             return Ok(saved.map(|()| Submitted::Inspected));
         }
 
-        if looks(statement) || (reads(statement) && self.has_future()) {
-            // The query must not change the recorded future, so it runs on a copy if it could
-            // affect the run.
-            let affects_run = reads(statement) || self.replayer.is_untouched(&self.timeline.steps);
-            let looked = if affects_run {
+        // A read sends requests to the servers, which changes the course of the run. If there is no
+        // recorded future, the read simply becomes a step. Otherwise it runs on a copy of the run,
+        // to preserve that future. So does an inspection before the first line of a scenario, which
+        // would change how the scenario starts.
+        if is_inspection(statement) || (is_read(statement) && self.has_future()) {
+            let affects_run =
+                is_read(statement) || self.replayer.is_untouched(&self.timeline.steps);
+            let result = if affects_run {
                 self.scratch_copy()?.look(statement)
             } else {
                 self.replayer.look(statement)
             };
-            return Ok(looked.map(|_: Flow| Submitted::Inspected));
+            return Ok(result.map(|_: Flow| Submitted::Inspected));
         }
 
         // Any other statement replaces the recorded future.
         let forgotten = self.fork();
-        if !self.timeline.push(self.now(), text) {
+        let was_added = self.timeline.push(self.now(), text);
+        if !was_added {
             let limit = Timeline::MAX_BYTES >> 20;
             let message = format!(
                 "the timeline is full ({limit} MiB); `save FILE` saves it, `rewind` and `fork` \
@@ -460,7 +503,7 @@ impl Debugger {
     /// invariant is violated.
     ///
     /// # Errors
-    /// If it would be too long.
+    /// If the scenario would be too long.
     pub fn script(&self) -> Result<String, Failure> {
         self.scenario(None)
     }
@@ -471,7 +514,10 @@ impl Debugger {
         if self.now() >= *end && self.horizon.is_none() {
             return self.script();
         }
-        let mut copy = self.timeline.replayer(None).map_err(|it| Failure::Other(it.to_string()))?;
+
+        // Writing a scenario requires the outcome of every step, so run a copy to the end.
+        let mut copy =
+            self.timeline.replayer(None).map_err(|error| Failure::Other(error.to_string()))?;
         copy.follow_past_failures(steps, &BTreeSet::new(), Until::time(*end));
         script::write(&self.timeline, copy.played(), *end, None)
     }
@@ -481,7 +527,8 @@ impl Debugger {
         script::write(&self.timeline, self.replayer.played(), self.now(), folder)
     }
 
-    /// Adds the scenario's file and line to the failure of a step, unless the step has no line.
+    /// Adds the scenario's file name and line number to the failure of a step. If the step is not a
+    /// line of a scenario, returns the failure unchanged.
     pub fn placed(&self, step: usize, failure: Failure) -> Failure {
         let Some(step) = self.timeline.steps.get(step) else { return failure };
         let Some(line) = step.line else { return failure };
@@ -490,8 +537,9 @@ impl Debugger {
         Failure::AtLine { file, line, text, cause: Box::new(failure) }
     }
 
-    /// If a replay differed from an earlier run, returns the number of a trace line before which it
-    /// did. Each difference is returned only once.
+    /// Reports nondeterminism. If the trace of a replay has differed from that of an earlier run,
+    /// returns the number of the trace line at which the difference was detected; it may have begun
+    /// earlier. Each difference is returned only once.
     pub fn take_difference(&self) -> Option<u64> {
         self.timeline.checkpoints.borrow_mut().take_difference()
     }
@@ -511,21 +559,25 @@ impl Debugger {
     /// Records in the timeline how far the run has come. The trace's fingerprint is recorded or
     /// compared only if the current moment is complete, because only then does every run that stops
     /// here have the same trace.
-    fn arrive(&mut self, is_moment_complete: bool) {
+    fn record_progress(&mut self, is_moment_complete: bool) {
         let now = self.replayer.now();
         self.timeline.end = self.timeline.end.max(now);
+
+        // Record the start times of the steps that have just run for the first time.
         let begun = self.timeline.steps.iter_mut().zip(self.replayer.played());
         for (step, played) in begun.rev().take_while(|(step, _)| step.began.is_none()) {
             step.began = Some(played.began);
         }
+
         if is_moment_complete && self.horizon.is_none() {
             self.timeline.checkpoints.borrow_mut().stop(now, self.replayer.fingerprint());
         }
     }
 }
 
-/// Whether a statement only inspects the sandbox through its supervisor, without a client request.
-fn looks(statement: &Statement) -> bool {
+/// Returns whether a statement only inspects the sandbox through its supervisor, without a client
+/// request.
+fn is_inspection(statement: &Statement) -> bool {
     matches!(
         statement,
         Statement::Status
@@ -539,8 +591,9 @@ fn looks(statement: &Statement) -> bool {
     )
 }
 
-/// Whether a statement is a read-only query or check, which may send requests to the servers.
-fn reads(statement: &Statement) -> bool {
+/// Returns whether a statement is a read-only query or check, which may send requests to the
+/// servers.
+fn is_read(statement: &Statement) -> bool {
     match statement {
         Statement::File { call, background: false }
         | Statement::TryCall { call, background: false }

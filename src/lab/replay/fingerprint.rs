@@ -1,5 +1,6 @@
-//! Every replay must have the same trace as the original run. This module checks that with running
-//! hashes, so that no trace has to be kept.
+//! Time travel works by replaying a run, so every replay must have the same *trace* (the list of
+//! messages and events) as the original run. This module checks that with running hashes, so that
+//! no trace has to be kept.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The fingerprint of a trace so far: the number of its lines, and a hash of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Fingerprint {
-    /// How many lines there are.
+    /// The number of lines in the trace.
     pub lines: u64,
     /// The hash of the last line, seeded with the hash of the lines before it.
     pub hash: u64,
@@ -21,7 +22,8 @@ pub struct Fingerprint {
 pub(super) struct TraceCheckpoints {
     /// The hash after every [`DISTANCE`] lines.
     hashes: Vec<u64>,
-    /// The fingerprints at the latest [`MAX_STOPS`] stops.
+    /// The fingerprint at each time at which a run stopped, for the latest [`MAX_STOPS`] such
+    /// times.
     stops: BTreeMap<Time, Fingerprint>,
     /// The number of the line at which a difference between two runs was first detected.
     differs: Option<u64>,
@@ -29,7 +31,7 @@ pub(super) struct TraceCheckpoints {
 
 /// The number of lines from one hash to the next.
 const DISTANCE: u64 = 64;
-/// The most stops that are remembered.
+/// The maximum number of entries in `TraceCheckpoints::stops`.
 const MAX_STOPS: usize = 1000;
 
 impl Fingerprint {
@@ -41,20 +43,21 @@ impl Fingerprint {
 }
 
 impl TraceCheckpoints {
-    /// Call this after each line. Every [`DISTANCE`] lines, it records the hash, or compares it
-    /// with that of an earlier run.
+    /// Takes the fingerprint after each new line of the trace. Every [`DISTANCE`] lines, compares
+    /// the hash with the one from an earlier run, or records it if no run has come this far.
     pub(super) fn pass(&mut self, trace: Fingerprint) {
         if !trace.lines.is_multiple_of(DISTANCE) {
             return;
         }
-        let place = (trace.lines / DISTANCE - 1) as usize;
-        match self.hashes.get(place) {
+        let index = (trace.lines / DISTANCE - 1) as usize;
+        match self.hashes.get(index) {
             Some(known) => self.compare(*known == trace.hash, trace),
             None => self.hashes.push(trace.hash),
         }
     }
 
-    /// Records that a run stops here, or compares it with an earlier run.
+    /// Takes the fingerprint of a run that stops at the time `at`. If an earlier run stopped at the
+    /// same time, compares the two fingerprints. Otherwise, records this one.
     pub(super) fn stop(&mut self, at: Time, trace: Fingerprint) {
         match self.stops.get(&at) {
             Some(known) => self.compare(*known == trace, trace),
@@ -67,7 +70,8 @@ impl TraceCheckpoints {
         }
     }
 
-    /// Forgets the checkpoints after this point, because the run continues differently.
+    /// Forgets the checkpoints from the time `at` on, where the run has the fingerprint `trace`.
+    /// Call this when the user changes the run, so that it continues differently than before.
     pub(super) fn fork(&mut self, at: Time, trace: Fingerprint) {
         self.hashes.truncate((trace.lines / DISTANCE) as usize);
         self.stops.split_off(&at);
@@ -78,8 +82,9 @@ impl TraceCheckpoints {
         self.differs.take()
     }
 
-    fn compare(&mut self, same: bool, trace: Fingerprint) {
-        if !same {
+    /// Records the result of a comparison. Only the first difference is kept.
+    fn compare(&mut self, is_equal: bool, trace: Fingerprint) {
+        if !is_equal {
             self.differs.get_or_insert(trace.lines);
         }
     }

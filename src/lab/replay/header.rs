@@ -29,7 +29,7 @@ pub fn header(scenario: &Scenario, path: &Path) -> String {
     text
 }
 
-/// The header of a trace, as far as it was read.
+/// Collects the lines of a trace's header while the trace is read.
 #[derive(Default)]
 pub(crate) struct Header {
     path: PathBuf,
@@ -38,16 +38,18 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// Adds a line, if it belongs to a header. Returns whether it does.
+    /// Adds a line of the trace if it is a header line. Returns whether it was one.
     pub(crate) fn take(&mut self, line: &TraceEvent) -> bool {
         let TraceKind::Scenario { text, .. } = &line.kind else { return false };
         let Some((number, text)) = text.split_once(' ') else { return false };
         match (number.parse(), jangada_script::internal::parse(text, &Variables::new())) {
             (Ok(0_usize), Ok(Some(Statement::Setting(setting)))) => self.settings.push(setting),
             (Ok(number), _) => {
-                let text = text.to_owned();
-                let comment = String::new();
-                self.steps.push(jangada_script::Step { number, text, comment });
+                self.steps.push(jangada_script::Step {
+                    number,
+                    text: text.to_owned(),
+                    comment: String::new(),
+                });
             }
             // The line `file PATH` has no number.
             (Err(_), _) => self.path = text.into(),
@@ -55,11 +57,14 @@ impl Header {
         true
     }
 
-    /// Returns the timeline, if the header is complete.
+    /// Returns the timeline of the quoted scenario. Returns `None` if the header lacks the number
+    /// of servers or the seed.
     pub(crate) fn timeline(self) -> Option<Timeline> {
         let mut scenario = Scenario::new(&self.settings, &[]);
         scenario.steps = self.steps;
-        let complete = scenario.servers.is_some() && scenario.seed.is_some();
-        complete.then(|| Timeline::new(&scenario, &self.path))
+        if scenario.servers.is_none() || scenario.seed.is_none() {
+            return None;
+        }
+        Some(Timeline::new(&scenario, &self.path))
     }
 }

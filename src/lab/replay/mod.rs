@@ -8,10 +8,11 @@
 //!
 //! A replayer executes a line, or stops, only when all tasks are idle at the current virtual time.
 //! So stopping and inspecting do not affect the rest of the run, and a replay has the same trace.
-//! That is checked whenever a timeline is followed again.
+//! The console checks this on every replay, by comparing hashes of the traces.
 //!
-//! Read-only commands that would have side effects, such as reading a file, run on a copy that is
-//! thrown away.
+//! Even a read-only command, such as reading a file, sends requests and thus changes the course of
+//! a run. When the user gives one in the past, it runs on a temporary copy of the run, so that the
+//! recorded future stays valid.
 
 pub(crate) mod debugger;
 mod fingerprint;

@@ -13,16 +13,18 @@ pub(crate) struct Played {
     /// The parsed line, with the values that its variables had. `None` if the step was skipped, or
     /// does not parse.
     pub(crate) statement: Option<Statement>,
-    /// When and how it ended, if it has.
+    /// When and how the step ended; `None` while it is running.
     pub(crate) end: Option<(Time, Ending)>,
 }
 
 /// How a step ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ending {
+    /// The step ran to completion.
     Done,
     /// The step was skipped, or failed before it reached the cluster.
     Void,
+    /// The step was stopped before it had finished.
     Interrupted,
     /// The servers refused a file command.
     Refused,
@@ -33,10 +35,12 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
-    pub(super) fn of(done: &Result<Flow, Failure>) -> Self {
-        match done {
-            // A violation is the servers' fault. The step counts as done, so that a saved session
-            // repeats it unchanged and shows the violation again.
+    /// Classifies the result of a step that was not interrupted.
+    pub(super) fn of(result: &Result<Flow, Failure>) -> Self {
+        match result {
+            // If an invariant was violated, the servers are at fault and not the step. The step
+            // counts as done, so that a saved session repeats it unchanged and shows the violation
+            // again.
             Ok(_) | Err(Failure::Violated { .. }) => Self::Done,
             Err(Failure::Parse(_) | Failure::Scenario { .. } | Failure::Host(_)) => Self::Void,
             Err(failure) if failure.is_unknown() => Self::Unknown,

@@ -9,18 +9,19 @@ use jangada_script::Step;
 use super::trace_sink::{ReplayOutput, TraceSink};
 use crate::run::{Progress, Screen, Table};
 
-/// A wrapper around a screen, which drops all output while it is hidden. While the user steps
-/// through the run, it queues the output in order with the lines of the trace.
+/// A wrapper around a screen. While `visible` is off, it drops all output. While the user steps
+/// through the run message by message, it adds the output to the trace sink's queue, so that output
+/// and messages appear in the order in which they happened.
 pub(super) struct ReplayScreen {
     screen: Rc<dyn Screen>,
     trace_sink: TraceSink,
     visible: Cell<bool>,
-    /// Whether events are shown, too.
+    /// Whether the cluster's events are shown in addition to the results of statements.
     events: Cell<bool>,
 }
 
 impl ReplayScreen {
-    /// Creates a hidden screen in front of another one, in a run with this trace sink.
+    /// Wraps `screen`. The output is hidden until `set_visible` is called.
     pub(super) fn new(screen: Rc<dyn Screen>, trace_sink: TraceSink) -> Self {
         Self { screen, trace_sink, visible: Cell::new(false), events: Cell::new(true) }
     }
@@ -38,14 +39,15 @@ impl ReplayScreen {
         self.visible.get() && self.events.get()
     }
 
-    fn show(&self, show: impl FnOnce(&dyn Screen) + 'static) {
+    /// Drops, queues or immediately shows one piece of output, which `render` writes to a screen.
+    fn show(&self, render: impl FnOnce(&dyn Screen) + 'static) {
         if !self.visible.get() {
             return;
         }
         if self.trace_sink.is_queueing() {
-            self.trace_sink.push(ReplayOutput::Screen(Box::new(show)));
+            self.trace_sink.push(ReplayOutput::Screen(Box::new(render)));
         } else {
-            show(&*self.screen);
+            render(&*self.screen);
         }
     }
 }

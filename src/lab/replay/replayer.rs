@@ -1,10 +1,14 @@
 //! A [`Replayer`] executes the steps of a timeline on a sandbox in virtual time. It can stop at any
 //! moment and be inspected there, without changing the rest of the run.
 //!
-//! A *step* is one line of the timeline, and a *moment* is one instant of virtual time. A step may
-//! be recorded with the time at which it must end (`Step::until`). In a changed run, such as one
-//! without some of the steps, it may need longer. If it has a timeout, it may then *overrun* that
-//! time, which delays all later steps.
+//! A *step* is one line of the timeline, and a *moment* is one instant of virtual time. A line of a
+//! scenario begins as soon as the previous step has ended, whereas a typed line begins at its
+//! recorded time.
+//!
+//! A step may also have a recorded end time (`Step::until`), at which it is interrupted. But the
+//! command `why` replays a run with some steps left out, and a remaining step may then need longer
+//! than it originally did. If such a step has a `timeout`, it may *overrun* its end time by that
+//! much, which delays all later steps.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -44,11 +48,11 @@ pub struct Replayer {
     replay_screen: Rc<ReplayScreen>,
     /// The steps that have begun.
     played: Vec<Played>,
-    /// The delays that overruns have caused. Each is a time in the timeline, and the total delay
-    /// from that time on.
+    /// The delays that overruns have caused. The pair `(time, delay)` means that everything that
+    /// was recorded at `time` or later happens `delay` later in this run, up to the next pair.
     delays: Vec<(Time, Duration)>,
-    /// How many more overruns may fail before no step is allowed to overrun.
-    overruns: u8,
+    /// Counts down from `MAX_FAILED_OVERRUNS` whenever a step overruns and still does not succeed.
+    failed_overruns_left: u8,
     /// Whether nothing has happened yet, not even the start of the servers.
     fresh: bool,
     /// The runtime. It is the last field, because everything that runs in it must be dropped first.
@@ -57,7 +61,7 @@ pub struct Replayer {
 
 /// The step that is running.
 struct UnderWay {
-    work: Pin<Box<dyn Future<Output = Done>>>,
+    work: Pin<Box<dyn Future<Output = StepOutput>>>,
     /// Interrupts the step; `None` once it has been used.
     interrupt: Option<oneshot::Sender<()>>,
 }
@@ -65,32 +69,32 @@ struct UnderWay {
 /// After this many steps have overrun and still not succeeded, no other step may overrun.
 const MAX_FAILED_OVERRUNS: u8 = 3;
 
-/// The runner that has executed a step, and the result.
-type Done = (Runner, Result<Flow, Failure>);
+/// What the future of a step returns: the runner, which the future owned, and the step's result.
+type StepOutput = (Runner, Result<Flow, Failure>);
 
-/// How far a replayer is to go.
+/// The conditions on which a replayer stops. It stops as soon as any of them holds.
 #[derive(Clone, Copy)]
 pub struct Until<'a> {
     /// The replayer stops at this moment at the latest.
     pub time: Time,
-    /// Whether it stops when the last step has ended.
+    /// Whether the replayer stops when the last step has ended.
     pub finished: bool,
-    /// It stops as soon as this function returns `true`.
+    /// The replayer stops as soon as this function returns `true`.
     pub seen: Option<&'a dyn Fn() -> bool>,
 }
 
 /// Why a replayer has stopped.
 #[derive(Debug)]
 pub enum StopReason {
-    /// The moment was reached.
+    /// The time `Until::time` was reached.
     Reached,
-    /// The condition to look for is true.
+    /// The function `Until::seen` returned `true`.
     Seen,
     /// There are no more steps.
     Finished,
     /// A step failed. The next ones can still be executed.
     Failed {
-        /// Its index in the timeline.
+        /// The step's index in the timeline.
         step: usize,
         /// The failure.
         failure: Failure,
@@ -99,26 +103,34 @@ pub enum StopReason {
 
 /// What ended a wait of the replayer.
 enum WakeReason {
-    Done(Box<Done>),
+    /// The running step ended.
+    Done(Box<StepOutput>),
+    /// The awaited time was reached.
     Reached,
+    /// The function `Until::seen` returned `true`.
     Seen,
 }
 
 impl Until<'_> {
-    /// Goes up to this moment.
+    /// Returns the condition to stop at this time.
     pub fn time(time: Time) -> Self {
         Self { time, finished: false, seen: None }
     }
 
-    /// Goes to the end of the last step.
+    /// Returns the condition to stop when the last step has ended.
     pub(crate) fn end() -> Self {
         Self { time: Time::default() + LONGEST, finished: true, seen: None }
     }
 }
 
 impl Replayer {
-    /// Creates a sandbox at time zero. Its trace is compared with the checkpoints, and extends
-    /// them. `watch` is called with every event, and with whether that event is shown.
+    /// Creates a sandbox at time zero, with hidden output.
+    ///
+    /// - `checkpoints` has hashes of the traces of earlier runs. The new trace is compared with
+    ///   them, and adds to them.
+    /// - `listener` receives every item of the trace. The command `why` uses it to analyze its
+    ///   trial runs.
+    /// - `watch` is called with every event, and with whether that event is shown.
     ///
     /// # Errors
     /// If a runtime or the sandbox cannot be created.
@@ -131,17 +143,18 @@ impl Replayer {
     ) -> io::Result<Self> {
         let time = VirtualTime::start()?;
         let mut options = timeline.options();
-        // A run with a listener is compared only with other such runs. It therefore needs no
-        // invariant monitor, unless a step may wait for something that only the monitor sees. The
-        // keyword test may give false positives, because an unnecessary monitor does not affect the
-        // run.
-        let asks_monitor = |step: &Step| {
+
+        // Switch the invariant monitor off where possible. A run with a listener is compared only
+        // with other such runs, so it needs no monitor unless a step may wait for something that
+        // only the monitor sees. The keywords below identify such steps. A false positive is
+        // harmless, because an unnecessary monitor does not affect the run.
+        let may_need_monitor = |step: &Step| {
             let text = step.text.to_ascii_lowercase();
             ["entry", "split", "tied", "repeated", "violated", "submit"]
                 .iter()
                 .any(|word| text.contains(word))
         };
-        options.monitor = listener.is_none() || timeline.steps.iter().any(asks_monitor);
+        options.monitor = listener.is_none() || timeline.steps.iter().any(may_need_monitor);
         options.monitor |= timeline.needs_facts;
 
         // Start the sandbox, and connect its trace and its events.
@@ -154,10 +167,11 @@ impl Replayer {
             sink.add(line);
             confinement::note_work(sink.fingerprint().lines);
         });
-        let watched = replay_screen.clone();
-        sandbox.events().watch(move |event| watch(event, watched.shows_events()));
+        let event_screen = replay_screen.clone();
+        sandbox.events().watch(move |event| watch(event, event_screen.shows_events()));
 
-        // Host writes begin disabled, because a replayed statement must not write its files again.
+        // Create the runner. It may not write local files until `show(true)`, because a statement
+        // that is only replayed must not write its files again.
         let mut runner = Runner::new(sandbox, replay_screen.clone(), ClockKind::Virtual);
         if let Some((blueprint, attach)) = &timeline.machine {
             runner = attach(runner, blueprint.clone());
@@ -175,14 +189,14 @@ impl Replayer {
             replay_screen,
             played: Vec::new(),
             delays: Vec::new(),
-            overruns: MAX_FAILED_OVERRUNS,
+            failed_overruns_left: MAX_FAILED_OVERRUNS,
             fresh: true,
             time: Rc::new(time),
         })
     }
 
-    /// Restricts each order to those of its servers that can carry it out. Call this before the
-    /// first step.
+    /// Makes each order skip the servers that cannot carry it out. For example, if `crash 5` was
+    /// left out of the run, `recover 1,5` still recovers S1. Call this before the first step.
     pub(crate) fn narrow_orders(&mut self) {
         if let Some(runner) = &mut self.runner {
             runner.narrows_orders = true;
@@ -218,11 +232,14 @@ impl Replayer {
 
     /// Converts a time in the timeline into a time in this run, by adding the delays so far.
     pub(crate) fn delayed(&self, moment: Time) -> Time {
-        let earlier = self.delays.partition_point(|(from, _)| *from <= moment);
-        moment + self.delays[..earlier].last().map_or(Duration::ZERO, |(_, delay)| *delay)
+        let overruns_so_far = self.delays.partition_point(|(from, _)| *from <= moment);
+        match self.delays[..overruns_so_far].last() {
+            Some((_, total_delay)) => moment + *total_delay,
+            None => moment,
+        }
     }
 
-    /// Returns the index of the step that is running.
+    /// Returns the index of the step that is running, if any.
     pub(super) fn under_way(&self) -> Option<usize> {
         self.under_way.is_some().then(|| self.next() - 1)
     }
@@ -238,8 +255,8 @@ impl Replayer {
         self.observer.set_host_writes(visible);
     }
 
-    /// Whether the run has not started and its first step is a scenario line. That line must begin
-    /// before anything else happens, so even a query would change the run now.
+    /// Returns whether the run has not started and its first step is a scenario line. That line
+    /// must begin before anything else happens, so even a query would change the run now.
     pub(super) fn is_untouched(&self, steps: &[Step]) -> bool {
         self.fresh && steps.first().is_some_and(|step| step.at.is_none())
     }
@@ -251,17 +268,18 @@ impl Replayer {
         self.replay_screen.show_events(false);
         // The answer is shown at once, and not queued.
         let queue = self.trace_sink.replace_queue(None);
-        let done = time.block_on(confinement::bounded(async {
+        let result = time.block_on(confinement::bounded(async {
             time.until_idle().await;
             self.observer.execute(statement).await
         }));
         self.trace_sink.replace_queue(queue);
         self.replay_screen.show_events(true);
-        done
+        result
     }
 
-    /// Executes the steps, except those in `without`, until there is a reason to stop. Stops only
-    /// when nothing is left to do at that moment.
+    /// Executes the steps, except those whose indexes are in `without`, until a condition of
+    /// `until` holds or a step fails. Before it returns, lets all tasks run until they are idle at
+    /// the current time.
     pub fn follow(
         &mut self,
         steps: &[Step],
@@ -297,7 +315,8 @@ impl Replayer {
         self.next() >= steps.len() && self.under_way().is_none()
     }
 
-    /// Runs up to the next stop. Returns `None` if there may be nothing left to do.
+    /// Executes steps until there is a reason to stop. Returns `None` if `until.finished` is set
+    /// and the steps have run out; the caller then decides whether the run is finished.
     async fn next_stop(
         &mut self,
         steps: &[Step],
@@ -314,7 +333,8 @@ impl Replayer {
                 match steps.get(self.next()).map(|step| (step, step.at)) {
                     // A scenario line begins as soon as the previous step has ended.
                     Some((step, None)) => self.begin(step),
-                    // A pinned scenario line does, too, if its time has come.
+                    // A scenario line that is pinned to its recorded time also begins at once, if
+                    // that time has come.
                     Some((step, Some(at)))
                         if step.at_once && self.delayed(at) <= self.clock.now() =>
                     {
@@ -322,8 +342,8 @@ impl Replayer {
                     }
                     // Any other step waits until its time, and until all tasks are idle.
                     Some((step, Some(at))) if at <= until.time => {
-                        let woken = self.wait(self.delayed(at), until.seen).await;
-                        if matches!(woken, WakeReason::Seen) {
+                        let wake_reason = self.wait(self.delayed(at), until.seen).await;
+                        if matches!(wake_reason, WakeReason::Seen) {
                             return Some(StopReason::Seen);
                         }
                         if step.void {
@@ -343,68 +363,83 @@ impl Replayer {
                 }
             }
 
-            // A step is running. If it was interrupted in the recorded run, interrupt it at the
-            // same moment, unless its timeout lets it overrun.
+            // A step is running. Its deadline is its recorded end time, unless the replayer has to
+            // stop earlier anyway.
             let step = steps.get(self.next() - 1);
-            let cut = step.and_then(|step| step.until).filter(|cut| *cut <= until.time);
-            let wake_at = self.delayed(cut.unwrap_or(until.time));
-            let mut woken = self.wait(wake_at, until.seen).await;
-            if let (WakeReason::Reached, Some(step), Some(cut)) = (&woken, step, cut) {
-                woken = self.overrun(cut, step.timeout).await;
+            let recorded_end = step.and_then(|step| step.until);
+            let deadline = recorded_end.filter(|end| *end <= until.time);
+            let wake_at = self.delayed(deadline.unwrap_or(until.time));
+            let mut wake_reason = self.wait(wake_at, until.seen).await;
+
+            // If the step has missed its deadline, let it overrun as far as its timeout allows.
+            // Interrupt it if it is still running after that.
+            if matches!(wake_reason, WakeReason::Reached)
+                && let Some(step) = step
+                && let Some(deadline) = deadline
+            {
+                wake_reason = self.overrun(deadline, step.timeout).await;
             }
-            match woken {
+            match wake_reason {
                 WakeReason::Seen => return Some(StopReason::Seen),
-                WakeReason::Reached if cut.is_some() => self.interrupt(),
+                WakeReason::Reached if deadline.is_some() => self.interrupt(),
                 WakeReason::Reached => return Some(StopReason::Reached),
-                WakeReason::Done(done) => {
-                    let failed = self.end(steps, *done);
-                    if failed.is_some() || (until.finished && self.is_done(steps)) {
-                        return failed;
+                WakeReason::Done(output) => {
+                    let failure = self.end(steps, *output);
+                    if failure.is_some() {
+                        return failure;
+                    }
+                    if until.finished && self.is_done(steps) {
+                        return None;
                     }
                 }
             }
         }
     }
 
-    /// Lets the running step continue for up to `timeout` after `cut`, the time in the timeline at
-    /// which it should have ended. All later steps are delayed accordingly.
-    async fn overrun(&mut self, cut: Time, timeout: Duration) -> WakeReason {
-        if timeout.is_zero() || self.overruns == 0 {
+    /// Lets the running step continue for up to `timeout` after `deadline`, the time in the
+    /// timeline at which it should have ended. All later steps are delayed accordingly.
+    async fn overrun(&mut self, deadline: Time, timeout: Duration) -> WakeReason {
+        if timeout.is_zero() || self.failed_overruns_left == 0 {
             return WakeReason::Reached;
         }
-        let woken = self.wait(self.clock.now() + timeout, None).await;
-        let succeeded = match &woken {
-            WakeReason::Done(done) => {
-                let (_, result) = &**done;
+
+        let wake_reason = self.wait(self.clock.now() + timeout, None).await;
+        let succeeded = match &wake_reason {
+            WakeReason::Done(output) => {
+                let (_, result) = &**output;
                 result.is_ok()
             }
             WakeReason::Reached | WakeReason::Seen => false,
         };
         if !succeeded {
-            self.overruns -= 1;
+            self.failed_overruns_left -= 1;
         }
-        self.delays.push((cut, self.clock.now().since(cut)));
-        woken
+
+        self.delays.push((deadline, self.clock.now().since(deadline)));
+        wake_reason
     }
 
     /// Ends the step that was running. Returns a reason to stop if it failed.
-    fn end(&mut self, steps: &[Step], (runner, flow): Done) -> Option<StopReason> {
+    fn end(&mut self, steps: &[Step], (runner, flow): StepOutput) -> Option<StopReason> {
         let step = self.next() - 1;
-        let interrupted = self.under_way.as_ref().is_some_and(|it| it.interrupt.is_none());
+        let interrupted =
+            self.under_way.as_ref().is_some_and(|running| running.interrupt.is_none());
         let ending = if interrupted { Ending::Interrupted } else { Ending::of(&flow) };
         self.played[step].end = Some((self.clock.now(), ending));
+        // If an order skipped some of its servers, record the order that was really carried out.
         if let Some(narrowed) = runner.narrowed.take() {
             self.played[step].statement = Some(narrowed);
         }
 
         // Pass the runner's new state to the observer, and take the runner back.
-        let may_bind = matches!(
+        let may_bind_variables = matches!(
             self.played[step].statement,
             Some(Statement::Let { .. } | Statement::Submit(_) | Statement::TryFor { .. })
         );
-        self.observer.sync_from(&runner, may_bind);
+        self.observer.sync_from(&runner, may_bind_variables);
         self.runner = Some(runner);
         self.under_way = None;
+
         match flow {
             Ok(Flow::Next) => {}
             // `quit` skips the rest of the scenario, but not the lines that were typed after it.
@@ -444,17 +479,20 @@ impl Replayer {
         // The step runs as a future that owns the runner, and returns it even if it is interrupted.
         let (interrupt, mut interrupted) = oneshot::channel();
         let text = step.text.clone();
-        let place = match step.line {
+        // A step with a location (`FILE:LINE: `) runs as a scenario line. Without one, it runs as a
+        // typed line.
+        let location = match step.line {
             Some(number) => Some(format!("{}:{number}: ", step.file.display())),
-            // A typed line with a timeout succeeded in the original run. It now runs like a
-            // scenario line, which waits for a leader.
+            // A typed line has a timeout only if it succeeded in the original run, and it should
+            // succeed in this changed run, too. So run it as a scenario line, which waits for a
+            // leader instead of failing at once.
             None if !step.timeout.is_zero() => Some(String::new()),
             None => None,
         };
         let work = Box::pin(async move {
             let carry_out = async {
-                match place {
-                    Some(place) => runner.run_scenario_line(&text, place).await,
+                match location {
+                    Some(location) => runner.run_scenario_line(&text, location).await,
                     None => runner.run_line(&text).await,
                 }
             };
@@ -468,6 +506,7 @@ impl Replayer {
         self.under_way = Some(UnderWay { work, interrupt: Some(interrupt) });
     }
 
+    /// Tells the running step to stop. The step ends when `wait` next polls it.
     fn interrupt(&mut self) {
         if let Some(UnderWay { interrupt, .. }) = &mut self.under_way
             && let Some(interrupt) = interrupt.take()
@@ -477,29 +516,31 @@ impl Replayer {
         }
     }
 
-    /// Waits for the end of the running step, for this moment, or for a condition.
+    /// Lets virtual time pass, and drives the running step if there is one. Returns when that step
+    /// ends, when the time `at` is reached, or when `seen` returns `true`.
     async fn wait(&mut self, at: Time, seen: Option<&dyn Fn() -> bool>) -> WakeReason {
         let clock = self.clock;
         let time = self.time.clone();
 
-        let done = async {
+        let step_ended = async {
             match &mut self.under_way {
                 Some(step) => (&mut step.work).await,
                 None => std::future::pending().await,
             }
         };
 
-        let reached = async {
+        let time_reached = async {
             clock.sleep_until(at).await;
             time.until_idle().await;
         };
 
-        // `look` checks the condition once for each moment, when all tasks are idle.
-        let look = async {
+        // Check the condition once for each moment, when all tasks are idle.
+        let condition_met = async {
             let Some(seen) = seen else { return std::future::pending().await };
             while !seen() {
                 let before = clock.now();
-                // This is polled before anything else happens at a new moment.
+                // Wait for the clock to advance. No waker is registered, because this future is
+                // polled at each new moment before anything else happens.
                 poll_fn(|_| if clock.now() > before { Poll::Ready(()) } else { Poll::Pending })
                     .await;
                 time.until_idle().await;
@@ -508,19 +549,20 @@ impl Replayer {
 
         tokio::select! {
             biased;
-            done = done => WakeReason::Done(Box::new(done)),
-            () = reached => WakeReason::Reached,
-            () = look => WakeReason::Seen,
+            output = step_ended => WakeReason::Done(Box::new(output)),
+            () = time_reached => WakeReason::Reached,
+            () = condition_met => WakeReason::Seen,
         }
     }
 }
 
-/// The methods of [`Replayer`] that are for the other crates, and not for programs.
+/// The methods of [`Replayer`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(ReplayerExt)]
 pub impl Replayer {
     /// Runs a future that inspects the sandbox without changing it.
-    fn inspect<T>(&self, questions: impl Future<Output = T>) -> T {
-        self.time.block_on(questions)
+    fn inspect<T>(&self, inspection: impl Future<Output = T>) -> T {
+        self.time.block_on(inspection)
     }
 
     /// Returns the latest file commands and their outcomes, oldest first.
@@ -528,7 +570,7 @@ pub impl Replayer {
         self.observer.latest_calls()
     }
 
-    /// Returns what the holders of locks know, by lock and by holder.
+    /// Returns each client's own view of the locks that it has asked for, by lock and by client.
     fn standings(&self) -> Vec<Standing> {
         self.observer.standings()
     }

@@ -1,8 +1,11 @@
-//! In virtual time, `save` writes the run so far as a scenario that has the same trace.
+//! In virtual time, the statement `save` writes the run so far as a scenario. This module generates
+//! that scenario. Running it must give exactly the same messages and events, and it must pass, so
+//! each line that failed is rewritten in a form that tolerates the failure.
 //!
 //! A line typed at the prompt starts once all tasks are idle, whereas a scenario line starts as
-//! soon as the previous line ends. To preserve the timing, the saved file has `as-typed` before the
-//! typed lines, and records the time between them.
+//! soon as the previous line ends. To preserve the timing, the saved file has the statement
+//! `as-typed` before the typed lines, which makes them behave as at the prompt. It also has `wait`
+//! statements for the time between lines.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
@@ -38,10 +41,11 @@ pub(super) fn write(
         steps: Vec::new(),
         ..timeline.settings.clone()
     };
-    let machine = timeline.machine().map(|it| it.name().to_owned());
-    let machine =
-        machine.or(has_student_servers().then(|| EXERCISE.to_owned())).map(Statement::Machine);
-    let machine = machine.map(|line| format!("{line}\n")).unwrap_or_default();
+    let machine = match timeline.machine() {
+        Some(blueprint) => format!("{}\n", Statement::Machine(blueprint.name().to_owned())),
+        None if has_student_servers() => format!("{}\n", Statement::Machine(EXERCISE.to_owned())),
+        None => String::new(),
+    };
     let text = format!("# A session, as it ran in virtual time.\n{machine}{settings}");
 
     // Write each step so that it begins at the same time, has the same effect, and succeeds.
@@ -49,7 +53,8 @@ pub(super) fn write(
     for (step, played) in timeline.steps().iter().zip(played) {
         let (ended, ending) = played.end.unwrap_or((now, Ending::Interrupted));
         let Some(statement) = &played.statement else { continue };
-        let Some(mut repeated) = repeat(statement, step, ending, ended.since(played.began)) else {
+        let took = ended.since(played.began);
+        let Some(mut repeated) = repeat(statement, step, ending, took) else {
             continue;
         };
         if let Some(folder) = folder {
@@ -60,12 +65,14 @@ pub(super) fn write(
             script.go_on_as_typed();
         }
         script.wait_until(played.began);
-        // Keep the original text of the line if the statement is unchanged.
         match repeated {
             Statement::AsTyped => script.go_on_as_typed(),
+            // The order may have skipped some of its servers, so the original text may not be what
+            // ran.
             Statement::Try(_) | Statement::TryIntervene(_) if timeline.narrows_orders => {
                 script.line(&repeated);
             }
+            // Keep the original text of the line if the statement is unchanged.
             _ if repeated == *statement => script.line(&step.text),
             _ => script.line(&repeated),
         }
@@ -80,11 +87,12 @@ pub(super) fn write(
     readable(script.text)
 }
 
-/// Runs a scenario that is to be saved as `path`. Returns a scenario that has the same run and
-/// passes, and the number of lines that failed. If none failed, the text is unchanged.
+/// Makes a scenario pass before it is saved as `path`. Runs the scenario, and rewrites each line
+/// that fails in a form that tolerates the failure. Returns the resulting text, and the number of
+/// lines that failed. If no line failed, the text is unchanged.
 ///
 /// # Errors
-/// If it does not parse, or a runtime cannot be created.
+/// If the scenario does not parse, or a runtime cannot be created.
 pub fn passing(text: String, path: &Path) -> Result<(String, usize), Failure> {
     let scenario = Scenario::parse(text.as_bytes());
     let scenario = scenario.map_err(|error| Failure::Scenario { file: path.to_owned(), error })?;
@@ -92,8 +100,9 @@ pub fn passing(text: String, path: &Path) -> Result<(String, usize), Failure> {
     let mut replayer =
         timeline.replayer(None).map_err(|error| Failure::Other(error.to_string()))?;
     replayer.follow_past_failures(timeline.steps(), &BTreeSet::new(), Until::end());
-    let failed = |step: &&Played| step.end.is_some_and(|(_, ending)| ending != Ending::Done);
-    match replayer.played().iter().filter(failed).count() {
+
+    let has_failed = |step: &&Played| step.end.is_some_and(|(_, ending)| ending != Ending::Done);
+    match replayer.played().iter().filter(has_failed).count() {
         0 => Ok((text, 0)),
         failed => Ok((write(&timeline, replayer.played(), replayer.now(), None)?, failed)),
     }
@@ -104,7 +113,9 @@ struct Script {
     text: String,
     /// The time at which the last line ends.
     reached: Time,
+    /// Whether the statement `as-typed` has been written.
     as_typed: bool,
+    /// Whether any statement has been written after the header.
     has_lines: bool,
 }
 
@@ -122,6 +133,7 @@ impl Script {
         }
     }
 
+    /// Writes `wait` statements for the time between the end of the last line and `moment`.
     fn wait_until(&mut self, moment: Time) {
         for wait in waits(moment.since(self.reached)) {
             self.line(&wait);
@@ -129,11 +141,13 @@ impl Script {
     }
 }
 
-/// Returns a statement that succeeds, but has the same effect on the cluster that `statement` had
-/// in the time that it `took`. Returns `None` if `statement` had no effect except to let time pass.
+/// Returns the statement to save in place of `statement`, which ran for the time `took` and ended
+/// with `ending`. The result has the same effect on the cluster, but succeeds even if the original
+/// failed. Returns `None` if `statement` had no effect except to let time pass.
 fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) -> Option<Statement> {
-    let again = |statement: &Statement| repeat(statement, step, ending, took);
+    let repeat_inner = |inner: &Statement| repeat(inner, step, ending, took);
     Some(match (statement, ending) {
+        // These statements did not affect the cluster, or belong to the scenario's header.
         (_, Ending::Void)
         | (Statement::Quit | Statement::Save(_) | Statement::History(_), _)
         | (Statement::Setting(_) | Statement::Machine(_), _)
@@ -142,16 +156,16 @@ fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) ->
         // The statement failed or was interrupted. Reduce it to the part that acted on the cluster.
         (Statement::Let { binding: Binding::Load(load), .. }, _) => {
             let call = FileCall { at: None, command: FileCommand::Load(load.clone()) };
-            again(&Statement::File { call, background: false })?
+            repeat_inner(&Statement::File { call, background: false })?
         }
         (Statement::Let { .. } | Statement::AsTyped, _) | (Statement::Wait(Wait::Time(_)), _) => {
             return None;
         }
-        (Statement::TryFor { line, .. }, _) => again(line)?,
+        (Statement::TryFor { line, .. }, _) => repeat_inner(line)?,
         (Statement::TryCall { call, background }, _) => {
-            again(&Statement::File { call: call.clone(), background: *background })?
+            repeat_inner(&Statement::File { call: call.clone(), background: *background })?
         }
-        (Statement::Try(order), _) => again(&Statement::Order(order.clone()))?,
+        (Statement::Try(order), _) => repeat_inner(&Statement::Order(order.clone()))?,
         // A typed line that failed becomes a statement that tolerates or expects the failure.
         (Statement::Order(order), Ending::Failed) if step.was_typed() => {
             Statement::Try(order.clone())

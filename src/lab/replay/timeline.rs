@@ -1,5 +1,9 @@
 //! A [`Timeline`] lists the settings of a sandbox and the lines that are executed on it, each with
-//! its time. It is all that is needed to repeat a run.
+//! its time. It is all that is needed to repeat a run, which a `Replayer` does.
+//!
+//! Each line is a `Step`, and either comes from a scenario or was typed at the prompt. A scenario
+//! line begins as soon as the previous step has ended, whereas a typed line begins at its recorded
+//! time.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,28 +28,30 @@ use super::trace_sink::TraceListener;
 use crate::run::machine::RunnerMachineExt;
 use crate::run::{NoScreen, Runner, expects_violation};
 
-/// The settings of a run, and the lines that are executed in it: at most
+/// The settings of a run, and the lines that are executed in it. The lines have at most
 /// [`MAX_BYTES`](Self::MAX_BYTES) bytes.
 #[derive(Clone)]
 pub struct Timeline {
-    /// The settings of the sandbox. This scenario keeps only its first two steps, which may set the
-    /// feature level.
+    /// The settings of the sandbox, as a scenario that is cut down to its first two steps. Those
+    /// are kept because the initial feature level is given by a `level` step, which may follow a
+    /// `machine` step.
     pub(super) settings: Scenario,
-    /// A custom state machine, with the function that attaches it to a runner. The function pointer
-    /// keeps the clients for custom state machines out of programs that never use one, such as the
-    /// browser laboratory.
+    /// A custom state machine, with the function that attaches it to a runner. The function is
+    /// called through a pointer so that the linker can drop the code for custom state machines from
+    /// programs that never use one, such as the browser laboratory.
     pub(super) machine: Option<(Blueprint, Attach)>,
     pub(super) steps: Vec<Step>,
     /// Fingerprints of the trace so far, with which replays are compared.
     pub(super) checkpoints: Rc<RefCell<TraceCheckpoints>>,
     /// The latest time that any run of this timeline has reached.
     pub(super) end: Time,
-    /// Whether the run is meant to show a violation, which therefore fails no step.
+    /// Whether the run is meant to violate an invariant. If so, a violation does not make a step
+    /// fail.
     pub(crate) expects_violation: bool,
     /// Whether a trace listener needs the events that servers report to the invariant monitor.
     pub(crate) needs_facts: bool,
-    /// Whether each order is restricted to those of its servers that can carry it out. That is
-    /// needed when steps have been left out.
+    /// Whether each order skips the servers that cannot carry it out. That is needed when steps
+    /// have been left out: without `crash 5`, `recover 1,5` must still recover S1.
     pub(super) narrows_orders: bool,
     /// The total length of the steps' texts.
     bytes: usize,
@@ -56,25 +62,28 @@ type Attach = fn(Runner, Blueprint) -> Runner;
 /// A line, and when it is executed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
-    /// The text.
+    /// The text of the line.
     pub text: String,
-    /// The comment lines above it, if it is part of a scenario.
+    /// The comment lines above the step, if it is part of a scenario.
     pub(super) comment: String,
-    /// Its line number, if it is part of a scenario.
+    /// The step's line number, if it is part of a scenario.
     pub line: Option<usize>,
     /// The scenario file, from whose directory relative paths start; empty for a typed line.
     pub(super) file: Rc<Path>,
-    /// The earliest time at which it begins. By default, it begins as soon as the step before has
-    /// ended.
+    /// The earliest time at which the step begins. If `None`, it begins as soon as the previous
+    /// step has ended.
     pub(super) at: Option<Time>,
-    /// Whether the step begins without waiting for idle tasks, if its time has already come.
+    /// Whether the step begins immediately if the time `at` has already come, as a scenario line
+    /// does. Otherwise, it first waits until all tasks are idle, as a typed line does.
     pub(super) at_once: bool,
-    /// When it was interrupted, if it was.
+    /// The time at which a replay interrupts the step if it is still running. It is set when the
+    /// user interrupts the step, and by `Timeline::pinned`.
     pub(super) until: Option<Time>,
-    /// Whether the step failed on the host when it was typed. Replays skip it, because it might
-    /// succeed there.
+    /// Whether the step was typed, and failed to read or write a local file. Replays skip such a
+    /// step, because it might succeed the next time and so change the run.
     pub(super) void: bool,
-    /// How much longer than `until` it may take. All later steps are then delayed.
+    /// How long the step may keep running after `until` before it is interrupted. Any such extra
+    /// time delays all later steps.
     pub(super) timeout: Duration,
     /// When the step began, if it has run.
     pub began: Option<Time>,
@@ -84,37 +93,39 @@ pub struct Step {
 pub(super) const LONGEST: Duration = Duration::from_secs(48 * 60 * 60);
 
 impl Timeline {
-    /// The most bytes of lines in a timeline.
+    /// The maximum total length of a timeline's lines, in bytes.
     pub const MAX_BYTES: usize = 4 << 20;
 
-    /// Creates the run of a scenario that was read from `path`.
+    /// Creates the timeline of a scenario that was read from `path`.
     pub fn new(scenario: &Scenario, path: &Path) -> Self {
         let file: Rc<Path> = path.into();
-        let step = |step: &jangada_script::Step| Step {
+        let convert_step = |step: &jangada_script::Step| Step {
             text: step.text.trim_start().to_owned(),
             comment: step.comment.clone(),
             line: Some(step.number),
             ..Step::new(file.clone())
         };
-        let mut steps: Vec<Step> = scenario.steps.iter().map(step).collect();
+        let mut steps: Vec<Step> = scenario.steps.iter().map(convert_step).collect();
 
-        // A scenario ends when everything that it started in the background has ended, unless it
-        // quits or runs as typed.
+        // A scenario ends only when its background jobs have ended, unless it quits or contains
+        // `as-typed`. So if it may start a job, append the step `wait jobs`.
         let may_start_job = |step: &Step| {
             let word = step.text.split_whitespace().next().unwrap_or_default();
-            // `&` need not come first, as after `at 2`. A false positive is harmless, because
-            // waiting for no jobs takes no time.
+            // `&` runs a command in the background. It may follow a prefix such as `at 2`, so
+            // search the whole line. A false positive is harmless, because waiting for no jobs
+            // takes no time.
             step.text.contains('&')
-                || ["clients", "submit"].iter().any(|it| word.eq_ignore_ascii_case(it))
+                || ["clients", "submit"].iter().any(|keyword| word.eq_ignore_ascii_case(keyword))
         };
-        let as_typed = |(_, statement): &(_, Statement)| *statement == Statement::AsTyped;
-        if steps.iter().any(may_start_job) && !scenario.statements().iter().any(as_typed) {
+        let is_as_typed = |(_, statement): &(_, Statement)| *statement == Statement::AsTyped;
+        if steps.iter().any(may_start_job) && !scenario.statements().iter().any(is_as_typed) {
             steps.push(Step { text: "wait jobs".to_owned(), ..Step::new(file) });
         }
 
         let bytes = steps.iter().map(|step| step.text.len()).sum();
-        let first = scenario.steps.iter().take(2).cloned().collect();
-        let settings = Scenario { steps: first, ..scenario.clone() };
+        // The sandbox's initial feature level may be set by one of the first two steps.
+        let first_steps = scenario.steps.iter().take(2).cloned().collect();
+        let settings = Scenario { steps: first_steps, ..scenario.clone() };
         let expects_violation = steps.iter().any(|step| expects_violation(&step.text));
         Self {
             settings,
@@ -129,8 +140,8 @@ impl Timeline {
         }
     }
 
-    /// Creates a run of these lines, each of which begins at its time at the earliest. `None` if
-    /// they are too long.
+    /// Creates a timeline in which each of these lines counts as typed at the given time. Returns
+    /// `None` if the lines exceed `MAX_BYTES`.
     pub(crate) fn recorded(
         (servers, seed, disks): (u64, u64, DiskKind),
         lines: &[(Time, String)],
@@ -156,9 +167,9 @@ impl Timeline {
         }
     }
 
-    /// Runs the steps in a new sandbox, except those in `without`. Returns the sandbox, and why it
-    /// has stopped. Nothing is shown, and no file on the host is written. After a step that failed,
-    /// [`Replayer::follow`] continues.
+    /// Runs the steps in a new sandbox, except those whose indexes are in `without`. Returns the
+    /// replayer, and why it has stopped. Nothing is shown, and no file on the host is written.
+    /// After a step that failed, [`Replayer::follow`] continues.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -182,7 +193,8 @@ impl Timeline {
         Ok(replayer.now())
     }
 
-    /// Creates a new sandbox for this run, which shows nothing.
+    /// Creates a replayer for this timeline, at time zero and without any output. `listener`
+    /// receives its trace.
     pub(crate) fn replayer(&self, listener: Option<TraceListener>) -> io::Result<Replayer> {
         Replayer::new(self, None, listener, Rc::new(NoScreen), |_, _| {})
     }
@@ -212,31 +224,33 @@ impl Timeline {
             return false;
         }
         self.bytes += text.len();
-        let nothing = Path::new("").into();
-        self.steps.push(Step { text: text.to_owned(), at: Some(at), ..Step::new(nothing) });
+        let no_file = Path::new("").into();
+        self.steps.push(Step { text: text.to_owned(), at: Some(at), ..Step::new(no_file) });
         true
     }
 
+    /// Drops all steps after the first `kept`.
     pub(super) fn truncate(&mut self, kept: usize) {
         let dropped = self.steps.drain(kept.min(self.steps.len())..);
         self.bytes -= dropped.map(|step| step.text.len()).sum::<usize>();
     }
 }
 
-/// The methods of [`Timeline`] that are for the other crates, and not for programs.
+/// The methods of [`Timeline`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(TimelineExt)]
 pub impl Timeline {
-    /// Returns the same run on a user's own state machine.
+    /// Makes the sandbox run a custom state machine instead of the file store.
     fn with_machine(self, blueprint: Blueprint) -> Self {
         Self { machine: Some((blueprint, Runner::with_machine)), ..self }
     }
 
-    /// Returns the user's own state machine, if it has one in place of the file store.
+    /// Returns the custom state machine, or `None` if the sandbox runs the file store.
     fn machine(&self) -> Option<&Blueprint> {
         self.machine.as_ref().map(|(blueprint, _)| blueprint)
     }
 
-    /// Creates a run in which nothing has been done yet.
+    /// Creates a timeline without steps, for an interactive session.
     fn interactive(servers: u64, seed: u64, disks: DiskKind) -> Self {
         let scenario = Scenario {
             servers: Some(servers),
@@ -257,19 +271,24 @@ pub impl Timeline {
         self.settings.seed.unwrap_or(Scenario::SEED)
     }
 
-    /// Returns the time at which the run ends.
+    /// Returns the latest time that any run of this timeline has reached.
     fn end(&self) -> Time {
         self.end
     }
 
-    /// Returns a copy of the timeline without these steps, in which no step has begun. Typed lines
-    /// keep their times.
-    fn without(&self, steps: &BTreeSet<usize>) -> Self {
-        let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
+    /// Returns a copy of the timeline without the steps at these indexes. In the copy, no step has
+    /// begun. Typed lines keep their times.
+    fn without(&self, omitted: &BTreeSet<usize>) -> Self {
+        let kept = self.steps.iter().enumerate().filter(|(index, _)| !omitted.contains(index));
         let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
-        let settings = self.settings.clone();
-        let machine = self.machine.clone();
-        Self { steps, checkpoints: Rc::default(), settings, machine, narrows_orders: true, ..*self }
+        Self {
+            steps,
+            checkpoints: Rc::default(),
+            settings: self.settings.clone(),
+            machine: self.machine.clone(),
+            narrows_orders: true,
+            ..*self
+        }
     }
 }
 
@@ -290,15 +309,16 @@ impl Step {
     }
 }
 
-/// The methods of [`Step`] that are for the other crates, and not for programs.
+/// The methods of [`Step`] that only jangada's own crates use. They are not part of the public API.
 #[ext(StepExt)]
 pub impl Step {
-    /// Whether a person typed the line, as opposed to it being part of a scenario.
+    /// Returns whether a person typed the line, as opposed to it being part of a scenario.
     fn was_typed(&self) -> bool {
         self.file.as_os_str().is_empty()
     }
 
-    /// Returns when it is executed, if that is known.
+    /// Returns the time for which the step is scheduled, or else the time at which it began.
+    /// Returns `None` for a scenario line that has not run yet.
     fn moment(&self) -> Option<Time> {
         self.at.or(self.began)
     }

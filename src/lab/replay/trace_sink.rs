@@ -1,5 +1,11 @@
-//! A [`TraceSink`] receives the trace of a replay line by line. It computes the fingerprint, and
-//! queues the lines for a user who steps through the run message by message.
+//! A [`TraceSink`] receives the trace of a replay, which lists its messages and events, line by
+//! line. The sink has three uses:
+//!
+//! - It computes a running hash of the trace, the *fingerprint*, and compares it with *checkpoints*
+//!   from earlier runs. That verifies that a replay is identical to the original run.
+//! - It queues readable lines for a user who steps through the run message by message.
+//! - Instead of both, it can pass the trace to a *listener*, with which the command `why` analyzes
+//!   a run.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -24,9 +30,10 @@ struct SinkState {
     trace: Fingerprint,
     /// The checkpoints that the trace is compared with.
     checkpoints: Option<Rc<RefCell<TraceCheckpoints>>>,
-    /// The sent messages by their numbers; the oldest are dropped.
+    /// The latest `MAX_SENT` messages that were sent, by their numbers.
     sent: BTreeMap<u64, Message>,
-    /// The output that was not taken yet, while someone steps through the run.
+    /// The output that the user has not seen yet. It is `None` unless output is being queued for
+    /// stepping.
     queue: Option<VecDeque<ReplayOutput>>,
     /// Whether the queue only collects trace lines for later stepping. The results of steps then
     /// bypass it.
@@ -54,9 +61,9 @@ pub enum ReplayOutput {
     Screen(Show),
 }
 
-/// The most sent messages that are kept.
+/// The maximum number of sent messages that are remembered.
 const MAX_SENT: usize = 16_384;
-/// The most items in the queue; further ones are dropped.
+/// The maximum number of items in the queue. Further items are dropped.
 const MAX_QUEUED: usize = 1 << 20;
 
 impl TraceSink {
@@ -71,7 +78,7 @@ impl TraceSink {
         self.0.borrow_mut().add(line);
     }
 
-    /// Tells the listener that this step begins.
+    /// Tells the listener, if there is one, that the step with this index begins.
     pub(super) fn begin(&self, step: usize) {
         if let Some(listener) = &mut self.0.borrow_mut().listener {
             listener(TraceItem::Step(step));
@@ -99,7 +106,7 @@ impl TraceSink {
         state.is_only_collecting = true;
     }
 
-    /// Whether the results of steps must wait in the queue.
+    /// Returns whether the results of steps must be queued instead of shown at once.
     pub(super) fn is_queueing(&self) -> bool {
         let state = self.0.borrow();
         state.queue.is_some() && !state.is_only_collecting
@@ -110,6 +117,7 @@ impl TraceSink {
         self.0.borrow_mut().push(item);
     }
 
+    /// Removes and returns the oldest queued item.
     pub(super) fn take(&self) -> Option<ReplayOutput> {
         self.0.borrow_mut().queue.as_mut()?.pop_front()
     }
@@ -123,13 +131,14 @@ impl TraceSink {
     /// Returns a function that counts the queued items of this kind. It examines each item only
     /// once, so the queue must only grow while the function is in use.
     pub(super) fn counter(&self, kind: fn(&ReplayOutput) -> bool) -> impl Fn() -> usize {
-        let looked_at = Cell::new(0);
+        let examined = Cell::new(0);
         let found = Cell::new(0);
         move || {
             if let Some(queue) = &self.0.borrow().queue {
-                let first_new = looked_at.replace(queue.len()).min(queue.len());
-                let new = queue.range(first_new..);
-                found.set(found.get() + new.filter(|item| kind(item)).count());
+                let first_new = examined.get().min(queue.len());
+                examined.set(queue.len());
+                let newly_found = queue.range(first_new..).filter(|item| kind(item)).count();
+                found.set(found.get() + newly_found);
             }
             found.get()
         }
@@ -139,8 +148,8 @@ impl TraceSink {
 impl SinkState {
     fn add(&mut self, line: &TraceEvent) {
         if let Some(listener) = &mut self.listener {
-            // A run with a listener is not compared with another, so formatting its lines would
-            // only cost time.
+            // The hash of a run with a listener is never used, so save the time to format and hash
+            // the line.
             self.trace.lines += 1;
             return listener(TraceItem::Line(line));
         }
@@ -153,28 +162,38 @@ impl SinkState {
             checkpoints.borrow_mut().pass(self.trace);
         }
 
-        // Queue the line for a user who steps through the run. Sent messages are remembered,
-        // because the line about a delivery or a loss has only the message's number.
+        // The rest is for stepping. A run without checkpoints is only run for its outcome, so
+        // nobody will start to step through it.
+        if self.checkpoints.is_none() && self.queue.is_none() {
+            return;
+        }
+
+        // Remember each sent message, because the later line about its delivery or loss has only
+        // its number. Do so even without a queue, because stepping may start while the message is
+        // in flight.
+        if let TraceKind::Sent { number, message, .. } = &line.kind {
+            self.sent.insert(*number, *message);
+            if self.sent.len() > MAX_SENT {
+                self.sent.pop_first();
+            }
+            return;
+        }
+        if self.queue.is_none() {
+            return;
+        }
+
+        // Queue the line in readable form.
         let at = line.at;
-        let sent = |number| self.sent.get(number).map_or("again".to_owned(), Message::to_string);
+        let describe_message =
+            |number| self.sent.get(number).map_or("again".to_owned(), Message::to_string);
         let output = match &line.kind {
-            // A run without checkpoints is only run for its outcome, so nobody will step through
-            // it.
-            _ if self.checkpoints.is_none() && self.queue.is_none() => return,
-            TraceKind::Sent { number, message, .. } => {
-                self.sent.insert(*number, *message);
-                if self.sent.len() > MAX_SENT {
-                    self.sent.pop_first();
-                }
-                return;
-            }
-            _ if self.queue.is_none() => return,
             TraceKind::OrderIssued { .. } | TraceKind::OrderRefused { .. } => return,
-            TraceKind::Delivered { from, to, number, .. } => {
-                ReplayOutput::Delivered(format!("{at:>8} s  {from} -> {to}  {}", sent(number)))
-            }
+            TraceKind::Delivered { from, to, number, .. } => ReplayOutput::Delivered(format!(
+                "{at:>8} s  {from} -> {to}  {}",
+                describe_message(number)
+            )),
             TraceKind::Lost { from, to, number, why, .. } => {
-                let text = sent(number);
+                let text = describe_message(number);
                 ReplayOutput::Lost(format!("{at:>8} s  {from} -x {to}  {text}: lost, {why}"))
             }
             kind => ReplayOutput::Event(format!("{at:>8} s  {kind}")),

@@ -31,9 +31,9 @@ use crate::model::Model;
 /// The longest content that is kept, in bytes. A file that ever had a longer content is not
 /// checked.
 pub(super) const MAX_CONTENT: usize = 1 << 20;
-/// The most bytes of content that are kept.
+/// The maximum total size of the contents that are kept, in bytes.
 const MAX_BYTES: usize = 256 << 20;
-/// The most calls that are kept. Of a longer history, only the beginning is checked.
+/// The maximum number of calls that are kept. If a run has more, only the first ones are checked.
 const MAX_CALLS: usize = 1_000_000;
 
 /// The calls of the clients and their answers. Bounded by [`MAX_CALLS`] and [`MAX_BYTES`], unless
@@ -43,18 +43,20 @@ pub(super) struct CallHistory {
     /// The calls on files, each of which names its file as the client did.
     calls: Vec<Call>,
     lock_calls: Vec<LockCall>,
-    /// How often each lock event occurred that is not a recorded call.
+    /// Statistics on lock events that do not appear in `lock_calls`: a count for each kind.
     lock_events: BTreeMap<&'static str, u64>,
     /// The total size of the contents that are kept.
     bytes: usize,
-    /// The latest timestamp. No two calls or answers have the same one.
+    /// The last timestamp that was given to a call or an answer. All timestamps are distinct.
     latest: u64,
     /// Whether calls were left out because there were too many.
     full: bool,
-    /// Whether there is no limit, because the run has an end.
+    /// Whether `keep_whole` has lifted the size limits.
     whole: bool,
+    /// The names that each uuid has had, for resolving references.
     names: KnownNames,
-    /// Files that had a content too long to keep.
+    /// The files that are left out of the check, because their content was too long to keep or
+    /// because `exclude_file` named them.
     unchecked: BTreeSet<String>,
     /// The files of each unmodelled change, as the client named them. Names that end with `/` are
     /// folders.
@@ -67,10 +69,11 @@ pub(super) struct CallHistory {
     pub(super) model: Option<Rc<RefCell<Model>>>,
 }
 
-/// A call that waits for its answer. `None` if it is not recorded.
+/// The handle of a call that waits for its answer: the call's index in `calls`, or `None` if the
+/// call is not recorded.
 pub(super) struct PendingCall(Option<usize>);
 
-/// A call on a lock that waits for its answer. `None` if it is not recorded.
+/// Like `PendingCall`, for a call in `lock_calls`.
 pub(super) struct PendingLockCall(Option<usize>);
 
 impl PendingCall {
@@ -80,7 +83,7 @@ impl PendingCall {
     }
 }
 
-/// What a check covered.
+/// The result of a successful linearizability check: what it covered, and what it left out.
 pub(super) struct CheckReport {
     summary: Summary,
     pub(super) gaps: Gaps,
@@ -91,7 +94,7 @@ pub(super) struct CheckReport {
 pub(super) struct Gaps {
     /// How many files were left out.
     files: usize,
-    /// Whether later calls were left out.
+    /// Whether the history reached its size limit, so that all later calls were left out.
     later: bool,
 }
 
@@ -117,7 +120,8 @@ impl CallHistory {
     }
 
     /// Records the start of a call. `content` is what the call writes, or `None` if the content is
-    /// too long to keep.
+    /// too long to keep. `operation` builds the checker's operation from the recorded copy of that
+    /// content.
     pub(super) fn begin(
         &mut self,
         client: u64,
@@ -128,6 +132,7 @@ impl CallHistory {
         if !self.check_capacity() {
             return PendingCall(None);
         }
+
         let kept = Content(Bytes::copy_from_slice(content.unwrap_or_default()));
         self.bytes += kept.0.len();
         let operation = operation(kept);
@@ -137,12 +142,14 @@ impl CallHistory {
         if content.is_none() {
             self.unchecked.extend(self.possible_names(operation.name()));
         }
+
         let invoked = self.next_timestamp(now);
         self.calls.push(Call { client, operation, invoked, answer: None });
         PendingCall(Some(self.calls.len() - 1))
     }
 
-    /// Records the answer: the outcome, and the name of the file if the answer contains it.
+    /// Records the outcome of a call. `name` is the file's name if the answer contains it, and
+    /// replaces the reference by which the client named the file.
     pub(super) fn end(
         &mut self,
         pending: &PendingCall,
@@ -150,20 +157,24 @@ impl CallHistory {
         name: Option<&str>,
         outcome: Outcome,
     ) {
-        let Some(place) = pending.0 else { return };
-        // The answer may depend on calls that are not recorded.
+        let Some(index) = pending.0 else { return };
+        // Once the history is full, an answer may reflect calls that were not recorded, and would
+        // seem to be a violation. Leave the call's outcome unknown instead.
         if self.full {
             return;
         }
+
         if let Outcome::Observed(content) = &outcome {
             self.bytes += content.0.len();
         }
         let at = self.next_timestamp(now);
-        let recorded = &mut self.calls[place];
+        let recorded = &mut self.calls[index];
         if let Some(name) = name {
             recorded.operation = with_name(&recorded.operation, name);
         } else if is_uuid(recorded.operation.name()) && outcome != Outcome::Unknown {
-            // A refusal for a uuid says nothing about the file's name.
+            // The checker identifies files by name, but this call named a uuid and was refused. A
+            // refusal such as "no such file" then proves nothing about any name, so record only
+            // that the call had no effect.
             recorded.answer = Some(Answer { at, outcome: Outcome::NotDone });
             return;
         }
@@ -185,17 +196,18 @@ impl CallHistory {
         PendingLockCall(Some(self.lock_calls.len() - 1))
     }
 
+    /// Records the outcome of a call on a lock, unless the history has become full in the meantime.
     pub(super) fn end_on_lock(
         &mut self,
         pending: &PendingLockCall,
         now: Time,
         outcome: LockOutcome,
     ) {
-        if let Some(place) = pending.0
+        if let Some(index) = pending.0
             && !self.full
         {
             let at = self.next_timestamp(now);
-            self.lock_calls[place].answer = Some(LockAnswer { at, outcome });
+            self.lock_calls[index].answer = Some(LockAnswer { at, outcome });
         }
     }
 
@@ -206,10 +218,14 @@ impl CallHistory {
     /// Marks the history as full if it has reached a limit. Returns whether another call fits.
     fn check_capacity(&mut self) -> bool {
         let calls = self.calls.len() + self.lock_calls.len();
-        self.full |= !self.whole && (calls == MAX_CALLS || self.bytes >= MAX_BYTES);
+        let is_at_limit = calls == MAX_CALLS || self.bytes >= MAX_BYTES;
+        if is_at_limit && !self.whole {
+            self.full = true;
+        }
         !self.full
     }
 
+    /// Leaves this file out of the linearizability check.
     pub(super) fn exclude_file(&mut self, name: &str) {
         self.unchecked.insert(name.to_owned());
     }
@@ -221,20 +237,22 @@ impl CallHistory {
         self.unmodelled.len() - 1
     }
 
-    /// Takes back the exclusion for a change that was not made.
+    /// Undoes `exclude_change`, once it is known that the change did not take effect.
     pub(super) fn readmit_change(&mut self, number: usize) {
         self.unmodelled[number].clear();
     }
 
-    pub(super) fn record_false_read(&mut self, what: String) {
-        self.false_read.get_or_insert(what);
+    /// Records that a read is known to have returned a wrong result. Only the first description is
+    /// kept.
+    pub(super) fn record_false_read(&mut self, description: String) {
+        self.false_read.get_or_insert(description);
     }
 
     pub(super) fn false_read(&self) -> Option<&str> {
         self.false_read.as_deref()
     }
 
-    /// Records the names of files in the answer to a change.
+    /// Records the uuid and the name of the file that the answer to a write mentions, if any.
     pub(super) fn record_names(&mut self, answer: &jangada_files::Answer) {
         match answer {
             jangada_files::Answer::Created { file, .. } => {
@@ -290,28 +308,34 @@ impl CallHistory {
         calls.retain(|call| affected_names(&call.operation).all(|name| !unchecked.contains(name)));
 
         // Keep the lock calls that do not depend on a file that is left out.
-        let files: BTreeSet<&str> =
-            calls.iter().flat_map(|it| affected_names(&it.operation)).collect();
+        let checked_files: BTreeSet<&str> =
+            calls.iter().flat_map(|call| affected_names(&call.operation)).collect();
         let is_checked = |call: &&LockCall| match (&call.operation, call.outcome()) {
-            // The lock may have been refused because a file command had taken its name, which the
-            // lock calls alone cannot explain.
+            // A lock is a file, so `NameExists` may mean that an ordinary file command had taken
+            // its name. The lock calls alone cannot explain such a refusal, so keep the call only
+            // if no file command used that name.
             (LockOperation::Take { lock }, LockOutcome::Other(Outcome::NameExists)) => {
-                !unchecked.contains(lock) && !files.contains(lock.as_str())
+                !unchecked.contains(lock) && !checked_files.contains(lock.as_str())
             }
-            (operation, _) => operation.change().is_none_or(|it| !unchecked.contains(it.name())),
+            (operation, _) => {
+                operation.change().is_none_or(|change| !unchecked.contains(change.name()))
+            }
         };
         let lock_calls: Vec<_> = self.lock_calls.iter().filter(is_checked).cloned().collect();
 
         let history = History::from_calls(calls).and_then(|mut history| {
-            lock_calls.into_iter().try_for_each(|call| history.add_lock_call(call))?;
+            for call in lock_calls {
+                history.add_lock_call(call)?;
+            }
             Ok(history)
         });
         let history = history.expect("invariant: every moment is later than the one before");
         (history, Gaps { files: unchecked.len(), later: self.full })
     }
 
-    /// Returns the call under the name of its file. If the outcome is unknown, returns it under
-    /// each name that the file may have had.
+    /// Returns the calls that the checker gets for one recorded call. Normally that is the call
+    /// itself. But if its outcome is unknown, no answer has revealed which file its reference
+    /// meant, so there is a copy of the call for each name that the file may have had.
     fn possible_calls(&self, recorded: &Call) -> Vec<Call> {
         if *recorded.outcome() != Outcome::Unknown {
             return vec![recorded.clone()];
@@ -332,17 +356,17 @@ impl CallHistory {
         unchecked.extend(files.into_iter().flat_map(|file| self.possible_names(file)));
         let folders: BTreeSet<&str> = folders.into_iter().map(String::as_str).collect();
         let names = calls.iter().flat_map(|call| affected_names(&call.operation));
-        let is_inside =
+        let is_in_excluded_folder =
             |name: &&str| name.match_indices('/').any(|(at, _)| folders.contains(&name[..=at]));
-        unchecked.extend(names.filter(is_inside).map(str::to_owned));
+        unchecked.extend(names.filter(is_in_excluded_folder).map(str::to_owned));
 
-        // Connect the two files of each call that affects two.
+        // Build a graph in which two files are connected if one call affects both.
         let mut connected: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for call in calls {
             let mut names = affected_names(&call.operation);
-            if let (Some(one), Some(other)) = (names.next(), names.next()) {
-                connected.entry(one).or_default().push(other);
-                connected.entry(other).or_default().push(one);
+            if let (Some(first), Some(second)) = (names.next(), names.next()) {
+                connected.entry(first).or_default().push(second);
+                connected.entry(second).or_default().push(first);
             }
         }
 
@@ -358,6 +382,7 @@ impl CallHistory {
         unchecked
     }
 
+    /// Counts the recorded calls by their outcome.
     pub(super) fn tally(&self) -> CallTally {
         let count = |wanted: fn(&Outcome) -> bool| {
             self.calls.iter().filter(|call| wanted(call.outcome())).count() as u64
@@ -384,7 +409,8 @@ impl CallHistory {
     }
 }
 
-/// Returns the name under which a call is counted.
+/// Returns the label under which `CallTally::locks` counts this call, or `None` if it is not
+/// counted.
 fn lock_event(call: &LockCall) -> Option<&'static str> {
     use LockOperation::{Fenced, Release, Renew, Take};
     use LockOutcome::{LockLost, Other, Token};
@@ -425,7 +451,8 @@ pub(super) fn outcome_of(error: &ClientError) -> Outcome {
     }
 }
 
-/// Returns the same operation on the file of this name.
+/// Returns a copy of the operation that applies to the file `name`. In an operation on two files,
+/// only the first is replaced.
 fn with_name(operation: &Operation, name: &str) -> Operation {
     let mut operation = operation.clone();
     match &mut operation {
@@ -442,12 +469,12 @@ fn with_name(operation: &Operation, name: &str) -> Operation {
 
 /// Returns the names that an operation affects.
 fn affected_names(operation: &Operation) -> impl Iterator<Item = &str> {
-    let to = match operation {
+    let second = match operation {
         Operation::Rename { to, .. } => Some(to.as_str()),
         Operation::AppendBoth { names: [_, other], .. } => Some(other.as_str()),
         _ => None,
     };
-    std::iter::once(operation.name()).chain(to)
+    std::iter::once(operation.name()).chain(second)
 }
 
 impl std::fmt::Display for CheckReport {
@@ -473,8 +500,11 @@ impl std::fmt::Display for Gaps {
             )?;
         }
         if self.later {
-            let most = MAX_BYTES >> 20;
-            write!(f, "; calls after the first {MAX_CALLS}, or {most} MiB of contents, not checked")
+            let max_mib = MAX_BYTES >> 20;
+            write!(
+                f,
+                "; calls after the first {MAX_CALLS}, or {max_mib} MiB of contents, not checked"
+            )
         } else {
             Ok(())
         }
