@@ -1,6 +1,11 @@
 //! A [`Caller`] executes the file commands of the console and of scenarios, on behalf of the
 //! runner. It sends each command through a client, records the call in the history for the
-//! linearizability check, and describes the result to the user.
+//! linearizability check, and describes the result to the user. The simulated clients of a workload
+//! use a `Caller` too.
+//!
+//! Each call is also reported to `StaleReads`, which detects reads that miss an acknowledged
+//! change. Such a read may be legal. A *false read* never is: it returned content that the file did
+//! not have, and it makes `expect linearizable` fail.
 
 use std::cell::RefCell;
 use std::io;
@@ -47,7 +52,8 @@ pub(super) struct Caller {
     /// Whether some requests to a custom state machine are sent twice, as if the network had
     /// duplicated them.
     pub(super) duplicates: bool,
-    /// Which client this is in the history: 0 is the foreground.
+    /// The number that identifies this client in the history: 0 for commands in the foreground, and
+    /// otherwise the number of the background job.
     pub(super) number: u64,
     /// The directory that relative host paths start from.
     pub(super) base_dir: PathBuf,
@@ -60,8 +66,9 @@ pub(super) struct Caller {
 /// Bytes to be sent to the cluster.
 pub(super) struct Payload {
     size: u64,
-    /// The whole content, unless it is longer than [`MAX_CONTENT`].
+    /// The whole content, for the history. `None` if it is longer than [`MAX_CONTENT`].
     whole: Option<Bytes>,
+    /// The source from which the client reads the content while it uploads.
     chunks: Chunks,
 }
 
@@ -75,7 +82,7 @@ impl From<Bytes> for Payload {
 /// The result of reading the current version of a file.
 pub(super) struct ReadResult {
     pub(super) file: FileInfo,
-    /// The whole content, unless it is too long to keep.
+    /// The whole content, or `None` if it is longer than `MAX_CONTENT`.
     pub(super) content: Option<Bytes>,
     /// A log index up to which the answer includes all changes. A stale read reflects exactly the
     /// state at this index.
@@ -86,23 +93,25 @@ impl Caller {
     /// Runs a command, and shows any output, such as a listing. Returns a description of the
     /// outcome.
     pub(super) async fn call(&self, command: &FileCommand) -> Result<String, Failure> {
-        let mut shown = ShownCalls::begin(&self.shown, command, self.server, self.clock);
-        let done = match self.carry_out(command).await {
+        let mut shown_call = ShownCalls::begin(&self.shown, command, self.server, self.clock);
+        let result = match self.carry_out(command).await {
+            // If a file was not found, point out an existing name that looks the same.
             Err(Failure::File(error)) => Err(self.name_unicode_variant(error).await),
-            done => done,
+            result => result,
         };
-        shown.end(&done);
-        done
+        shown_call.end(&result);
+        result
     }
 
+    /// Dispatches a command to the method that executes it. Returns a description of the outcome.
     async fn carry_out(&self, command: &FileCommand) -> Result<String, Failure> {
         match command {
             FileCommand::Load(load) => self.load(load).await.map(|file| describe_loaded(&file)),
             FileCommand::Write { name, content, revision } => {
                 let (data, path) = self.data(content)?;
                 let replace = true;
-                let done = self.conditional(name, *revision).create(name, data, replace).await;
-                let answer = done.map_err(|error| source_failure(error, &path))?.answer;
+                let result = self.conditional(name, *revision).create(name, data, replace).await;
+                let answer = result.map_err(|error| source_failure(error, &path))?.answer;
                 self.warn_of_unicode_variant(&answer).await;
                 describe_change(&answer)
             }
@@ -122,23 +131,24 @@ impl Caller {
                 self.append(file, content, *revision).await
             }
             FileCommand::Delete { file, revision } => {
-                let done = self.conditional(file, *revision).delete(file).await?;
-                describe_change(&done.answer)
+                let response = self.conditional(file, *revision).delete(file).await?;
+                describe_change(&response.answer)
             }
             FileCommand::Rename { file, name, revision, .. } if file.ends_with('/') => {
                 self.conditional(file, *revision).rename_folder(file, name).await
             }
             FileCommand::Rename { name, replace: true, .. } | FileCommand::Copy { name, .. } => {
                 let (command, _, file) = self.to_store_command(command)?;
-                let done = self.unmodelled_change(command, &[], vec![file, name.clone()]).await?;
-                self.warn_of_unicode_variant(&done.answer).await;
-                self.calls.borrow_mut().record_names(&done.answer);
-                describe_change(&done.answer)
+                let affected_files = vec![file, name.clone()];
+                let response = self.unmodelled_change(command, &[], affected_files).await?;
+                self.warn_of_unicode_variant(&response.answer).await;
+                self.calls.borrow_mut().record_names(&response.answer);
+                describe_change(&response.answer)
             }
             FileCommand::Rename { file, name, revision, .. } => {
-                let done = self.conditional(file, *revision).rename(file, name).await?;
-                self.warn_of_unicode_variant(&done.answer).await;
-                describe_change(&done.answer)
+                let response = self.conditional(file, *revision).rename(file, name).await?;
+                self.warn_of_unicode_variant(&response.answer).await;
+                describe_change(&response.answer)
             }
             FileCommand::Attribute { file, key, value } => {
                 self.set_attribute(file, key, value).await
@@ -166,7 +176,8 @@ impl Caller {
         }
     }
 
-    /// Returns a caller whose changes apply only if the file has this revision.
+    /// Returns a caller whose changes apply only if `file` has this revision. If `revision` is
+    /// `None`, returns a plain clone.
     fn conditional(&self, file: &str, revision: Option<u64>) -> Self {
         match revision {
             Some(revision) => {
@@ -176,18 +187,21 @@ impl Caller {
         }
     }
 
+    /// Executes `load`: uploads a file from the host. Returns the metadata of the new file.
     pub(super) async fn load(&self, load: &Load) -> Result<FileInfo, Failure> {
         let path = self.host_path(&load.path);
         let data = self.host_data(&path)?;
         let name = name_of(load, &path)?;
         let caller = self.conditional(&name, load.revision);
-        let done = caller.create(&name, data, load.replace).await;
-        let answer = done.map_err(|error| source_failure(error, &path))?.answer;
+        let result = caller.create(&name, data, load.replace).await;
+        let answer = result.map_err(|error| source_failure(error, &path))?.answer;
         self.warn_of_unicode_variant(&answer).await;
         let Answer::Created { file, .. } = answer else { return Err(unknown_answer().into()) };
         Ok(file)
     }
 
+    /// Creates a file, and records the call. If `replace` is set, the new file replaces an existing
+    /// file of that name.
     pub(super) async fn create(
         &self,
         name: &str,
@@ -200,9 +214,9 @@ impl Caller {
             replace,
         });
         let transfer = self.transfer(format!("load {name}"), data.size);
-        let progress = |done| transfer.show(done);
-        let done = self.client.load(name, data.size, data.chunks, replace, progress).await;
-        self.end(&pending, Some(name), done)
+        let progress = |bytes_sent| transfer.show(bytes_sent);
+        let result = self.client.load(name, data.size, data.chunks, replace, progress).await;
+        self.end(&pending, Some(name), result)
     }
 
     async fn append(
@@ -212,8 +226,9 @@ impl Caller {
         revision: Option<u64>,
     ) -> Result<String, Failure> {
         let (data, path) = self.data(content)?;
-        let done = self.conditional(file, revision).append_data(file, data).await;
-        describe_change(&done.map_err(|error| source_failure(error, &path))?.answer)
+        let result = self.conditional(file, revision).append_data(file, data).await;
+        let response = result.map_err(|error| source_failure(error, &path))?;
+        describe_change(&response.answer)
     }
 
     /// Returns the content as a payload, and the host path that it comes from. The path is empty
@@ -228,32 +243,37 @@ impl Caller {
         }
     }
 
-    /// Applies several changes atomically, and describes each.
+    /// Applies several changes atomically. Returns a description of each change.
     async fn batch(&self, parts: &[FileCommand]) -> Result<String, Failure> {
+        // Combine the parts into one command.
         let changes =
             parts.iter().map(|part| self.to_store_command(part)).collect::<Result<Vec<_>, _>>()?;
         let commands = changes.iter().map(|(command, data, _)| (command.clone(), &data[..]));
         let (command, data) = Command::batch(commands);
+
+        // Send the command. It affects the file of each part, and the target of each rename or
+        // copy.
         let new_names = parts.iter().filter_map(|part| match part {
             FileCommand::Rename { name, .. } | FileCommand::Copy { name, .. } => Some(name.clone()),
             _ => None,
         });
         let files = changes.iter().map(|(.., file)| file.clone()).chain(new_names).collect();
-        let done = self.unmodelled_change(command, &data, files).await?;
+        let response = self.unmodelled_change(command, &data, files).await?;
 
-        let Answer::Batch(answers) = done.answer else { return Err(unknown_answer().into()) };
+        // Record and describe the answer to each part.
+        let Answer::Batch(answers) = response.answer else { return Err(unknown_answer().into()) };
         for answer in &answers {
             self.warn_of_unicode_variant(answer).await;
         }
         let calls = &mut *self.calls.borrow_mut();
-        let changes = answers.iter().map(|answer| {
+        let descriptions = answers.iter().map(|answer| {
             calls.record_names(answer);
             describe_change(answer)
         });
-        Ok(changes.collect::<Result<Vec<_>, _>>()?.join("; "))
+        Ok(descriptions.collect::<Result<Vec<_>, _>>()?.join("; "))
     }
 
-    /// Renames a folder: all files whose names begin with its name and `/`.
+    /// Renames a folder, by renaming all files whose names begin with the folder's name and `/`.
     async fn rename_folder(&self, folder: &str, name: &str) -> Result<String, Failure> {
         let [folder, name] = [folder, name].map(|it| it.trim_end_matches('/').to_owned());
         let from = format!("{folder}/");
@@ -265,31 +285,38 @@ impl Caller {
     }
 
     /// Makes a change that the linearizability checker has no operation for, and excludes the
-    /// affected `files` and folders from the check. They are excluded before the request is sent,
-    /// because other clients may see the change before it is answered. A definite failure undoes
-    /// the exclusion.
+    /// affected `files` from the check. A name in `files` that ends with `/` is a folder.
+    ///
+    /// The files are excluded before the request is sent, because other clients may see the change
+    /// before it is answered. If the change is known to have failed, the exclusion is undone.
     async fn unmodelled_change(
         &self,
         command: Command,
         data: &[u8],
         files: Vec<String>,
     ) -> Result<ClientResponse, ClientError> {
-        let number = self.calls.borrow_mut().exclude_change(files);
+        let exclusion = self.calls.borrow_mut().exclude_change(files);
+        // The change may delete or rename a file, so a missing file stops proving a stale read.
         self.calls.borrow_mut().stale_reads.may_be_gone = true;
-        let done = self.client.change(command, data).await;
-        if let Ok(done) = &done {
-            self.calls.borrow_mut().stale_reads.acknowledge(&done.answer, done.index);
+
+        let result = self.client.change(command, data).await;
+        match &result {
+            Ok(response) => {
+                self.calls.borrow_mut().stale_reads.acknowledge(&response.answer, response.index);
+            }
+            Err(error) if outcome_of(error) != Outcome::Unknown => {
+                self.calls.borrow_mut().readmit_change(exclusion);
+            }
+            Err(_) => {}
         }
-        if done.as_ref().is_err_and(|error| outcome_of(error) != Outcome::Unknown) {
-            self.calls.borrow_mut().readmit_change(number);
-        }
-        done
+        result
     }
 
     /// Translates a single change, such as one part of a batch, into a command of the file store.
     /// Returns the command, its data, and the file that it changes.
     fn to_store_command(&self, part: &FileCommand) -> Result<(Command, Bytes, String), Failure> {
-        let whole = |data: Payload| {
+        // The data travels inside a single command, so it must fit into one.
+        let inline_bytes = |data: Payload| {
             data.whole.filter(|bytes| bytes.len() <= MAX_DATA).ok_or_else(|| {
                 Failure::Other(format!(
                     "a batch can have at most {} in total; load larger files separately",
@@ -301,7 +328,7 @@ impl Caller {
         let (command, data, file, revision) = match part {
             FileCommand::Load(load) => {
                 let path = self.host_path(&load.path);
-                let data = whole(self.host_data(&path)?)?;
+                let data = inline_bytes(self.host_data(&path)?)?;
                 let name = name_of(load, &path)?;
                 let uuid = self.client.new_uuid();
                 let size = data.len() as u64;
@@ -311,7 +338,8 @@ impl Caller {
                 (command, data, file, load.revision)
             }
             FileCommand::Write { name, content, revision } => {
-                let data = whole(self.data(content)?.0)?;
+                let (payload, _) = self.data(content)?;
+                let data = inline_bytes(payload)?;
                 let uuid = self.client.new_uuid();
                 let size = data.len() as u64;
                 let command =
@@ -319,7 +347,8 @@ impl Caller {
                 (command, data, name.clone(), *revision)
             }
             FileCommand::Append { file, content, revision } => {
-                let data = whole(self.data(content)?.0)?;
+                let (payload, _) = self.data(content)?;
+                let data = inline_bytes(payload)?;
                 (Command::Append { file: file.clone() }, data, file.clone(), *revision)
             }
             FileCommand::Delete { file, revision } => {
@@ -334,11 +363,13 @@ impl Caller {
                 (command, Bytes::new(), file.clone(), *revision)
             }
             FileCommand::Copy { file, name, revision } => {
-                let uuid = self.client.new_uuid();
-                let name = name.clone();
-                let attributes = None;
-                let command =
-                    Command::Copy { file: file.clone(), uuid, name, replace: true, attributes };
+                let command = Command::Copy {
+                    file: file.clone(),
+                    uuid: self.client.new_uuid(),
+                    name: name.clone(),
+                    replace: true,
+                    attributes: None,
+                };
                 (command, Bytes::new(), file.clone(), *revision)
             }
             _ => return Err(Failure::Other(format!("`{part}` cannot be part of a batch"))),
@@ -351,7 +382,7 @@ impl Caller {
         Ok((command, data, file))
     }
 
-    /// Appends a line to both files, or to neither.
+    /// Appends a line to two files atomically, and records the call.
     pub(super) async fn append_both(
         &self,
         names: [&str; 2],
@@ -363,18 +394,20 @@ impl Caller {
         });
         let parts = names.map(|name| (Command::Append { file: name.to_owned() }, &line[..]));
         let (command, data) = Command::batch(parts);
-        let done = self.client.change(command, &data).await;
-        self.end(&pending, None, done)
+        let result = self.client.change(command, &data).await;
+        self.end(&pending, None, result)
     }
 
-    /// Appends a line to a file if it has not changed since it was read.
+    /// Appends a line to a file, provided that the file has not changed since the read that
+    /// returned `seen`. Records the call.
     pub(super) async fn append_if(
         &self,
         seen: &ReadResult,
         line: Bytes,
     ) -> Result<ClientResponse, ClientError> {
-        // The history can record the condition only if the content that was read has been kept.
-        let Some(holds) = seen.content.clone() else {
+        // The history expresses the condition as the content that the file must have. If that
+        // content was too long to keep, append without a condition.
+        let Some(expected_content) = seen.content.clone() else {
             return self.append_data(seen.file.name.as_str(), line.into()).await;
         };
 
@@ -382,17 +415,18 @@ impl Caller {
         let name = seen.file.name.as_str();
         let pending = self.begin(Some(&line), |content| Operation::AppendIf {
             name: name.to_owned(),
-            holds: jangada_invariants::Content(holds),
+            holds: jangada_invariants::Content(expected_content),
             content,
         });
 
-        // The file is named by its uuid, because another file may have taken its name.
+        // Refer to the file by its uuid, because another file may have taken its name.
         let uuid = file.uuid.to_string();
         let client = self.client.if_revision(&uuid, file.revision);
-        let done = client.append_bytes(&uuid, line).await;
+        let result = client.append_bytes(&uuid, line).await;
 
+        // A refusal for a uuid says nothing about the file's name, so record each as `NotDone`.
         let calls = &mut *self.calls.borrow_mut();
-        let outcome = match &done {
+        let outcome = match &result {
             Ok(_) => Outcome::Done,
             Err(error) => match outcome_of(error) {
                 Outcome::Unknown => Outcome::Unknown,
@@ -400,9 +434,10 @@ impl Caller {
             },
         };
         calls.end(&pending, self.clock.now(), None, outcome);
-        done
+        result
     }
 
+    /// Appends data to a file, and records the call.
     pub(super) async fn append_data(
         &self,
         file: &str,
@@ -413,11 +448,13 @@ impl Caller {
             content,
         });
         let transfer = self.transfer(format!("append to {file}"), data.size);
-        let progress = |done| transfer.show(done);
-        let done = self.client.append(file, data.size, data.chunks, progress).await;
-        self.end(&pending, None, done)
+        let progress = |bytes_sent| transfer.show(bytes_sent);
+        let result = self.client.append(file, data.size, data.chunks, progress).await;
+        self.end(&pending, None, result)
     }
 
+    /// Executes `get`: downloads a file to `path` on the host. Returns a description of the
+    /// outcome.
     async fn get(
         &self,
         file: &str,
@@ -439,11 +476,14 @@ impl Caller {
         };
         let transfer = self.transfer(format!("get {file}"), size);
 
-        let mut done = 0;
+        let mut bytes_received = 0;
         let write = |bytes: &[u8]| {
-            done += bytes.len() as u64;
-            transfer.show(done);
-            output.as_mut().map_or(Ok(()), |output| output.write(bytes))
+            bytes_received += bytes.len() as u64;
+            transfer.show(bytes_received);
+            match &mut output {
+                Some(output) => output.write(bytes),
+                None => Ok(()),
+            }
         };
         let read = self.view(file, view, consistency, write).await;
         let written = read.map_err(|error| match error {
@@ -463,16 +503,16 @@ impl Caller {
         file: &str,
         consistency: Consistency,
     ) -> Result<(FileInfo, Index), Failure> {
-        let done =
+        let response =
             self.client.with(consistency).query(Query::Stat { file: file.to_owned() }).await?;
-        let Answer::Stat(info) = done.answer else { return Err(unknown_answer().into()) };
+        let Answer::Stat(info) = response.answer else { return Err(unknown_answer().into()) };
         if consistency != Consistency::Stale {
             self.calls.borrow_mut().record_name(info.uuid, info.name.as_str());
         }
-        Ok((info, done.index))
+        Ok((info, response.index))
     }
 
-    /// Returns the metadata that a file had at this index.
+    /// Returns the metadata that a file had at the log index `at`.
     pub(super) async fn version(
         &self,
         file: &str,
@@ -486,8 +526,8 @@ impl Caller {
         }
     }
 
-    /// Reads a file: its current version, an earlier one, or a range of bytes. Returns a
-    /// description of what was read.
+    /// Reads the current version of a file, an earlier version, or a range of bytes, and passes the
+    /// content to `sink`. Returns a description of what was read.
     async fn view(
         &self,
         file: &str,
@@ -495,40 +535,45 @@ impl Caller {
         consistency: Consistency,
         mut sink: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<String, ClientError> {
-        let mut bytes = 0;
-        let count = |chunk: &[u8]| {
-            bytes += chunk.len() as u64;
+        let mut bytes_read = 0;
+        let counting_sink = |chunk: &[u8]| {
+            bytes_read += chunk.len() as u64;
             sink(chunk)
         };
 
         let client = self.client.with(consistency);
         let (what, index) = match view {
             FileView::Whole => {
-                let ReadResult { file, index, .. } = self.read(file, consistency, count).await?;
+                let ReadResult { file, index, .. } =
+                    self.read(file, consistency, counting_sink).await?;
                 (format!("`{}`", file.name), index)
             }
             FileView::At(at) => {
-                let done = client.read_at(file, *at, count).await?;
-                let Answer::Version(version) = done.answer else { return Err(unknown_answer()) };
+                let response = client.read_at(file, *at, counting_sink).await?;
+                let Answer::Version(version) = response.answer else {
+                    return Err(unknown_answer());
+                };
                 let name = version.name;
                 let revision = version.revision;
-                (format!("`{name}` at entry {at}, revision {revision}"), done.index)
+                (format!("`{name}` at entry {at}, revision {revision}"), response.index)
             }
             FileView::Bytes { range, revision } => {
-                let done = client.read_range(file, range.clone(), *revision, count).await?;
-                let Answer::Stat(info) = done.answer else { return Err(unknown_answer()) };
+                let response =
+                    client.read_range(file, range.clone(), *revision, counting_sink).await?;
+                let Answer::Stat(info) = response.answer else { return Err(unknown_answer()) };
                 let from = range.start;
-                let to = range.start + bytes;
+                let to = range.start + bytes_read;
                 let what =
                     format!("bytes {from}..{to} of `{}`, revision {}", info.name, info.revision);
-                (what, done.index)
+                (what, response.index)
             }
         };
 
-        Ok(format!("{what}: {}{}", ByteSize(bytes), as_of(consistency, index)))
+        Ok(format!("{what}: {}{}", ByteSize(bytes_read), as_of(consistency, index)))
     }
 
-    /// Reads the current version of a file. A stale read is not recorded.
+    /// Reads the current version of a file, and passes its content to `sink`. Records the call in
+    /// the history, unless `consistency` is `Stale`: such a read need not be linearizable.
     pub(super) async fn read(
         &self,
         file: &str,
@@ -545,38 +590,42 @@ impl Caller {
         let keep = |bytes: &[u8]| {
             if let Some(content) = &mut kept {
                 content.extend_from_slice(bytes);
+                if content.len() > MAX_CONTENT {
+                    kept = None;
+                }
             }
-            kept.take_if(|content| content.len() > MAX_CONTENT);
             sink(bytes)
         };
 
-        // A read is stale if it misses a change that was acknowledged before it began.
-        let latest = self.calls.borrow().stale_reads.latest();
+        // A read is stale if it misses a change that was acknowledged before it began. To detect
+        // that, note the index of the last acknowledged change before the request is sent.
+        let last_acknowledged = self.calls.borrow().stale_reads.latest();
         let read = self.client.with(consistency).read(file, keep).await;
         let calls = &mut *self.calls.borrow_mut();
         let now = self.clock.now();
 
-        // Record a failed read. A corruption error counts as a false read, unless stale data was
-        // allowed.
-        let (file, index) = match read.map(|done| (done.answer, done.index)) {
+        // If the read has failed, record the failure and return it.
+        let (file, index) = match read.map(|response| (response.answer, response.index)) {
             Ok((Answer::Stat(file), index)) => (file, index),
             other => {
                 let error = other.err().unwrap_or_else(unknown_answer);
-                if matches!(error, ClientError::Damaged { .. }) && consistency != Consistency::Stale
-                {
+                // Content that does not match the file's hash belongs to no version of the file.
+                // That makes `expect linearizable` fail, unless stale data was allowed.
+                let is_hash_mismatch = matches!(error, ClientError::Damaged { .. });
+                if is_hash_mismatch && consistency != Consistency::Stale {
                     calls.record_false_read(format!(
                         "a read of `{file}` was neither of one version nor of another"
                     ));
                 }
                 if let ClientError::Refused(Refusal::NoSuchFile { .. }) = error {
-                    calls.stale_reads.check(file, latest, None);
+                    calls.stale_reads.check(file, last_acknowledged, None);
                 }
                 calls.end(&pending, now, None, outcome_of(&error));
                 return Err(error);
             }
         };
 
-        calls.stale_reads.check(file.name.as_str(), latest, Some(index));
+        calls.stale_reads.check(file.name.as_str(), last_acknowledged, Some(index));
         let content = kept.map(Bytes::from);
         if consistency == Consistency::Stale {
             return Ok(ReadResult { file, content, index });
@@ -597,8 +646,11 @@ impl Caller {
         Ok(ReadResult { file, content, index })
     }
 
-    /// Checks a stale read: the file must have had this content at the index that the answer named,
-    /// and that index must have been applied. A read that cannot be checked is taken to be correct.
+    /// Verifies the result of a stale read, by reading the file again as of the index `seen.index`.
+    /// The cluster must have applied that index, and the file must have had the same content then.
+    /// Otherwise, records a false read, which makes `expect linearizable` fail.
+    ///
+    /// If the second read fails for any other reason, the stale read is taken to be correct.
     pub(super) async fn check_stale(&self, seen: &ReadResult) {
         let mut content_at_index = Vec::new();
         let keep = |bytes: &[u8]| {
@@ -608,7 +660,7 @@ impl Caller {
         let name = seen.file.name.as_str();
         let index = seen.index;
         let uuid = seen.file.uuid.to_string();
-        let found = match self.client.read_at(&uuid, index, keep).await {
+        let discrepancy = match self.client.read_at(&uuid, index, keep).await {
             Ok(_) if seen.content.as_ref().is_none_or(|content| *content == content_at_index) => {
                 return;
             }
@@ -620,7 +672,7 @@ impl Caller {
         };
         self.calls.borrow_mut().record_false_read(format!(
             "a stale read of `{name}` reported the state after entry {index}, but returned another \
-             one: {found}"
+             one: {discrepancy}"
         ));
     }
 
@@ -639,23 +691,26 @@ impl Caller {
         self.change(command, operation).await
     }
 
-    /// Makes a change that carries no data.
+    /// Sends a delete or a rename, neither of which carries data. Records the call in the history
+    /// as `operation`.
     async fn change(
         &self,
         command: Command,
         operation: impl FnOnce(jangada_invariants::Content) -> Operation,
     ) -> Result<ClientResponse, ClientError> {
         let pending = self.begin(Some(&[]), operation);
+        // The file's name may disappear, so a missing file stops proving a stale read.
         self.calls.borrow_mut().stale_reads.may_be_gone = true;
-        let done = self.client.change(command, &[]).await;
-        self.end(&pending, None, done)
+        let result = self.client.change(command, &[]).await;
+        self.end(&pending, None, result)
     }
 
     fn host_path(&self, path: &str) -> PathBuf {
         host::resolve(&self.base_dir, path)
     }
 
-    /// Opens a file on the host, and reads it if it is short enough to keep.
+    /// Opens a file on the host as a payload. A file of at most `MAX_CONTENT` bytes is read at
+    /// once, so that the history can keep its content. A longer file is streamed.
     fn host_data(&self, path: &Path) -> Result<Payload, HostError> {
         let mut input = Input::open(path)?;
         let size = input.size;
@@ -668,7 +723,8 @@ impl Caller {
         Ok(Payload { size, whole, chunks })
     }
 
-    /// Records the start of a call in the history. `content` is `None` if it is too long to keep.
+    /// Records the start of a call in the history. `content` is the data that the call writes, or
+    /// `None` if that data is too long to keep.
     fn begin(
         &self,
         content: Option<&[u8]>,
@@ -677,47 +733,53 @@ impl Caller {
         self.calls.borrow_mut().begin(self.number, self.clock.now(), content, operation)
     }
 
-    /// Records the answer to a change. `name` is the name of the file, if it is known regardless of
-    /// the answer.
+    /// Records the `result` of a change in the history, and returns it unchanged.
+    ///
+    /// A command may refer to its file by uuid, but the history needs the file's name. The name is
+    /// taken from the answer if the answer has one, and from `name` otherwise.
     fn end(
         &self,
         pending: &PendingCall,
         name: Option<&str>,
-        done: Result<ClientResponse, ClientError>,
+        result: Result<ClientResponse, ClientError>,
     ) -> Result<ClientResponse, ClientError> {
         let calls = &mut *self.calls.borrow_mut();
-        if let Ok(done) = &done {
-            calls.stale_reads.acknowledge(&done.answer, done.index);
+        if let Ok(response) = &result {
+            calls.stale_reads.acknowledge(&response.answer, response.index);
         }
+
         let now = self.clock.now();
-        let done = match done {
-            Ok(done) => done,
+        let response = match result {
+            Ok(response) => response,
             Err(error) => {
                 calls.end(pending, now, name, outcome_of(&error));
                 return Err(error);
             }
         };
-        calls.record_names(&done.answer);
-        let name = match &done.answer {
+
+        calls.record_names(&response.answer);
+        let name = match &response.answer {
             Answer::Created { file, .. } => Some(file.name.as_str()),
             Answer::Renamed { from, .. } => Some(from.as_str()),
             Answer::Appended { name, .. } | Answer::Deleted { name, .. } => Some(name.as_str()),
             _ => name,
         };
         calls.end(pending, now, name, Outcome::Done);
-        Ok(done)
+        Ok(response)
     }
 
     /// Returns the progress display of a transfer. Only large transfers in the foreground are
     /// shown.
     fn transfer(&self, what: String, total: u64) -> Transfer<'_> {
-        let is_shown = self.number == 0 && total > MAX_CONTENT as u64;
+        let is_foreground = self.number == 0;
+        let is_shown = is_foreground && total > MAX_CONTENT as u64;
         Transfer { screen: is_shown.then_some(&*self.screen), what, total }
     }
 }
 
-/// The progress display of a transfer, which is removed when this is dropped.
+/// The progress display of a transfer. Dropping this value removes the display from the screen.
 struct Transfer<'a> {
+    /// The screen to draw on, or `None` if this transfer is not shown.
     screen: Option<&'a dyn Screen>,
     what: String,
     total: u64,
@@ -743,7 +805,8 @@ pub(super) fn describe_loaded(file: &FileInfo) -> String {
     format!("loaded `{}`: {}, uuid {}", file.name, ByteSize(file.size), file.uuid)
 }
 
-/// Converts an error of a command that reads a file on the host.
+/// Converts the error of a command that uploads the host file at `path`. If reading that file has
+/// failed, the failure names the path.
 fn source_failure(error: ClientError, path: &Path) -> Failure {
     match error {
         ClientError::Source(error) => HostError::io("read", path, &error).into(),
@@ -766,8 +829,8 @@ fn describe_change(answer: &Answer) -> Result<String, Failure> {
     })
 }
 
-/// Returns a suffix that names the index that a stale answer reflects. It is empty for other
-/// answers.
+/// Returns a suffix such as `, as of entry 17` for the description of a stale read. Returns an
+/// empty string for any other consistency.
 pub(super) fn as_of(consistency: Consistency, index: Index) -> String {
     if consistency == Consistency::Stale { format!(", as of entry {index}") } else { String::new() }
 }
@@ -781,7 +844,7 @@ fn name_of(load: &Load, path: &Path) -> Result<String, HostError> {
     }
 }
 
-/// The error for an answer of the wrong kind.
+/// Returns the error for an `Answer` whose variant does not fit the request.
 pub(super) fn unknown_answer() -> ClientError {
     Refusal::UnknownAnswer { bytes: 0 }.into()
 }

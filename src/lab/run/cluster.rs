@@ -1,8 +1,7 @@
-//! The [`Cluster`] trait is what a scenario needs from a cluster: the orders that it gives, and the
-//! questions that it asks.
+//! The runner of a scenario controls and inspects its cluster through the [`Cluster`] trait.
 //!
-//! A cluster is a [`Sandbox`] in virtual time, one in real time, or servers that are separate
-//! processes. The same scenario has the same verdict on each.
+//! A cluster is either a [`Sandbox`], in virtual or real time, or a set of servers that are
+//! separate processes. A scenario passes or fails in the same way on each kind of cluster.
 
 use jangada_engine::internal::SandboxExt;
 use jangada_engine::internal::prelude::*;
@@ -20,8 +19,8 @@ pub trait Cluster: 'static {
         self.events().clock()
     }
 
-    /// Refreshes what [`leader`](Self::leader) and [`resolve`](Self::resolve) rely on, if the
-    /// cluster does not keep it up to date by itself.
+    /// Refreshes the cached server states that [`leader`](Self::leader) and
+    /// [`resolve`](Self::resolve) use. Does nothing for a sandbox, which is always up to date.
     fn refresh(&self) -> impl Future<Output = ()>;
 
     /// Returns the leader of the highest term, as far as the servers know.
@@ -35,7 +34,8 @@ pub trait Cluster: 'static {
     /// If there is no such server, or if the leader is selected and there is none.
     fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError>;
 
-    /// Carries out an order. Returns the servers that the order selected.
+    /// Carries out an order. Returns the servers to which the words `leader` and `followers` in the
+    /// order were resolved.
     ///
     /// # Errors
     /// If the order cannot be carried out.
@@ -68,26 +68,29 @@ pub trait Cluster: 'static {
     /// Creates a client of the file store, with a session of its own.
     fn client(&self) -> Client;
 
-    /// Returns the recorder of events, and of an invariant violation.
+    /// Returns the recorder that holds the cluster's events and any invariant violation.
     fn events(&self) -> &Recorder;
 
-    /// Returns the seed of those random choices that are seeded.
+    /// Returns the cluster's random seed. Not every kind of cluster derives all of its random
+    /// choices from the seed.
     fn seed(&self) -> u64;
 
-    /// Returns which disks the servers have.
+    /// Returns the kind of disk that the servers have.
     fn disks(&self) -> DiskKind {
         DiskKind::default()
     }
 
-    /// Returns when servers take snapshots on their own.
+    /// Returns the policy by which the servers take automatic snapshots.
     fn snapshots(&self) -> Snapshots;
 
-    /// Whether servers are notified when another server's process ends.
+    /// Returns whether servers are notified when another server's process ends. Scenarios call this
+    /// setting fast failover.
     fn announces_exits(&self) -> bool {
         true
     }
 
-    /// Whether the cluster may hold files from before this run, and other clients may change them.
+    /// Returns whether the cluster is shared with other users. A shared cluster may hold files from
+    /// before this run, and other clients may change its files.
     fn is_shared(&self) -> bool {
         false
     }

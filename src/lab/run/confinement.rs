@@ -2,7 +2,11 @@
 //! a confined thread read only a few files from memory, write none, and take a bounded time.
 //!
 //! The restriction applies per thread rather than per run, because one request may start further
-//! sandboxes that replay the run, as questions, queries and lessons do. Those must be confined too.
+//! sandboxes that replay the run, for example to answer a `why` question or a query, or to check a
+//! lesson. Those sandboxes must be confined too.
+//!
+//! The time limit is enforced by `bounded`, which wraps the future of a run. It checks the limit
+//! whenever it is polled, and aborts the run by unwinding the stack.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,10 +25,11 @@ use crate::run::paths_read_by;
 
 /// The most bytes that [`files_of`] reads in total.
 const MAX_BYTES: u64 = 16 << 20;
-/// The minimum size that a file is charged against that limit, which bounds the number of files.
+/// Each file counts as at least this many bytes towards `MAX_BYTES`. This bounds the number of
+/// files.
 const MIN_BYTES: u64 = 4 << 10;
 
-/// What the runs of a thread may use.
+/// The limits on the runs of one thread: which files they can read, and how long they may take.
 pub struct Confinement {
     /// All files that the runs can read, by their paths relative to the scenario.
     pub files: BTreeMap<PathBuf, Bytes>,
@@ -40,7 +45,7 @@ pub struct GivenUp;
 
 thread_local! {
     static CONFINEMENT: RefCell<Option<Confinement>> = const { RefCell::new(None) };
-    /// Wakes the future that drives the present run.
+    /// The waker of the `bounded` future that drives the current run.
     static DRIVER: RefCell<Option<Waker>> = const { RefCell::new(None) };
 }
 
@@ -63,28 +68,30 @@ pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, 
     let mut scenarios = vec![(scenario.clone(), PathBuf::new())];
     while let Some((scenario, directory)) = scenarios.pop() {
         for (_, statement) in scenario.statements() {
-            let submits = matches!(statement, Statement::Submit(_));
+            let is_submit = matches!(statement, Statement::Submit(_));
             for path in paths_read_by(statement) {
                 // Skip anything that is not a regular file, or has been read already.
                 let path = without_dots(&jangada_text::resolve(&directory, Path::new(&path)));
-                let host = folder.join(&path);
-                let Ok(metadata) = host.metadata() else { continue };
+                let host_path = folder.join(&path);
+                let Ok(metadata) = host_path.metadata() else { continue };
                 if !metadata.is_file() || files.contains_key(&path) {
                     continue;
                 }
 
                 // Check the limit before the file is read into memory.
-                bytes_left = bytes_left.checked_sub(metadata.len().max(MIN_BYTES)).ok_or_else(|| {
-                    let host = host.display();
-                    let most = ByteSize(MAX_BYTES);
-                    format!(
-                        "with {host}, the scenario reads more than the {most} that the page takes"
-                    )
-                })?;
+                let charged_bytes = metadata.len().max(MIN_BYTES);
+                if charged_bytes > bytes_left {
+                    let host = host_path.display();
+                    let limit = ByteSize(MAX_BYTES);
+                    return Err(format!(
+                        "with {host}, the scenario reads more than the {limit} that the page takes"
+                    ));
+                }
+                bytes_left -= charged_bytes;
 
                 // A submitted scenario may read further files, relative to its own directory.
-                let Ok(bytes) = std::fs::read(&host) else { continue };
-                if submits && let Ok(scenario) = Scenario::parse(&bytes) {
+                let Ok(bytes) = std::fs::read(&host_path) else { continue };
+                if is_submit && let Ok(scenario) = Scenario::parse(&bytes) {
                     scenarios.push((scenario, path.parent().unwrap_or(&directory).to_owned()));
                 }
                 files.insert(path, bytes.into());
@@ -99,8 +106,8 @@ fn without_dots(path: &Path) -> PathBuf {
     path.components().filter(|it| *it != Component::CurDir).collect()
 }
 
-/// Returns the content of a file in memory, or an error message. Returns `None` if this thread is
-/// not confined.
+/// Returns the content of one of the confinement's files, or an error message if `path` is not
+/// among them. Returns `None` if this thread is not confined, and may therefore read the disk.
 pub(crate) fn read(path: &Path) -> Option<Result<Bytes, String>> {
     CONFINEMENT.with_borrow(|confinement| {
         let files = &confinement.as_ref()?.files;
@@ -131,8 +138,13 @@ pub(crate) fn check_write(path: &Path) -> Result<(), String> {
     }
 }
 
+/// Returns whether the current run has exceeded its limits, and must be aborted. `lines` is the
+/// length of the trace, if the caller knows it.
 fn gives_up(lines: Option<u64>) -> bool {
-    CONFINEMENT.with_borrow(|it| it.as_ref().is_some_and(|it| (it.gives_up)(lines)))
+    CONFINEMENT.with_borrow(|confinement| match confinement {
+        Some(confinement) => (confinement.gives_up)(lines),
+        None => false,
+    })
 }
 
 /// Checks the limits of a confined run, and wakes `bounded` if the run must be aborted. Call this

@@ -1,5 +1,5 @@
-//! A [`Failure`] tells why a statement or a scenario has failed. Its text is a whole report for the
-//! user, with the line and what to do next.
+//! A [`Failure`] tells why a statement or a scenario has failed. Its `Display` output is a
+//! complete report for the user, which includes the failed line and advice on what to do next.
 
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub enum Failure {
     Scenario {
         /// The file.
         file: PathBuf,
-        /// Its mistakes.
+        /// The parse errors in the file.
         error: ScenarioError,
     },
     /// An order was not carried out.
@@ -35,14 +35,15 @@ pub enum Failure {
     /// normalization.
     #[non_exhaustive]
     Twin {
-        /// The refusal.
+        /// The error which says that the file does not exist.
         error: ClientError,
-        /// The name that exists.
+        /// The name of the existing file, which looks the same as the requested name.
         twin: String,
     },
     /// A file on the host cannot be read or written.
     Host(String),
-    /// A named lock holder cannot carry out the command in its current state.
+    /// A command about a named lock holder, such as `ada` in `lock printer as ada`, cannot be
+    /// carried out. For example, the holder is stalled, or another client has the lock.
     Holder(String),
     /// An expectation does not hold.
     UnmetExpectation(UnmetExpectation),
@@ -52,10 +53,10 @@ pub enum Failure {
     Violated {
         /// The violation.
         violation: Violation,
-        /// The events before it, newest last.
+        /// The events before the violation, newest last.
         events: Vec<Event>,
     },
-    /// Anything else: the message says what, and what to do.
+    /// Any other failure. The message says what went wrong, and what to do about it.
     Other(String),
     /// A line of a scenario failed.
     AtLine {
@@ -73,16 +74,16 @@ pub enum Failure {
 /// An expectation that does not hold.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UnmetExpectation {
-    /// The expectation, in the syntax of the language.
+    /// The expectation, as it is written in a scenario.
     pub expected: String,
     /// What was found instead.
     pub found: String,
-    /// The events before it, newest last.
+    /// The events before the check failed, newest last.
     pub events: Vec<Event>,
 }
 
 impl Failure {
-    /// Whether the text does not parse, as opposed to failing when it runs.
+    /// Returns whether a line or scenario failed to parse, as opposed to failing when it ran.
     pub fn is_parse_error(&self) -> bool {
         match self {
             Self::Parse(_) | Self::Scenario { .. } => true,
@@ -91,7 +92,7 @@ impl Failure {
         }
     }
 
-    /// Whether the only problem is that linearizability could not be decided.
+    /// Returns whether the only problem is that linearizability could not be decided.
     pub(crate) fn is_undecided(&self) -> bool {
         match self {
             Self::Undecided(_) => true,
@@ -100,7 +101,7 @@ impl Failure {
         }
     }
 
-    /// Whether it is unknown if the command was carried out.
+    /// Returns whether the outcome of the command is unknown: it may or may not have been applied.
     pub(crate) fn is_unknown(&self) -> bool {
         match self {
             Self::File(error) => matches!(error, ClientError::Unknown),
@@ -109,7 +110,7 @@ impl Failure {
         }
     }
 
-    /// Whether a command was not carried out, and will not be.
+    /// Returns whether the command was definitely refused: it was not carried out, and will not be.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Self::File(error) => {
@@ -138,6 +139,7 @@ impl Display for Failure {
             Self::Twin { error, twin } => write!(f, "{error}; {}", twins::describe(twin)),
             Self::UnmetExpectation(unmet) => unmet.fmt(f),
             Self::Undecided(undecided) => undecided.fmt(f),
+            // If the servers run a student's Raft, the violation is not a bug in jangada.
             Self::Violated { violation, .. } if has_student_servers() => violation.fmt(f),
             Self::Violated { violation, events } => {
                 write!(
@@ -153,6 +155,7 @@ impl Display for Failure {
             }
             Self::AtLine { file, line, text, cause } => {
                 write!(f, "{}:{line}: {cause}", file.display())?;
+                // Quote the line, unless the cause has a detailed report of its own.
                 match **cause {
                     Self::Parse(_)
                     | Self::AtLine { .. }

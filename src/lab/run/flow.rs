@@ -1,10 +1,11 @@
-//! A runner tells its caller after each statement whether to continue.
+//! After it has executed a statement, the runner returns a `Flow`. The prompt or the scenario uses
+//! it to decide whether to continue.
 
 /// Whether execution goes on after a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Flow {
-    /// The next statement follows.
+    /// Continue with the next statement.
     Next,
-    /// The statement was `quit`.
+    /// Stop, because the statement was `quit`.
     Quit,
 }

@@ -1,9 +1,18 @@
 //! Statements such as `lock NAME as HOLDER` create *holders*: named clients that hold locks.
 //!
 //! A *claim* is one holder's request for one lock. Each claim is a task with its own session, which
-//! waits for the lock, renews it and loses it as a real program does. The task publishes what it
-//! knows as a `Standing`. The statement `stall` simulates a paused process: the holder's tasks are
-//! no longer polled, so its locks expire without its knowledge.
+//! waits for the lock, renews it and loses it as a real program does. The task publishes its view
+//! of the lock as a `Standing`, through a watch channel.
+//!
+//! There are three kinds of claim (`Manner`):
+//!
+//! - `lock` waits for a limited time, and fails if the lock is still taken then.
+//! - `elect` makes the holder a *candidate*, which waits in the background without a time limit. A
+//!   candidate that loses the lock waits for it again.
+//! - `announce` takes the lock away from its current holder.
+//!
+//! The statement `stall` simulates a paused process: the holder's tasks are no longer polled, so
+//! its locks expire without its knowledge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -23,13 +32,13 @@ use tokio::time::Instant;
 use super::caller::Caller;
 use super::{Cluster, Failure, Runner};
 
-/// The most claims at a time.
+/// The maximum number of claims that can exist at the same time.
 const MAX_CLAIMS: usize = 256;
 
 /// What a holder knows about one lock. A stalled holder's knowledge may be out of date.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Standing {
-    /// The lock and the client.
+    /// The names of the lock and of the holder.
     pub claim: Claim,
     /// The time to live that the client has asked for.
     pub ttl: Duration,
@@ -49,20 +58,23 @@ pub struct Standing {
 #[derive(Default)]
 pub(super) struct Holders(BTreeMap<Claim, Entry>);
 
+/// The runner's handles to the task of one claim.
 struct Entry {
+    /// The claim's state. Both the task and the statements `stall` and `wake` update it.
     standing: watch::Sender<Standing>,
     task: AbortHandle,
 }
 
-/// The task of a claim.
+/// The task that acquires and renews the lock of one claim.
 struct Claimant {
     caller: Caller,
+    /// The statement that made the claim.
     take: Take,
     standing: watch::Sender<Standing>,
 }
 
 impl Standing {
-    /// Whether the client has got the lock, and has not noticed a loss since.
+    /// Returns whether the client has acquired the lock, and has not noticed a loss since.
     pub fn believes_it_holds(&self) -> bool {
         self.token.is_some() && self.loss.is_none()
     }
@@ -81,7 +93,7 @@ impl Holders {
         })
     }
 
-    /// Ends a claim, and leaves its lock as it is.
+    /// Removes a claim and aborts its task, without releasing the lock.
     fn remove(&mut self, claim: &Claim) {
         if let Some(entry) = self.0.remove(claim) {
             entry.task.abort();
@@ -90,14 +102,21 @@ impl Holders {
 
     /// Checks that a new claim may be started.
     fn check_new(&self, claim: &Claim) -> Result<(), Failure> {
-        let all = self.all();
+        let standings = self.all();
+        let is_holder_stalled =
+            standings.iter().any(|other| other.stalled && other.claim.holder == claim.holder);
+        let is_already_active = standings
+            .iter()
+            .any(|other| other.claim == *claim && (other.waits || other.believes_it_holds()));
+        // A claim that replaces an inactive one does not increase the number of claims.
+        let exceeds_limit = standings.len() >= MAX_CLAIMS && !self.0.contains_key(claim);
+
         let (holder, lock) = names(claim);
-        let is_active = |it: &Standing| it.claim == *claim && (it.waits || it.believes_it_holds());
-        let refusal = if all.iter().any(|it| it.stalled && it.claim.holder == claim.holder) {
+        let refusal = if is_holder_stalled {
             format!("{holder} is stalled; `wake {holder}` first")
-        } else if all.iter().any(is_active) {
+        } else if is_already_active {
             format!("{holder} has asked for `{lock}` already; `unlock {claim}` ends that")
-        } else if all.len() >= MAX_CLAIMS && !self.0.contains_key(claim) {
+        } else if exceeds_limit {
             format!(
                 "the holders have asked for {MAX_CLAIMS} locks, which is the limit; `unlock` one"
             )
@@ -112,32 +131,37 @@ impl<C: Cluster> Runner<C> {
     /// Stalls or wakes all claims of a holder.
     pub(super) fn set_stalled(&self, holder: &str, stalled: bool) -> Result<(), Failure> {
         let holders = self.holders.borrow();
-        let own = holders.0.iter().filter(|(claim, _)| claim.holder == holder);
-        let own: Vec<_> = own.map(|(_, entry)| &entry.standing).collect();
+        let claims = holders.0.iter().filter(|(claim, _)| claim.holder == holder);
+        let standings: Vec<_> = claims.map(|(_, entry)| &entry.standing).collect();
         let holder = MaybeQuoted(holder);
-        if own.is_empty() {
+        if standings.is_empty() {
             return Err(Failure::Holder(format!(
                 "no holder is named {holder}; `lock NAME as {holder}` makes one, and servers have \
                  `pause` and `resume`"
             )));
         }
-        for standing in &own {
+        for standing in &standings {
             standing.send_modify(|it| it.stalled = stalled);
         }
         Ok(())
     }
 
-    /// Ends all claims. On a shared cluster it also releases their locks, so that others need not
-    /// wait for them to expire.
+    /// Ends all claims. If the cluster is shared with other users, also releases the locks, so that
+    /// those users need not wait for the locks to expire.
     pub(super) async fn dismiss_holders(&self) {
-        let all = self.holders.borrow().all();
-        for lock in &all {
-            self.holders.borrow_mut().remove(&lock.claim);
+        let standings = self.holders.borrow().all();
+        for standing in &standings {
+            self.holders.borrow_mut().remove(&standing.claim);
         }
-        let held = all.iter().filter(|it| it.believes_it_holds() && self.cluster.is_shared());
+        if !self.cluster.is_shared() {
+            return;
+        }
+
+        let held = standings.iter().filter(|standing| standing.believes_it_holds());
         for token in held.filter_map(|it| it.token) {
             // If the cluster does not respond, give up and let the remaining locks expire.
-            if !matches!(self.client.release(token).await, Ok(()) | Err(ClientError::Refused(_))) {
+            let result = self.client.release(token).await;
+            if !matches!(result, Ok(()) | Err(ClientError::Refused(_))) {
                 return;
             }
         }
@@ -148,10 +172,10 @@ impl<C: Cluster> Runner<C> {
     }
 }
 
-/// The methods of [`Runner`] that are for the other crates, and not for programs.
+/// The methods of [`Runner`] that only jangada's own crates use. They are not public API.
 #[ext(RunnerHoldersExt)]
 pub impl<C: Cluster> Runner<C> {
-    /// Returns the names of the holders, for completion.
+    /// Returns the names of the holders, for tab completion at the prompt.
     fn known_holders(&self) -> Vec<String> {
         let names: BTreeSet<_> = self.standings().into_iter().map(|it| it.claim.holder).collect();
         names.into_iter().collect()
@@ -159,17 +183,21 @@ pub impl<C: Cluster> Runner<C> {
 }
 
 impl Caller {
-    /// Starts a claim, and waits until it has the lock, is a candidate for it, or is refused.
+    /// Executes `lock`, `elect` or `announce`. Starts the task of a new claim, and waits for its
+    /// first attempt to acquire the lock. Returns a description of the outcome.
     pub(super) async fn take(&self, take: &Take) -> Result<String, Failure> {
         super::jobs::check_local_set()?;
         let claim = &take.claim;
         self.holders.borrow().check_new(claim)?;
-        // The lock's file is created and deleted by calls that the history does not record.
+
+        // A lock is stored as a file, which is created and deleted by calls that the history does
+        // not record. So the linearizability check must skip that file, and a missing file stops
+        // proving a stale read.
         self.calls.borrow_mut().exclude_file(&claim.lock);
         self.calls.borrow_mut().stale_reads.may_be_gone = true;
 
         // Start the claim's task, with a session of its own.
-        let (standing, watched) = watch::channel(Standing {
+        let (standing, standing_receiver) = watch::channel(Standing {
             claim: claim.clone(),
             ttl: take.ttl,
             waits: true,
@@ -182,13 +210,17 @@ impl Caller {
         let client = self.server.map_or_else(|| client.clone(), |server| client.at(server));
         let caller = Self { client, ..self.clone() };
         let claimant = Claimant { caller, take: take.clone(), standing: standing.clone() };
-        let (answer, answered) = oneshot::channel();
-        let task = actix_rt::spawn(unless_stalled(watched, claimant.run(answer))).abort_handle();
+        let (answer, answer_receiver) = oneshot::channel();
+        let task =
+            actix_rt::spawn(unless_stalled(standing_receiver, claimant.run(answer))).abort_handle();
         self.holders.borrow_mut().0.insert(claim.clone(), Entry { standing, task });
-        answered.await.unwrap_or_else(|_| Ok(no_longer_waits(claim)))
+
+        // The channel closes without an answer if the task is aborted, for example by `unlock`.
+        answer_receiver.await.unwrap_or_else(|_| Ok(no_longer_waits(claim)))
     }
 
-    /// Ends a claim. If the release fails, the lock expires.
+    /// Executes `unlock`: ends a claim, and releases its lock. If the release fails, the lock still
+    /// expires later, because nothing renews it any more.
     pub(super) async fn unlock(&self, claim: &Claim) -> Result<String, Failure> {
         let token = self.holders.borrow().get(claim)?.token;
         self.holders.borrow_mut().remove(claim);
@@ -222,16 +254,16 @@ impl Claimant {
         let wait = if let Manner::Lock { wait } = manner { *wait } else { Duration::ZERO };
 
         // Make the first attempt to take the lock.
-        let first = tokio::select! {
+        let first_attempt = tokio::select! {
             biased;
-            // The statement was interrupted.
+            // The statement that waits for the answer was interrupted, so abandon the claim.
             () = answer.closed() => return self.caller.holders.borrow_mut().remove(claim),
-            first = self.acquire(wait) => first,
+            result = self.acquire(wait) => result,
         };
 
-        // Answer the statement. If the lock is taken, only a candidate in an election keeps its
-        // claim.
-        let (mut held, outcome) = match first {
+        // Answer the statement. `NameExists` means that another client holds the lock. That is a
+        // failure, except for a candidate (`elect`), which keeps waiting.
+        let (mut held, outcome) = match first_attempt {
             Ok((held, text)) => (Some(held), Ok(text)),
             Err(ClientError::Refused(Refusal::NameExists { .. })) => match manner {
                 Manner::Elect => (None, Ok(format!("{holder} waits for `{lock}`"))),
@@ -250,13 +282,13 @@ impl Claimant {
             if let Some((token, tenure)) = held {
                 let loss =
                     self.client().keep(token, tenure, |tenure| self.publish_expiry(tenure)).await;
-                let waits = *manner == Manner::Elect;
-                self.standing.send_modify(|it| {
-                    it.loss = Some(loss);
-                    it.waits = waits;
+                let is_candidate = *manner == Manner::Elect;
+                self.standing.send_modify(|standing| {
+                    standing.loss = Some(loss);
+                    standing.waits = is_candidate;
                 });
                 self.caller.screen.info(&format!("{holder} has lost `{lock}`: {loss}"));
-                if !waits {
+                if !is_candidate {
                     return;
                 }
             }
@@ -268,10 +300,8 @@ impl Claimant {
                 }
                 Err(error) => {
                     self.standing.send_modify(|it| it.waits = false);
-                    return self
-                        .caller
-                        .screen
-                        .info(&format!("{}: {error}", no_longer_waits(claim)));
+                    self.caller.screen.info(&format!("{}: {error}", no_longer_waits(claim)));
+                    return;
                 }
             }
         }
@@ -290,12 +320,14 @@ impl Claimant {
         let request = LockRequest { name, value, ttl: *ttl, replace: *manner == Manner::Announce };
         let (LockInfo { uuid, token, .. }, tenure) = self.client().acquire(request, wait).await?;
         self.caller.calls.borrow_mut().record_name(uuid, name);
-        self.standing.send_modify(|it| {
-            it.token = Some(token);
-            it.waits = false;
-            it.loss = None;
+
+        self.standing.send_modify(|standing| {
+            standing.token = Some(token);
+            standing.waits = false;
+            standing.loss = None;
         });
         self.publish_expiry(tenure);
+
         let (holder, lock) = names(claim);
         Ok(((token, tenure), format!("{holder} holds `{lock}`, with token {}", token.index())))
     }
@@ -319,7 +351,7 @@ async fn unless_stalled(mut standing: watch::Receiver<Standing>, work: impl Futu
     }
 }
 
-/// Returns the names of the holder and of the lock, for a sentence.
+/// Returns the names of the holder and of the lock, for use in a message to the user.
 pub(super) fn names(claim: &Claim) -> (MaybeQuoted<'_>, &str) {
     (MaybeQuoted(&claim.holder), &claim.lock)
 }

@@ -1,5 +1,8 @@
 //! Statements such as `load` and `get` use files of the computer that they run on, the host. This
 //! module reads those files in chunks, and writes them atomically.
+//!
+//! A run in the browser laboratory is *confined*: it reads only a few files from memory, and writes
+//! none.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -18,11 +21,12 @@ use super::confinement;
 pub(super) struct HostError(pub(super) String);
 
 impl HostError {
-    pub(super) fn io(what: &str, path: &Path, error: &io::Error) -> Self {
+    /// Describes an I/O error. `verb` is the operation that failed, such as `read`.
+    pub(super) fn io(verb: &str, path: &Path, error: &io::Error) -> Self {
         let path = path.display();
         Self(match error.kind() {
             io::ErrorKind::NotFound => format!("no such file on this host: {path}"),
-            _ => format!("cannot {what} {path}: {error}"),
+            _ => format!("cannot {verb} {path}: {error}"),
         })
     }
 
@@ -58,12 +62,15 @@ pub(super) struct Input {
 impl Input {
     /// Opens a regular file that is not larger than the file store allows.
     pub(super) fn open(path: &Path) -> Result<Self, HostError> {
+        // A confined run reads from memory instead of from the disk.
         if let Some(bytes) = confinement::read(path) {
             let bytes = bytes.map_err(HostError)?;
             return Ok(Self { size: bytes.len() as u64, file: Box::new(io::Cursor::new(bytes)) });
         }
+
         let limit = Limits::default().file_bytes;
-        // Checked before opening, because opening a pipe would block until it has a writer.
+        // Check the type of the file before opening it. Opening a pipe would block until the pipe
+        // has a writer.
         let metadata = fs::metadata(path).map_err(|error| HostError::io("read", path, &error))?;
         if metadata.is_dir() {
             return Err(HostError::directory(path));
@@ -79,23 +86,26 @@ impl Input {
         if size > limit {
             return Err(HostError::too_large(path, size, limit));
         }
+
         let file = File::open(path).map_err(|error| HostError::io("read", path, &error))?;
         Ok(Self { file: Box::new(file), size })
     }
 
-    /// Reads the whole file, unless it is larger than `limit`.
+    /// Reads the whole file. Returns `None` without reading if the file is larger than `limit`.
     pub(super) fn read_all(&mut self, limit: usize) -> io::Result<Option<Bytes>> {
         if self.size > limit as u64 {
             return Ok(None);
         }
-        // One byte more than expected shows that the file has grown.
+        // Read up to one byte more than `size`. If the file has grown since it was opened, the
+        // result is then longer than `size`, instead of being silently truncated.
         let mut bytes = Vec::with_capacity(self.size as usize);
         (&mut self.file).take(self.size + 1).read_to_end(&mut bytes)?;
         Ok(Some(bytes.into()))
     }
 
     /// Returns the content in chunks. In real time another thread reads them, so that a slow disk
-    /// does not delay heartbeats; in virtual time there is nothing to delay.
+    /// does not delay the heartbeats of the servers on this thread. In virtual time the chunks are
+    /// read directly, because the clock stands still while the thread is blocked.
     pub(super) fn chunks(self, clock: ClockKind) -> Chunks {
         match clock {
             ClockKind::Virtual => Chunks::Direct(self.file),
@@ -108,9 +118,9 @@ impl Input {
 pub(super) enum Chunks {
     /// The whole content, in memory.
     Whole(Bytes),
-    /// Read on demand.
+    /// A file whose chunks are read on demand, on this thread.
     Direct(Reader),
-    /// Read ahead by another thread.
+    /// The chunks of a file that another thread reads ahead.
     Ahead(mpsc::Receiver<io::Result<Bytes>>),
 }
 
@@ -128,7 +138,7 @@ impl Source for Chunks {
 /// or when the receiver is dropped.
 #[expect(clippy::disallowed_methods, reason = "only in real time, where no seed governs")]
 fn read_ahead(mut file: Reader) -> mpsc::Receiver<io::Result<Bytes>> {
-    /// The most chunks that wait to be received.
+    /// The maximum number of chunks that are buffered in the channel.
     const AHEAD: usize = 4;
     let (sender, receiver) = mpsc::channel(AHEAD);
     std::thread::spawn(move || {
@@ -142,6 +152,7 @@ fn read_ahead(mut file: Reader) -> mpsc::Receiver<io::Result<Bytes>> {
     receiver
 }
 
+/// Reads up to `CHUNK_BYTES` bytes. Returns `None` at the end of the file.
 fn next_chunk(file: &mut Reader) -> io::Result<Option<Bytes>> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     file.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
@@ -156,9 +167,11 @@ pub(super) struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates a temporary file that will replace `target`. If a scenario writes the file, `target`
-    /// must be inside the scenario's `folder`. A symbolic link is followed, and an existing file
-    /// keeps its permissions.
+    /// Creates a temporary file that will replace `target`. A symbolic link is followed, and an
+    /// existing file keeps its permissions.
+    ///
+    /// If a scenario writes the file, `folder` is the scenario's directory, and `target` must be
+    /// inside it. At the prompt, `folder` is `None`.
     pub(super) fn create(target: &Path, folder: Option<&Path>) -> Result<Self, HostError> {
         confinement::check_write(target).map_err(HostError)?;
         if target.file_name().is_none() || target.is_dir() {
@@ -177,6 +190,7 @@ impl AtomicFile {
 
         // Resolve links first, so that a link cannot lead a scenario out of its folder.
         let resolved = target.canonicalize().unwrap_or_else(|_| target.to_owned());
+        // The parent of a bare file name is the empty path, which means the current directory.
         let directory = resolved.parent().filter(|parent| *parent != Path::new(""));
         let directory = directory.unwrap_or(Path::new("."));
         if folder.is_some_and(|folder| is_outside(directory, folder)) {
@@ -202,7 +216,7 @@ impl AtomicFile {
         })?;
 
         if let Some(existing) = existing {
-            // Some file systems have no permissions.
+            // Ignore a failure, because some file systems do not support permissions.
             let _ = temporary.as_file().set_permissions(existing.permissions());
         }
         Ok(Self { temporary, target: resolved })
@@ -212,7 +226,7 @@ impl AtomicFile {
         self.temporary.as_file_mut().write_all(bytes)
     }
 
-    /// Writes through a buffer.
+    /// Calls `write` with a buffered writer for the temporary file, and flushes the buffer.
     pub(super) fn write_with(
         &mut self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -247,12 +261,12 @@ impl AtomicFile {
     }
 }
 
-/// Whether `directory` is neither `folder` nor below it, after symbolic links are resolved.
+/// Returns whether `directory` is neither `folder` nor below it, after symbolic links are resolved.
 fn is_outside(directory: &Path, folder: &Path) -> bool {
-    // An empty path stands for the current directory.
-    let real = |path: &Path| path.join(".").canonicalize();
-    // Nothing can be written to a directory that does not exist.
-    let Ok(directory) = real(directory) else { return false };
-    let is_inside = real(folder).is_ok_and(|folder| directory.starts_with(folder));
+    // Append `.`, because `canonicalize` rejects the empty path, which means the current directory.
+    let canonical = |path: &Path| path.join(".").canonicalize();
+    // A directory that does not exist is harmless, because creating a file in it will fail anyway.
+    let Ok(directory) = canonical(directory) else { return false };
+    let is_inside = canonical(folder).is_ok_and(|folder| directory.starts_with(folder));
     !is_inside
 }

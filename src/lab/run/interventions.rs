@@ -1,5 +1,9 @@
-//! This module executes interventions, which are the orders that only a sandbox can carry out. It
-//! also shows the messages in flight.
+//! This module executes interventions, which are the orders that only a sandbox can carry out,
+//! such as holding back a message. It also shows the messages in flight.
+//!
+//! To *narrow* an order is to retry it without a server that has refused it. `why` needs this when
+//! it replays a run with some lines left out: without `crash 5`, S5 refuses `recover 1,5`, which is
+//! then retried as `recover 1`.
 
 use jangada_engine::internal::prelude::*;
 use jangada_engine::internal::{Intervention, MessageAction, MessageChoice};
@@ -8,13 +12,14 @@ use jangada_script::internal::{Statement, pluralize};
 
 use super::{Cluster, Failure, Runner};
 
-/// The message with which a cluster of processes refuses an intervention.
+/// The error message for an intervention on a cluster whose servers are separate processes.
 pub const ONLY_IN_A_SANDBOX: &str = "this needs all servers in one process: use `jangada` without \
     `--connect`, or `jangada run` without `--cluster`";
-/// How many messages `messages` lists.
+/// The maximum number of messages that the statement `messages` lists.
 const SHOWN_MESSAGES: usize = 50;
 
 impl<C: Cluster> Runner<C> {
+    /// Returns the cluster as a sandbox. Fails if its servers are separate processes.
     pub(super) fn sandbox(&self) -> Result<&Sandbox, OrderError> {
         self.cluster.as_sandbox().ok_or_else(|| OrderError::Process(ONLY_IN_A_SANDBOX.to_owned()))
     }
@@ -48,33 +53,39 @@ impl<C: Cluster> Runner<C> {
     pub(super) async fn intervene(&self, order: &Intervention) -> Result<(), OrderError> {
         // If this runner narrows orders, retry without each server that refuses.
         let mut narrowed = order.clone();
-        let (meant, messages) = loop {
+        let (resolved, messages) = loop {
             match self.sandbox()?.intervene(narrowed.clone()).await {
-                Err(refused) if self.narrow(narrowed.servers_mut(), &refused) => {
+                Ok(affected) => break affected,
+                Err(refusal) => {
+                    let should_retry = self.narrow(narrowed.servers_mut(), &refusal);
+                    if !should_retry {
+                        return Err(refusal);
+                    }
                     self.narrowed.set(Some(Statement::TryIntervene(narrowed.clone())));
                 }
-                done => break done?,
             }
         };
 
-        // Tell the user what the intervention affected.
-        let meant = meant.to_string();
-        if !meant.is_empty() {
-            self.screen.info(&meant);
+        // Show which servers the words `leader` and `followers` were resolved to, if any.
+        let resolved = resolved.to_string();
+        if !resolved.is_empty() {
+            self.screen.info(&resolved);
         }
+
+        // Describe the bug that was switched on, or the messages that were affected.
         match order {
             Intervention::Bug(Some(bug)) if bug.needs_whole_server() => {
                 self.screen.info(jangada_museum::internal::ONLY_IN_WHOLE_SERVER);
             }
             Intervention::Bug(Some(bug)) => self.screen.info(bug.info().what),
             Intervention::Messages { action, choice } => {
-                let now = match &messages[..] {
+                let current_effect = match &messages[..] {
                     [] if *action == MessageAction::Release => "none is held".to_owned(),
                     [] => "none is in flight".to_owned(),
                     [message] => message.to_string(),
                     several => pluralize(several.len(), "message"),
                 };
-                let later = match (choice, action) {
+                let future_effect = match (choice, action) {
                     (MessageChoice::Next(_), _) if messages.is_empty() => {
                         "; the command waits for one"
                     }
@@ -84,7 +95,7 @@ impl<C: Cluster> Runner<C> {
                     (MessageChoice::Every(_), _) => "; later ones too, until `release` or `heal`",
                     _ => "",
                 };
-                self.screen.info(&format!("{now}{later}"));
+                self.screen.info(&format!("{current_effect}{future_effect}"));
             }
             _ => {}
         }
@@ -110,7 +121,11 @@ impl<C: Cluster> Runner<C> {
         if let Some(number) = number {
             let message = messages.iter().find(|message| message.number == number);
             let message = message.ok_or(OrderError::NoSuchMessage(number))?;
-            self.screen.print(&format!("{message}\nsent at {} s, {}", message.sent, fate(message)));
+            self.screen.print(&format!(
+                "{message}\nsent at {} s, {}",
+                message.sent,
+                describe_delivery(message)
+            ));
             return Ok(());
         }
         if messages.is_empty() {
@@ -120,13 +135,22 @@ impl<C: Cluster> Runner<C> {
             );
             return Ok(());
         }
-        let more = messages.split_off(messages.len().min(SHOWN_MESSAGES)).len();
-        let line = |it: &InFlight| {
-            format!("{:>6}  {} -> {}  {:<17}  {}", it.number, it.from, it.to, fate(it), it.message)
+
+        let omitted = messages.len().saturating_sub(SHOWN_MESSAGES);
+        messages.truncate(SHOWN_MESSAGES);
+        let line = |in_flight: &InFlight| {
+            format!(
+                "{:>6}  {} -> {}  {:<17}  {}",
+                in_flight.number,
+                in_flight.from,
+                in_flight.to,
+                describe_delivery(in_flight),
+                in_flight.message
+            )
         };
         let mut lines: Vec<String> = messages.iter().map(line).collect();
-        if more > 0 {
-            lines.push(format!("and {}", pluralize(more, "later message")));
+        if omitted > 0 {
+            lines.push(format!("and {}", pluralize(omitted, "later message")));
         }
         self.screen.print(&lines.join("\n"));
         Ok(())
@@ -134,7 +158,7 @@ impl<C: Cluster> Runner<C> {
 }
 
 /// Describes when a message will be delivered, or why it is waiting.
-fn fate(message: &InFlight) -> String {
+fn describe_delivery(message: &InFlight) -> String {
     match message.due {
         Some(due) => format!("due at {due} s"),
         None if message.held => "held".to_owned(),

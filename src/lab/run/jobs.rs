@@ -11,9 +11,10 @@ use super::caller::Caller;
 use super::failure::Failure;
 use super::record::CommandOutcome;
 
-/// The most commands and clients that run in the background at a time.
+/// The maximum number of jobs that can run at the same time.
 const MAX_RUNNING: usize = 64;
-/// The most failures that are kept until someone waits for the jobs; further ones are only counted.
+/// The maximum number of failure messages that are kept until a statement waits for the jobs.
+/// Further failures are only counted.
 const MAX_FAILURES: usize = 10;
 
 /// Checks that this thread can run commands in the background.
@@ -26,13 +27,13 @@ pub(super) fn check_local_set() -> Result<(), Failure> {
     }
 }
 
-/// The commands and clients in the background.
+/// The commands and simulated clients that one runner has started in the background.
 #[derive(Default)]
 pub(super) struct Jobs {
     state: Rc<RefCell<JobState>>,
     /// How many jobs have been started, which is also the number of the latest job.
     started: u64,
-    /// When the last client stops.
+    /// The time at which the last simulated client is scheduled to stop.
     clients_end: Time,
 }
 
@@ -40,15 +41,17 @@ pub(super) struct Jobs {
 #[derive(Default)]
 struct JobState {
     running: usize,
-    /// How many jobs have failed since the last check.
+    /// How many jobs have failed since the last call of `check_failures`.
     failed: usize,
     /// The messages of the first `MAX_FAILURES` of those jobs.
     failures: Vec<String>,
 }
 
 impl Jobs {
-    /// Starts a command, and sets `outcome` when it has ended. If `expected` is given, any other
-    /// outcome is a failure, whose message starts with `place`, the location of the statement.
+    /// Starts a command in the background, and sets `outcome` when the command has ended.
+    ///
+    /// If `expected` is given, any other outcome is a failure. `place` is the location of the
+    /// statement, as `FILE:LINE: `, and becomes the prefix of the failure's message.
     pub(super) fn start(
         &mut self,
         caller: Caller,
@@ -96,10 +99,12 @@ impl Jobs {
         Ok(())
     }
 
-    /// Runs a registered job that has no result to report.
+    /// Spawns a job that has no result to report, such as a simulated client. The caller must have
+    /// called `register` for the job.
     pub(super) fn spawn(&self, job: impl Future<Output = ()> + 'static) {
-        // The future of a client is large, and spawning would copy it several times.
         let state = self.state.clone();
+        // Box the future. A simulated client's future is large, and spawning would otherwise copy
+        // it several times.
         let job = Box::pin(job);
         actix_rt::spawn(async move {
             job.await;
@@ -107,7 +112,8 @@ impl Jobs {
         });
     }
 
-    /// Reserves the number of the next job, which must then be started.
+    /// Counts a new job as running, and returns its number. The caller must then start the job,
+    /// because only the job's end decrements the count.
     pub(super) fn register(&mut self) -> Result<u64, Failure> {
         check_local_set()?;
         if self.state.borrow().running == MAX_RUNNING {
@@ -122,12 +128,12 @@ impl Jobs {
         Ok(self.started)
     }
 
-    /// Records that some clients run until this time.
+    /// Records that some simulated clients will run until `clients_end`.
     pub(super) fn extend_clients_end(&mut self, clients_end: Time) {
         self.clients_end = self.clients_end.max(clients_end);
     }
 
-    /// Returns when the last client stops.
+    /// Returns the time at which the last simulated client is scheduled to stop.
     pub(super) fn clients_end(&self) -> Time {
         self.clients_end
     }
@@ -136,7 +142,7 @@ impl Jobs {
         self.state.borrow().running
     }
 
-    /// Fails if any job that ended since the last check has failed.
+    /// Fails if any job has failed since the last call. Each failure is reported only once.
     pub(super) fn check_failures(&self) -> Result<(), Failure> {
         let state = &mut *self.state.borrow_mut();
         let failed = std::mem::take(&mut state.failed);

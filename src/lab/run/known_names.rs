@@ -3,12 +3,16 @@
 //! files.
 //!
 //! A *reference* is how a command names a file: by its name, its uuid, or a prefix of its uuid.
+//!
+//! A client does not always learn whether its rename succeeded. So besides the names that appeared
+//! in answers, this module keeps every rename that was requested. From both it derives the
+//! *possible* names of a file: all names that the file may have had.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-/// The most files whose names are kept, and the most renames.
+/// The maximum number of files, and also of renames, that are recorded.
 const MAX_ENTRIES: usize = 1_000_000;
 
 #[derive(Default, Debug)]
@@ -16,11 +20,11 @@ pub(super) struct KnownNames {
     files: BTreeMap<Uuid, Seen>,
     /// The latest name and the uuid of each file, ordered by name.
     latest: BTreeSet<(String, Uuid)>,
-    /// The requested renames, whether they succeeded or not. Maps the old name and then the new
-    /// name to the sequence number of the last such request.
+    /// The requested renames, whether they succeeded or not. `renames[old][new]` is the sequence
+    /// number, counted from 1, of the last request to rename `old` to `new`.
     renames: BTreeMap<String, BTreeMap<String, usize>>,
-    /// How many renames were asked for.
-    renamed: usize,
+    /// How many renames have been requested.
+    rename_count: usize,
 }
 
 /// What has been observed of one file.
@@ -29,7 +33,7 @@ struct Seen {
     /// Every name that the file was seen with, the latest last.
     names: Vec<String>,
     /// How many renames had been requested when the file was first seen.
-    since: usize,
+    earlier_renames: usize,
 }
 
 impl KnownNames {
@@ -38,36 +42,42 @@ impl KnownNames {
         if self.files.len() == MAX_ENTRIES {
             return;
         }
-        let seen = Seen { names: Vec::new(), since: self.renamed };
+        let seen = Seen { names: Vec::new(), earlier_renames: self.rename_count };
         let names = &mut self.files.entry(uuid).or_insert(seen).names;
-        if let Some(before) = names.last() {
-            self.latest.remove(&(before.clone(), uuid));
+        if let Some(previous_name) = names.last() {
+            self.latest.remove(&(previous_name.clone(), uuid));
         }
         names.retain(|known| known != name);
         names.push(name.to_owned());
         self.latest.insert((name.to_owned(), uuid));
     }
 
-    /// Records the names of the files in a folder that was renamed. Both names end with `/`.
+    /// Records the new name of each file in the folder `from`, which was renamed to `to`. Both
+    /// folder names end with `/`.
     pub(super) fn record_folder(&mut self, from: &str, to: &str) {
-        let renamed = |(name, uuid): &(String, Uuid)| {
+        // The names are sorted, so the folder's files end at the first name without the prefix.
+        let with_new_name = |(name, uuid): &(String, Uuid)| {
             Some((*uuid, format!("{to}{}", name.strip_prefix(from)?)))
         };
-        let inside: Vec<_> = self.beginning_at(from).map_while(renamed).collect();
+        let inside: Vec<_> = self.beginning_at(from).map_while(with_new_name).collect();
         for (uuid, name) in inside {
             self.record(uuid, &name);
         }
     }
 
-    /// Records a name that a file may get from a rename.
+    /// Records a request to rename the referenced file to `name`, which may or may not succeed.
     pub(super) fn add_possible(&mut self, reference: &str, name: &str) {
-        if self.renamed == MAX_ENTRIES {
+        if self.rename_count == MAX_ENTRIES {
             return;
         }
-        self.renamed += 1;
-        let seen = self.meant_by(reference).filter_map(|seen| seen.names.last().cloned());
-        for from in seen.chain([reference.to_owned()]).collect::<Vec<_>>() {
-            self.renames.entry(from).or_default().insert(name.to_owned(), self.renamed);
+        self.rename_count += 1;
+
+        // The reference may be a uuid prefix or a name, so record the rename for both readings.
+        let names_by_uuid =
+            self.matching_uuid(reference).filter_map(|seen| seen.names.last().cloned());
+        let old_names: Vec<_> = names_by_uuid.chain([reference.to_owned()]).collect();
+        for old_name in old_names {
+            self.renames.entry(old_name).or_default().insert(name.to_owned(), self.rename_count);
         }
     }
 
@@ -76,8 +86,11 @@ impl KnownNames {
     pub(super) fn latest(&self, reference: &str) -> String {
         let is_name =
             self.beginning_at(reference).next().is_some_and(|(name, _)| name == reference);
-        let file = self.meant_by(reference).next_back().filter(|_| !is_name);
-        file.and_then(|seen| seen.names.last()).map_or(reference, String::as_str).to_owned()
+        let file_by_uuid = self.matching_uuid(reference).next_back();
+        match file_by_uuid.and_then(|seen| seen.names.last()) {
+            Some(name) if !is_name => name.clone(),
+            _ => reference.to_owned(),
+        }
     }
 
     /// Returns the latest name of every file, and every uuid.
@@ -86,17 +99,20 @@ impl KnownNames {
         names.chain(self.files.keys().map(Uuid::to_string)).collect()
     }
 
-    /// Returns the reference, and if it is a uuid, every name that its file may have had.
+    /// Returns the reference itself. If it is a uuid or the prefix of one, also returns every name
+    /// that a matching file may have had.
     pub(super) fn possible(&self, reference: &str) -> Vec<String> {
         let mut possible = BTreeSet::from([reference]);
-        for Seen { names, since } in self.meant_by(reference) {
-            // Follow all renames that were requested after the file was first seen.
-            let mut open = Vec::from_iter(names);
+        for Seen { names, earlier_renames } in self.matching_uuid(reference) {
+            // Start from the observed names, and transitively follow all renames that were
+            // requested after the file was first seen.
+            let mut to_visit = Vec::from_iter(names);
             let mut reached = BTreeSet::new();
-            while let Some(name) = open.pop() {
+            while let Some(name) = to_visit.pop() {
                 if reached.insert(name.as_str()) {
                     let renames = self.renames.get(name).into_iter().flatten();
-                    open.extend(renames.filter(|(_, number)| *number > since).map(|(to, _)| to));
+                    let later_renames = renames.filter(|(_, number)| *number > earlier_renames);
+                    to_visit.extend(later_renames.map(|(new_name, _)| new_name));
                 }
             }
             possible.append(&mut reached);
@@ -110,25 +126,27 @@ impl KnownNames {
     }
 
     /// Returns the files whose uuids begin with the reference.
-    fn meant_by(&self, reference: &str) -> impl DoubleEndedIterator<Item = &Seen> {
-        let files = uuids(reference).map(|(first, last)| self.files.range(first..=last));
+    fn matching_uuid(&self, reference: &str) -> impl DoubleEndedIterator<Item = &Seen> {
+        let files = uuid_range(reference).map(|(first, last)| self.files.range(first..=last));
         files.into_iter().flatten().map(|(_, seen)| seen).inspect(|_| count_look())
     }
 }
 
-/// Whether a reference may be a uuid or the beginning of one, rather than a name.
+/// Returns whether a reference may be a uuid or the beginning of one, rather than a name.
 pub(super) fn is_uuid(reference: &str) -> bool {
-    uuids(reference).is_some()
+    uuid_range(reference).is_some()
 }
 
-/// Returns the first and the last uuid that begin with the reference.
-fn uuids(reference: &str) -> Option<(Uuid, Uuid)> {
+/// Returns the lowest and the highest uuid that begin with the reference. Returns `None` unless the
+/// reference consists of 4 to 32 hexadecimal digits, apart from hyphens. A whole uuid has 32.
+fn uuid_range(reference: &str) -> Option<(Uuid, Uuid)> {
     let digits = reference.replace('-', "");
-    let filled = |with: &str| Uuid::try_parse(&(digits.clone() + &with.repeat(32 - digits.len())));
     if !(4..=32).contains(&digits.len()) {
         return None;
     }
-    Some((filled("0").ok()?, filled("f").ok()?))
+    let padded_with =
+        |digit: &str| Uuid::try_parse(&(digits.clone() + &digit.repeat(32 - digits.len())));
+    Some((padded_with("0").ok()?, padded_with("f").ok()?))
 }
 
 /// Counts a visited map entry, so that tests can check that no look-up scans all files.

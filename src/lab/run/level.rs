@@ -1,5 +1,5 @@
-//! The statement `level` raises the feature level of the file store. In a sandbox, that stands for
-//! an upgrade of the servers.
+//! The statement `level` raises the feature level of the file store. It works only in a sandbox,
+//! where it simulates an upgrade of the servers.
 
 use jangada_engine::Consistency;
 use jangada_engine::internal::prelude::*;
@@ -8,22 +8,31 @@ use jangada_files::{Answer, FeatureLevel, Query};
 use super::{Cluster, Failure, Runner};
 
 impl<C: Cluster> Runner<C> {
+    /// Raises the feature level to at least `level`, and shows the resulting level.
     pub(super) async fn set_level(&self, level: FeatureLevel) -> Result<(), Failure> {
+        // Fail unless the cluster is a sandbox.
         self.sandbox()?;
-        // The read is stale because this may be the first line of a scenario, when there is no
+
+        // Use a stale read, because this may be the first line of a scenario, when there is no
         // leader yet.
-        let now = match self.client.with(Consistency::Stale).query(Query::Level).await?.answer {
-            Answer::Level(now) if now > level && level == FeatureLevel::FIRST => {
+        let response = self.client.with(Consistency::Stale).query(Query::Level).await?;
+        let resulting_level = match response.answer {
+            // Every cluster has at least the first level, so a statement that asks for it can only
+            // be meant to lower the level.
+            Answer::Level(current) if current > level && level == FeatureLevel::FIRST => {
                 return Err(Failure::Other(format!(
-                    "the feature level is {now}, and cannot be lowered; to start at a lower \
+                    "the feature level is {current}, and cannot be lowered; to start at a lower \
                      level, make `level {level}` the first command of a scenario"
                 )));
             }
             // Accept a higher level, so that a scenario keeps working when a release adds levels.
-            Answer::Level(now) if now >= level => now,
-            _ => self.client.raise_level(level).await.map(|_| level)?,
+            Answer::Level(current) if current >= level => current,
+            _ => {
+                self.client.raise_level(level).await?;
+                level
+            }
         };
-        self.screen.info(&format!("the feature level is {now}"));
+        self.screen.info(&format!("the feature level is {resulting_level}"));
         Ok(())
     }
 }

@@ -4,6 +4,9 @@
 //! It also executes `install` and `raise`, which rehearse an upgrade of the state machine. A
 //! `Blueprint` describes the state machine independently of its Rust type: it creates instances,
 //! and converts their commands, queries and replies to and from JSON.
+//!
+//! A state machine may set an *alarm*: a time at which it wants to be woken. The leader fires the
+//! alarm by appending an entry to the log. `expect woken` checks that no alarm is overdue.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::path::Path;
@@ -26,19 +29,22 @@ use super::programs::Programs;
 use super::{Failure, Runner};
 use crate::machine::{Answered, CommittedLog, MachineCall, MachineOutcome};
 
-/// The most bytes of calls that are kept for `expect linearizable`.
+/// The maximum total size of the calls that are kept for `expect linearizable`.
 const MAX_HISTORY_BYTES: usize = 256 << 20;
-/// How often `raise` proposes its entry.
+/// How many times `raise` tries to propose its entry before it fails.
 const RAISE_ATTEMPTS: usize = 3;
-/// How long `expect woken` waits.
+/// How long `expect woken` waits for an overdue alarm to fire.
 const WOKEN_WITHIN: Duration = Duration::from_secs(5);
-/// How often `expect woken` checks, and by how much an alarm may be overdue then.
+/// The interval between the checks of `expect woken`. An alarm that is late by at most this much
+/// does not count as overdue.
 const WOKEN_POLL: Duration = Duration::from_millis(100);
 
-/// Generates the calls of a simulated scenario. Its `propose` and `query` lines are placeholders,
-/// which become actual calls only when they are executed.
+/// Draws the random calls of a simulation. In a simulated scenario, the `propose` and `query` lines
+/// are placeholders. The actual call is generated only when the line is executed, so that it can
+/// depend on earlier replies.
 pub(crate) trait Drawer {
-    /// Returns the call to make for a placeholder line. `time` is the state machine's current time.
+    /// Returns the call to make for a placeholder line, or `None` if no call can be generated.
+    /// `time` is the state machine's current time.
     fn draw(&self, line: &FileCommand, time: Duration) -> Option<FileCommand>;
 
     /// Receives the reply to the command of a line, so that later calls can depend on it.
@@ -51,6 +57,7 @@ pub(super) struct Reply {
     pub(super) index: Index,
 }
 
+/// The boxed future that the asynchronous methods of `OwnMachine` return.
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + 'a>>;
 
 /// The runner's interface to a custom state machine. It is a trait so that programs without such
@@ -58,31 +65,38 @@ type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + 'a>>;
 pub(super) trait OwnMachine {
     fn blueprint(&self) -> &Blueprint;
 
+    /// Executes a `propose` or a `query`, and records it in the history.
     fn call<'a>(&'a self, command: &'a FileCommand, caller: &'a Caller) -> Pending<'a, Reply>;
 
     /// Makes a write and a read that bypass the state machine. Both must be answered within the
     /// given time.
     fn progress(&self, within: Duration) -> Pending<'_, ()>;
 
-    /// Checks the calls so far. Returns what was checked, or else what is wrong.
+    /// Checks that the calls so far are linearizable. The inner result is a summary of what was
+    /// checked, or a description of the violation.
     fn linearizable(&self) -> Pending<'_, Result<String, String>>;
 
-    /// Waits until no alarm is overdue by the leader's clock. Returns what is wrong otherwise.
+    /// Waits until no alarm is overdue by the leader's clock. If that takes longer than
+    /// `WOKEN_WITHIN`, the inner result is an error that describes the problem.
     fn woken(&self) -> Pending<'_, Result<(), String>>;
 
     /// Installs the old or the new version of the state machine on these servers.
     fn install<'a>(&'a self, program: Program, servers: &'a Servers) -> Pending<'a, ()>;
 
-    /// Raises the version in force to that of the new program.
+    /// Completes an upgrade: makes the new version of the state machine the cluster's active
+    /// version.
     fn raise(&self) -> Pending<'_, ()>;
 
-    /// Whether the cluster started with the old program.
+    /// Returns whether the cluster started with the old version of the state machine.
     fn is_upgrade(&self) -> bool;
 
+    /// Returns the recorded calls, in the order in which they began.
     fn history(&self) -> Vec<MachineCall>;
 
+    /// Returns the record of the entries that the cluster has committed.
     fn committed_log(&self) -> &RefCell<CommittedLog>;
 
+    /// Returns the cell for the generator of calls, which only a simulation sets.
     fn drawer(&self) -> &OnceCell<Rc<dyn Drawer>>;
 }
 
@@ -91,33 +105,36 @@ struct MachineClients {
     blueprint: Blueprint,
     sandbox: Rc<Sandbox>,
     committed_log: Rc<RefCell<CommittedLog>>,
+    /// Which version of the state machine, old or new, each server runs.
     programs: Programs,
     drawer: OnceCell<Rc<dyn Drawer>>,
     /// The idle clients, with their numbers. The first pool has ordinary clients, and the second
     /// has those that send some requests twice. Overlapping calls use different clients.
     idle: [RefCell<Vec<(u64, SessionClient)>>; 2],
     /// How many clients have been created for the pools.
-    created: Cell<u64>,
+    clients_created: Cell<u64>,
     /// A logical clock that orders the starts and ends of calls.
     ticks: Cell<u64>,
     history: RefCell<Vec<MachineCall>>,
-    /// The bytes of all calls, including those that were not kept.
-    bytes: Cell<usize>,
+    /// The total size of all calls, including the calls that did not fit into `history`.
+    history_bytes: Cell<usize>,
 }
 
 impl Runner {
-    /// Returns the calls to a user's own state machine, in the order in which they began.
+    /// Returns the calls to the custom state machine, in the order in which they began.
     pub(crate) fn machine_calls(&self) -> Vec<MachineCall> {
         self.machine.as_ref().map(|machine| machine.history()).unwrap_or_default()
     }
 
-    /// Returns the committed entries of a user's own state machine.
+    /// Returns the committed entries of the custom state machine.
     pub(crate) fn machine_log(&self) -> Vec<(Index, Bytes)> {
-        let log = self.machine.as_ref().map(|it| it.committed_log().borrow().log_after(Index(0)));
-        log.unwrap_or_default()
+        match &self.machine {
+            Some(machine) => machine.committed_log().borrow().log_after(Index(0)),
+            None => Vec::new(),
+        }
     }
 
-    /// Whether the cluster has begun with the old program of a user's own state machine.
+    /// Returns whether the cluster started with the old version of a custom state machine.
     pub(crate) fn is_upgrade(&self) -> bool {
         self.machine.as_ref().is_some_and(|machine| machine.is_upgrade())
     }
@@ -130,7 +147,7 @@ impl Runner {
     }
 }
 
-/// The methods of [`Runner`] that are for the other crates, and not for programs.
+/// The methods of [`Runner`] that only jangada's own crates use. They are not public API.
 #[ext(RunnerMachineExt)]
 pub impl Runner {
     /// Lets the runner call the machine of this blueprint. The runner's sandbox must have been
@@ -143,17 +160,18 @@ pub impl Runner {
             programs: Programs::default(),
             drawer: OnceCell::new(),
             idle: Default::default(),
-            created: Cell::new(0),
+            clients_created: Cell::new(0),
             ticks: Cell::new(0),
             history: RefCell::default(),
-            bytes: Cell::new(0),
+            history_bytes: Cell::new(0),
         }));
         self
     }
 }
 
 impl<C> Runner<C> {
-    /// Returns the machine for a line that needs one.
+    /// Returns the custom state machine. Panics if there is none, but `check_line` rejects any
+    /// statement that would call this method in that case.
     pub(super) fn own_machine(&self) -> &dyn OwnMachine {
         self.machine.as_deref().expect("invariant: a line is checked before it runs")
     }
@@ -163,13 +181,15 @@ impl Caller {
     /// Carries out a `propose` or a `query`.
     pub(super) async fn call_machine(&self, command: &FileCommand) -> Result<Reply, Failure> {
         let machine = self.machine.as_ref().expect("invariant: a line is checked before it runs");
-        let latest = self.calls.borrow().stale_reads.latest();
+        let last_acknowledged = self.calls.borrow().stale_reads.latest();
         let reply = machine.call(command, self).await?;
+
+        // A query is stale if it misses a write that was acknowledged before the query began.
         let stale_reads = &mut self.calls.borrow_mut().stale_reads;
         if command.is_write() {
             stale_reads.acknowledge_entry(reply.index);
         } else {
-            stale_reads.check_query(command, latest, reply.index);
+            stale_reads.check_query(command, last_acknowledged, reply.index);
         }
         Ok(reply)
     }
@@ -181,14 +201,19 @@ impl MachineClients {
         SessionClient::new(self.sandbox.state_machine_client(), self.blueprint.name())
     }
 
-    /// Returns the time that the machine would have for an entry that was logged now.
+    /// Returns the time that the state machine would see in an entry that was appended now. For a
+    /// machine that does not use time, returns the time since the start of the run.
     fn time(&self) -> Duration {
         if !self.blueprint.uses_time() {
             return self.sandbox.clock().now().since(Time::default());
         }
+
+        // An entry carries the leader's date in whole milliseconds, but the machine's time never
+        // goes back. While there is no leader, use the date of S1.
         let date = self.sandbox.date(self.sandbox.leader().unwrap_or(ServerId(1)));
         let date = Duration::from_millis(date.unwrap_or_default().as_millis() as u64);
-        date.max(self.committed_log.borrow().time_at(Index(u64::MAX)))
+        let time_of_last_entry = self.committed_log.borrow().time_at(Index(u64::MAX));
+        date.max(time_of_last_entry)
     }
 
     /// Returns the time of the logical clock, and advances it.
@@ -198,8 +223,8 @@ impl MachineClients {
 
     /// Adds `bytes` to the size of the history. Returns whether the size is still within the limit.
     fn charge(&self, bytes: usize) -> bool {
-        self.bytes.set(self.bytes.get().saturating_add(bytes));
-        self.bytes.get() <= MAX_HISTORY_BYTES
+        self.history_bytes.set(self.history_bytes.get().saturating_add(bytes));
+        self.history_bytes.get() <= MAX_HISTORY_BYTES
     }
 
     /// Adds a call to the history. Returns its position there, or `None` if the history is full.
@@ -222,26 +247,30 @@ impl MachineClients {
         Some(history.len() - 1)
     }
 
-    fn end(&self, place: usize, outcome: MachineOutcome) {
-        if let MachineOutcome::Answered { reply, .. } = &outcome
-            && !self.charge(reply.len())
-        {
-            return;
+    /// Records the outcome of the call at `position` in the history, unless its reply does not fit.
+    fn end(&self, position: usize, outcome: MachineOutcome) {
+        if let MachineOutcome::Answered { reply, .. } = &outcome {
+            let fits = self.charge(reply.len());
+            if !fits {
+                return;
+            }
         }
-        let call = &mut self.history.borrow_mut()[place];
+        let call = &mut self.history.borrow_mut()[position];
         call.ended = Some(self.tick());
         call.outcome = outcome;
     }
 
+    /// Executes the `propose` or `query` of a line, and records it in the history.
     async fn carry_out(&self, line: &FileCommand, caller: &Caller) -> Result<Reply, Failure> {
         // In a simulation, the line may be a placeholder for a call that is generated only now.
-        let undrawn = || Failure::Other(format!("no call was generated for `{line}`"));
+        let not_generated = || Failure::Other(format!("no call was generated for `{line}`"));
         let drawn = match self.drawer.get() {
-            Some(drawer) => Some(drawer.draw(line, self.time()).ok_or_else(undrawn)?),
+            Some(drawer) => Some(drawer.draw(line, self.time()).ok_or_else(not_generated)?),
             None => None,
         };
         let command = drawn.as_ref().unwrap_or(line);
 
+        // Encode the JSON of the call in the state machine's own format.
         let request = match command {
             FileCommand::Propose(json) => self.blueprint.command_from_json(json.as_str()),
             FileCommand::Query(json, _) => self.blueprint.query_from_json(json.as_str()),
@@ -255,36 +284,44 @@ impl MachineClients {
         // Take an idle client or create one, so that overlapping calls never share a client.
         let pool = &self.idle[usize::from(caller.duplicates)];
         let idle = pool.borrow_mut().pop();
-        let (number, client) = idle
-            .unwrap_or_else(|| (self.created.replace(self.created.get() + 1), self.new_client()));
+        let (number, client) = idle.unwrap_or_else(|| {
+            let number = self.clients_created.get();
+            self.clients_created.set(number + 1);
+            (number, self.new_client())
+        });
         if caller.duplicates {
             client.duplicate_requests();
         }
-        let asking = caller.server.map_or_else(|| client.clone(), |server| client.at(server));
+        let directed_client = match caller.server {
+            Some(server) => client.at(server),
+            None => client.clone(),
+        };
 
         // Make the call, and record it with its outcome in the history.
-        let place = self.begin(number, command, &request);
-        let done = match command.read_consistency() {
-            None => asking.propose(request.clone()).await,
-            Some(consistency) => asking.query(request.clone(), consistency).await,
+        let position = self.begin(number, command, &request);
+        let result = match command.read_consistency() {
+            None => directed_client.propose(request.clone()).await,
+            Some(consistency) => directed_client.query(request.clone(), consistency).await,
         };
         pool.borrow_mut().push((number, client));
-        let outcome = match &done {
-            Ok(done) => MachineOutcome::Answered { index: done.index, reply: done.answer.clone() },
+        let outcome = match &result {
+            Ok(response) => {
+                MachineOutcome::Answered { index: response.index, reply: response.answer.clone() }
+            }
             Err(error) if error.may_have_applied() => MachineOutcome::Unknown,
             Err(_) => MachineOutcome::NotApplied,
         };
-        if let Some(place) = place {
-            self.end(place, outcome);
+        if let Some(position) = position {
+            self.end(position, outcome);
         }
-        let done = done.map_err(Failure::Machine)?;
+        let response = result.map_err(Failure::Machine)?;
 
         // Tell the generator about the reply, because later calls may depend on it.
         if let Some(drawer) = self.drawer.get()
             && command.is_write()
         {
-            let reply = done.answer.clone();
-            let index = done.index;
+            let reply = response.answer.clone();
+            let index = response.index;
             let time = if self.blueprint.uses_time() {
                 self.committed_log.borrow().time_at(index)
             } else {
@@ -294,11 +331,11 @@ impl MachineClients {
         }
 
         let json = if command.is_write() {
-            self.blueprint.reply_to_json(&done.answer)
+            self.blueprint.reply_to_json(&response.answer)
         } else {
-            self.blueprint.answer_to_json(&done.answer)
+            self.blueprint.answer_to_json(&response.answer)
         };
-        Ok(Reply { json, index: done.index })
+        Ok(Reply { json, index: response.index })
     }
 }
 
@@ -319,18 +356,15 @@ impl OwnMachine for MachineClients {
             client.set_timeout(within);
             client.check_writable().await.map_err(Failure::Machine)?;
             client.set_timeout(deadline.since(clock.now()));
-            client
-                .check_readable(Consistency::Linearizable)
-                .await
-                .map(drop)
-                .map_err(Failure::Machine)
+            client.check_readable(Consistency::Linearizable).await.map_err(Failure::Machine)?;
+            Ok(())
         })
     }
 
     fn linearizable(&self) -> Pending<'_, Result<String, String>> {
         Box::pin(async move {
             let states = self.sandbox.states().await?;
-            if self.bytes.get() > MAX_HISTORY_BYTES {
+            if self.history_bytes.get() > MAX_HISTORY_BYTES {
                 let limit = MAX_HISTORY_BYTES >> 20;
                 let message = format!(
                     "the recorded calls total more than {limit} MiB, and cannot be checked; \
@@ -366,7 +400,8 @@ impl OwnMachine for MachineClients {
                 // Succeed unless the alarm is overdue by the leader's clock, or there is no leader.
                 let alarm = Duration::from_nanos(alarm.nanos().unsigned_abs());
                 let date = self.sandbox.leader().and_then(|leader| self.sandbox.date(leader));
-                let found = match date.map(|date| date.saturating_sub(alarm)) {
+                let lateness = date.map(|date| date.saturating_sub(alarm));
+                let found = match lateness {
                     Some(late) if late <= WOKEN_POLL => return Ok(Ok(())),
                     Some(late) => format!("the alarm is overdue by {:.3} s", late.as_secs_f64()),
                     None => "the state machine has set an alarm, but there is no leader to fire it"
@@ -419,8 +454,9 @@ impl OwnMachine for MachineClients {
     }
 }
 
-/// Returns an expected reply to this call as the machine itself would write it, so that neither the
-/// order of fields nor the spelling of a number matters.
+/// Normalizes the JSON `reply` that a scenario expects for `command`, by decoding it and encoding
+/// it again. The result can be compared with an actual reply as text, regardless of the order of
+/// fields or the spelling of a number.
 pub(super) fn normal_form(
     blueprint: &Blueprint,
     command: &FileCommand,
@@ -453,7 +489,7 @@ impl Schema for Types<'_> {
 }
 
 /// Checks that the statement of this line is valid for the custom state machine, or for the file
-/// store if `machine` is `None`.
+/// store if `machine` is `None`. `text` is the line as it was typed, for the error message.
 pub(crate) fn check_line(
     statement: &Statement,
     text: &str,

@@ -5,6 +5,13 @@
 //! current directory. A refused command fails its statement, unless `expect refused` asked for it.
 //! Commands in the background report their outcome when they end; `wait jobs` and the end of a
 //! scenario wait for them, and fail if one of them failed.
+//!
+//! Every statement goes through `execute`, which has three steps:
+//!
+//! 1. `carry_out` dispatches the statement to the submodule that implements it.
+//! 2. The statement is added to the *recording*, from which `save` writes a scenario that repeats
+//!    the session.
+//! 3. If the invariant monitor has detected a violation meanwhile, the statement fails.
 
 mod as_typed;
 mod attributes;
@@ -127,18 +134,20 @@ pub struct Runner<C = Sandbox> {
     /// The directories of the running scenarios, the innermost last. Their relative paths start
     /// there.
     scenario_dirs: Vec<PathBuf>,
-    /// The scenarios that `submit` has begun and that have not ended.
+    /// The paths of the scenarios that `submit` is running, to detect one that submits itself.
     submitted: Vec<PathBuf>,
-    /// How much longer than asked for the `wait`s so far have taken.
+    /// The time by which earlier `wait` statements have overshot, because timers round up to whole
+    /// milliseconds. The next `wait` is shortened by this amount.
     overslept: Duration,
     /// The scenario line that is being executed, as `FILE:LINE: `; empty at the prompt.
     current_line: String,
     /// The nesting depth of the scenario that contains `as-typed`, while that statement is in
-    /// force. Such a scenario does not wait for its background jobs at its end.
+    /// force. `as-typed` makes the following lines behave as if they were typed at the prompt, so
+    /// such a scenario does not wait for its background jobs at its end.
     as_typed: Option<usize>,
     /// How many servers the cluster started with.
     founders: u64,
-    /// Whether a violation has failed a statement already.
+    /// Whether an invariant violation has been reported already. It is reported only once.
     violation_reported: bool,
     /// Whether the scenario expects a violation. A violation is then printed, and fails no
     /// statement.
@@ -147,23 +156,24 @@ pub struct Runner<C = Sandbox> {
     /// for the others. `why` needs this when it replays a run with some lines left out: without
     /// `crash 5`, `recover 1,5` must still recover S1.
     pub(crate) narrows_orders: bool,
-    /// What remains of the last order that was narrowed.
+    /// The last order that was narrowed, without the servers that refused it.
     pub(crate) narrowed: Cell<Option<Statement>>,
     /// Whether statements write files on the host.
     host_writes: Rc<Cell<bool>>,
 }
 
-/// How long `wait leader` waits by default, and a scenario line that needs a leader.
+/// The default timeout of `wait leader`. A scenario line that needs a leader also waits this long.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between two checks of what is waited for.
+/// The polling interval while a statement waits for a leader or for background jobs.
 const POLL: Duration = Duration::from_millis(1);
-/// How many events `events` shows by default, and how many entries `log` shows.
+/// How many events the statement `events` shows by default, and a violation report includes.
 const SHOWN_EVENTS: usize = 20;
+/// How many entries the statement `log` shows.
 const SHOWN_ENTRIES: u64 = 50;
 
 impl<C: Cluster> Runner<C> {
-    /// Creates a runner on this cluster. `clock_kind` is what [`run`](jangada_engine::run) was
-    /// given.
+    /// Creates a runner on this cluster. `clock_kind` must be the kind of clock that was passed to
+    /// [`run`](jangada_engine::run).
     pub fn new(cluster: C, screen: Rc<dyn Screen>, clock_kind: ClockKind) -> Self {
         let servers = cluster.resolve(&Servers::All).map_or(0, |servers| servers.len());
         Self {
@@ -193,9 +203,9 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Creates a runner on the same cluster that shares the session, the history and the recording,
-    /// so that it can run queries while this one executes a statement. It starts with a copy of the
-    /// variables.
+    /// Creates an *observer*: a second runner on the same cluster, which can run queries while this
+    /// runner is busy with a statement. The observer shares the session, the history and the
+    /// recording, and starts with a copy of the variables.
     pub(crate) fn new_observer(&self) -> Self {
         Self {
             cluster: self.cluster.clone(),
@@ -224,21 +234,21 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Copies from an observer whether it has reported a violation, and also its variables if
-    /// `variables` is set.
-    pub(crate) fn sync_from(&mut self, observer: &Self, variables: bool) {
-        if variables {
-            self.variables.clone_from(&observer.variables);
+    /// Brings an observer (see `new_observer`) up to date with the main runner `source`. Copies
+    /// whether a violation has been reported, and also the variables if `copy_variables` is set.
+    pub(crate) fn sync_from(&mut self, source: &Self, copy_variables: bool) {
+        if copy_variables {
+            self.variables.clone_from(&source.variables);
         }
-        self.violation_reported |= observer.violation_reported;
+        self.violation_reported |= source.violation_reported;
     }
 
     pub(crate) fn set_working_dir(&mut self, working_dir: &Path) {
         working_dir.clone_into(&mut self.working_dir);
     }
 
-    /// Sets whether statements write files on the host, here and in observers. Statements that are
-    /// replayed must not write them again.
+    /// Sets whether statements such as `get` and `save` write files on the host. The setting also
+    /// applies to this runner's observers. A replay turns it off, so that no file is written twice.
     pub(crate) fn set_host_writes(&self, host_writes: bool) {
         self.host_writes.set(host_writes);
     }
@@ -252,7 +262,8 @@ impl<C: Cluster> Runner<C> {
         self.shown.borrow().latest()
     }
 
-    /// Lifts the limit of the history, for a run that is known to end.
+    /// Removes the size limit of the call history. Only use this for a run that is known to end,
+    /// because the history would otherwise grow without bound.
     pub(crate) fn keep_whole_history(&self) {
         self.calls.borrow_mut().keep_whole();
     }
@@ -263,7 +274,8 @@ impl<C: Cluster> Runner<C> {
     }
 
     /// Returns the history that `expect linearizable` checks: the first million file commands and
-    /// their answers. Also describes what is missing from it, if anything.
+    /// their answers. The second value describes what is missing from the history, and is `None` if
+    /// the history is complete.
     pub fn history(&self) -> (History, Option<String>) {
         let (history, gaps) = self.calls.borrow().history();
         let gaps = (!gaps.is_empty()).then(|| format!("the history is incomplete{gaps}"));
@@ -286,7 +298,8 @@ impl<C: Cluster> Runner<C> {
     }
 
     /// Executes one line as part of a scenario in the working directory, as
-    /// [`run_scenario`](Self::run_scenario) does. `place` is the line as `FILE:LINE: `.
+    /// [`run_scenario`](Self::run_scenario) does. `place` is the location of the line, as
+    /// `FILE:LINE: `.
     pub(crate) async fn run_scenario_line(
         &mut self,
         text: &str,
@@ -300,6 +313,7 @@ impl<C: Cluster> Runner<C> {
     async fn parse_and_execute(&mut self, text: &str) -> Result<Flow, Failure> {
         // An interrupted line may have left stale entries here.
         self.submitted.clear();
+        // Point out any part of the line that may not mean what the user expects.
         show_remarks(&*self.screen, &self.current_line, text, &self.variables);
         match parse(text, &self.variables) {
             Ok(None) => Ok(Flow::Next),
@@ -318,22 +332,33 @@ impl<C: Cluster> Runner<C> {
     /// concern the creation of the sandbox. `path` is the file it was read from.
     ///
     /// # Errors
-    /// [`Failure::AtLine`], with the line that failed; another failure if a command in the
-    /// background failed after the last line. If it is for another state machine, no line runs.
+    /// Returns [`Failure::AtLine`] if a line fails, and another failure if a command in the
+    /// background fails after the last line. A scenario that is written for another state machine
+    /// fails before any line runs.
     pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
         let statements = scenario.statements();
         // In a simulation, the calls are generated later, so the lines have no JSON to check.
-        if self.machine.as_ref().is_none_or(|machine| machine.drawer().get().is_none()) {
+        let generates_calls =
+            self.machine.as_ref().is_some_and(|machine| machine.drawer().get().is_some());
+        if !generates_calls {
             machine::check_statements(&statements, path, self.blueprint())?;
         }
+
         self.scenario_dirs.push(path.parent().unwrap_or(Path::new("")).to_owned());
         self.expects_violation |= statements.into_iter().any(|(_, it)| it.expects_violation());
-        let done = self.run_steps(scenario, path).await;
+        let result = self.run_steps(scenario, path).await;
         self.scenario_dirs.pop();
-        // `as-typed` ends with the scenario that contains it.
-        let as_typed = self.as_typed.take_if(|depth| *depth > self.scenario_dirs.len());
-        done?;
-        if self.scenario_dirs.is_empty() && as_typed.is_none() {
+
+        // If this scenario contained `as-typed`, the effect of that statement ends here.
+        let was_as_typed = self.as_typed.is_some_and(|depth| depth > self.scenario_dirs.len());
+        if was_as_typed {
+            self.as_typed = None;
+        }
+        result?;
+
+        // Only the outermost scenario waits for the background jobs, and not after `as-typed`.
+        let is_outermost = self.scenario_dirs.is_empty();
+        if is_outermost && !was_as_typed {
             self.wait_jobs().await?;
         }
         self.check_violation()
@@ -343,21 +368,27 @@ impl<C: Cluster> Runner<C> {
         for step in &scenario.steps {
             self.screen.step(step);
             self.current_line = format!("{}:{}: ", path.display(), step.number);
-            let at = |cause| Failure::AtLine {
+            let at_line = |cause| Failure::AtLine {
                 file: path.to_owned(),
                 line: step.number,
                 text: step.text.trim().to_owned(),
                 cause: Box::new(cause),
             };
+
+            // Parse the line with the current variables. Remarks point out parts of the line that
+            // may not mean what the user expects.
             let (statement, remarks) = match with_remarks(&step.text, &self.variables) {
-                Some(read) => read,
+                Some(parsed) => parsed,
+                // `with_remarks` discards the parse error, so parse again to obtain it.
                 None => (
-                    step.statement(&self.variables).map_err(Failure::Parse).map_err(at)?,
+                    step.statement(&self.variables).map_err(Failure::Parse).map_err(at_line)?,
                     Vec::new(),
                 ),
             };
             print_remarks(&*self.screen, &self.current_line, &remarks);
-            if self.execute(&statement).await.map_err(at)? == Flow::Quit {
+
+            let flow = self.execute(&statement).await.map_err(at_line)?;
+            if flow == Flow::Quit {
                 break;
             }
         }
@@ -370,8 +401,9 @@ impl<C: Cluster> Runner<C> {
         self.cluster.refresh().await;
         let began = self.cluster.clock().now();
         let leader = self.leader_to_record(statement).await;
-        // Prepare a copy for the recording that also works in another run. There, a file has the
-        // same name but a different uuid.
+
+        // The recorded statement must also work in another run, where files have the same names but
+        // different uuids. So make a copy that refers to files by name, and resolve its host paths.
         let mut portable = statement.clone();
         for_each_reference(&mut portable, &mut |reference| match reference {
             Reference::File(file) => *file = self.calls.borrow().name_of(file),
@@ -381,11 +413,12 @@ impl<C: Cluster> Runner<C> {
         });
 
         let outcome = Rc::new(Cell::new(CommandOutcome::Pending));
-        let done = self.carry_out_with_leader(statement, &outcome).await;
-        if let Some(statement) = statement_to_record(portable, &done, &outcome) {
+        let result = self.carry_out_with_leader(statement, &outcome).await;
+        if let Some(statement) = statement_to_record(portable, &result, &outcome) {
             let recording = &mut *self.recording.borrow_mut();
             recording.add(statement, leader, began, outcome, self.cluster.clock().now());
         }
+        // After `as-typed`, let the servers finish all work that is due at the current time.
         self.settle_after(statement).await;
 
         // A statement that expects a violation must not fail because of it.
@@ -393,20 +426,24 @@ impl<C: Cluster> Runner<C> {
         self.expects_violation |= statement.expects_violation();
         let checked = self.check_violation();
         self.expects_violation = expected_before;
-        checked.and(done)
+        checked.and(result)
     }
 
-    /// Returns the server that must lead when this statement is replayed, unless the recording
-    /// ensures it already.
+    /// Returns the server that a saved scenario must make the leader before it repeats this
+    /// statement. Returns `None` if there is no leader, if the leader does not matter to the
+    /// statement, or if the recording has already made the current leader lead.
     async fn leader_to_record(&self, statement: &Statement) -> Option<ServerId> {
         let leader = self.cluster.leader()?;
         if !self.recording.borrow().needs_leader(leader, statement) {
             return None;
         }
-        // A request for the status would change the course of a scenario.
+
+        // In a scenario, skip the check below. It requests the cluster's status, and that request
+        // would change the course of the run.
         if !self.scenario_dirs.is_empty() {
             return Some(leader);
         }
+
         // The saved scenario will wait until a majority follows this leader. The user at the prompt
         // did not wait, so record the leader only if a majority follows it already.
         let status = self.cluster.status().await.ok()?;
@@ -434,8 +471,8 @@ impl<C: Cluster> Runner<C> {
     }
 
     /// Executes a statement. If it needs a leader and there is none, a scenario waits for the next
-    /// one, because on a busy machine there may be an election at any time. At the prompt, it fails
-    /// at once.
+    /// leader and retries, because on a busy host there may be an election at any time. At the
+    /// prompt, the statement fails at once.
     async fn carry_out_with_leader(
         &mut self,
         statement: &Statement,
@@ -444,11 +481,14 @@ impl<C: Cluster> Runner<C> {
         let clock = self.cluster.clock();
         let deadline = clock.now() + LEADER_TIMEOUT;
         loop {
-            let done = self.carry_out(statement, outcome).await;
-            let lacks_leader = matches!(done, Err(Failure::Order(OrderError::NoLeader)));
-            if !lacks_leader || self.scenario_dirs.is_empty() || clock.now() >= deadline {
-                return done;
+            let result = self.carry_out(statement, outcome).await;
+            let lacks_leader = matches!(result, Err(Failure::Order(OrderError::NoLeader)));
+            let is_at_prompt = self.scenario_dirs.is_empty();
+            if !lacks_leader || is_at_prompt || clock.now() >= deadline {
+                return result;
             }
+
+            // Wait for a leader before the next attempt.
             loop {
                 clock.sleep(POLL).await;
                 self.cluster.refresh().await;
@@ -459,6 +499,8 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
+    /// Dispatches a statement to the method that implements it. A file command sets `outcome` when
+    /// it ends, which for a background command is after this method has returned.
     async fn carry_out(
         &mut self,
         statement: &Statement,
@@ -474,27 +516,31 @@ impl<C: Cluster> Runner<C> {
             Statement::TryIntervene(order) => self.tolerate(self.intervene(order).await),
             Statement::Messages(number) => self.show_messages(*number)?,
             Statement::TryFor { time, line } => self.try_for(*time, line).await,
+            // Keep the depth of the first `as-typed` if there are several.
             Statement::AsTyped => self.as_typed = self.as_typed.or(Some(self.scenario_dirs.len())),
             Statement::Clients(clients) => self.start_clients(clients)?,
             Statement::File { call, background: true }
             | Statement::ExpectUnknownInBackground(call) => {
-                let unanswered = matches!(statement, Statement::ExpectUnknownInBackground(_));
+                let expects_unknown = matches!(statement, Statement::ExpectUnknownInBackground(_));
                 let expected =
-                    if unanswered { CommandOutcome::Unknown } else { CommandOutcome::Done };
+                    if expects_unknown { CommandOutcome::Unknown } else { CommandOutcome::Done };
                 self.start_call(call, Some(expected), outcome)?;
                 if let FileCommand::Take(_) = call.command {
-                    // Let the job start, because the next line may name the holder.
+                    // The job takes a lock for a named holder. Let the job start and register that
+                    // holder, because the next line may refer to it.
                     tokio::task::yield_now().await;
                 }
             }
             Statement::File { call, background: false } => self.call(call, outcome).await?,
             Statement::TryCall { call, background } => {
-                let done = if *background {
+                let result = if *background {
                     self.start_call(call, None, outcome)
                 } else {
                     self.call(call, outcome).await
                 };
-                done.unwrap_or_else(|failure| self.screen.info(&failure.to_string()));
+                if let Err(failure) = result {
+                    self.screen.info(&failure.to_string());
+                }
             }
             Statement::Level(level) => self.set_level(*level).await?,
             Statement::Install { program, servers } => {
@@ -517,8 +563,9 @@ impl<C: Cluster> Runner<C> {
                 self.screen.table(&Table::Events(self.cluster.events().latest(count)));
             }
             Statement::Watch => {
-                let now = if self.screen.watch() { "on" } else { "off" };
-                self.screen.info(&format!("live events are {now}"));
+                let is_on = self.screen.watch();
+                let state = if is_on { "on" } else { "off" };
+                self.screen.info(&format!("live events are {state}"));
             }
             Statement::WatchFiles(watch_files) => self.watch_files(watch_files).await?,
             Statement::Help(None) => self.screen.print(help().trim_end()),
@@ -530,8 +577,8 @@ impl<C: Cluster> Runner<C> {
                 self.save_with(path, |folder| self.recorded_scenario(folder))?;
             }
             Statement::History(path) if self.host_writes.get() => self.write_history(path)?,
-            // A `machine` line has been checked already. `save` and `history` do nothing while host
-            // writes are off.
+            // `save` and `history` do nothing while host writes are off. A `machine` line only
+            // declares the scenario's state machine, which was checked before the line ran.
             Statement::Save(_) | Statement::History(_) | Statement::Machine(_) => {}
             Statement::Quit => return Ok(Flow::Quit),
             Statement::TimeTravel(travel) => {
@@ -587,23 +634,28 @@ impl<C: Cluster> Runner<C> {
     /// Carries out an order, and shows which servers `leader` or `followers` resolved to.
     async fn order(&self, order: &Order) -> Result<(), OrderError> {
         let mut order = order.clone();
-        let meant = loop {
+        let resolved = loop {
             match self.cluster.order(order.clone()).await {
-                Err(refused) if self.narrow(order.servers_mut(), &refused) => {
+                Ok(resolved) => break resolved.to_string(),
+                // If `narrows_orders` is set, retry without the server that has refused the order.
+                Err(refusal) => {
+                    let should_retry = self.narrow(order.servers_mut(), &refusal);
+                    if !should_retry {
+                        return Err(refusal);
+                    }
                     self.narrowed.set(Some(Statement::Try(order.clone())));
                 }
-                done => break done?.to_string(),
             }
         };
-        if !meant.is_empty() {
-            self.screen.info(&meant);
+        if !resolved.is_empty() {
+            self.screen.info(&resolved);
         }
         Ok(())
     }
 
     /// Reports a refusal of an order that was given with `try`, without failing the statement.
-    fn tolerate(&self, done: Result<(), OrderError>) {
-        match done {
+    fn tolerate(&self, result: Result<(), OrderError>) {
+        match result {
             Ok(()) | Err(OrderError::Ended) => {}
             Err(refused) => self.screen.info(&format!("not done: {refused}")),
         }
@@ -611,22 +663,23 @@ impl<C: Cluster> Runner<C> {
 
     /// Runs a file command and waits for its outcome.
     async fn call(&self, call: &FileCall, outcome: &Cell<CommandOutcome>) -> Result<(), Failure> {
-        let done = self.caller(call.at)?.call(&call.command).await;
-        outcome.set(CommandOutcome::of(&done));
-        let result = done?;
-        // Some commands print their own result. For those, the description matters only after a
-        // stale read, because it names the index.
-        let stale = call.command.read_consistency() == Some(Consistency::Stale);
+        let result = self.caller(call.at)?.call(&call.command).await;
+        outcome.set(CommandOutcome::of(&result));
+        let description = result?;
+
+        // Commands such as `cat` have printed their own output already. Show their description only
+        // after a stale read, because it then says which log index the output reflects.
+        let is_stale = call.command.read_consistency() == Some(Consistency::Stale);
         if let FileCommand::Query(..) = call.command {
-            self.screen.print(&result);
-        } else if stale || !call.command.prints_result() {
-            self.screen.info(&result);
+            self.screen.print(&description);
+        } else if is_stale || !call.command.prints_result() {
+            self.screen.info(&description);
         }
         Ok(())
     }
 
-    /// Starts a call in the background. Without an `expected` outcome, no outcome counts as a
-    /// failure.
+    /// Starts a call in the background. The job fails if its outcome differs from `expected`. If
+    /// `expected` is `None`, any outcome is accepted.
     fn start_call(
         &mut self,
         call: &FileCall,
@@ -647,9 +700,9 @@ impl<C: Cluster> Runner<C> {
     ) -> Result<Value, Failure> {
         match binding {
             Binding::Load(load) => {
-                let done = self.caller(None)?.load(load).await;
-                outcome.set(CommandOutcome::of(&done));
-                let file = done?;
+                let result = self.caller(None)?.load(load).await;
+                outcome.set(CommandOutcome::of(&result));
+                let file = result?;
                 self.screen.info(&caller::describe_loaded(&file));
                 Ok(Value::File(file.uuid))
             }
@@ -660,19 +713,23 @@ impl<C: Cluster> Runner<C> {
             Binding::Follower => {
                 let status = self.cluster.status().await?;
                 let leader = self.cluster.leader();
-                let follows = |it: &&ServerStatus| {
-                    let member = status.membership(it.id) != Membership::NonMember;
-                    it.is_up() && member && !it.leads() && Some(it.id) != leader
+                let is_follower = |server: &&ServerStatus| {
+                    let is_member = status.membership(server.id) != Membership::NonMember;
+                    let is_leader = server.leads() || Some(server.id) == leader;
+                    server.is_up() && is_member && !is_leader
                 };
-                let follower = status.servers.iter().find(follows);
-                let none =
-                    || Failure::Other("no follower is up; start one with `recover N`".to_owned());
-                Ok(Value::Server(follower.ok_or_else(none)?.id))
+                let Some(follower) = status.servers.iter().find(is_follower) else {
+                    return Err(Failure::Other(
+                        "no follower is up; start one with `recover N`".to_owned(),
+                    ));
+                };
+                Ok(Value::Server(follower.id))
             }
         }
     }
 
-    /// Returns a caller that asks any server, or only this one.
+    /// Returns a `Caller` for file commands in the foreground. It contacts only the server `at`, or
+    /// any server if `at` is `None`.
     fn caller(&self, at: Option<OneServer>) -> Result<Caller, Failure> {
         let server = self.resolve_one(at)?;
         Ok(Caller {
@@ -693,7 +750,8 @@ impl<C: Cluster> Runner<C> {
         })
     }
 
-    /// Returns the server to ask, if it must be a particular one.
+    /// Resolves the server that a command is directed at to its ID. Returns `None` if `at` is
+    /// `None`. Fails if there is no such server, or no leader.
     fn resolve_one(&self, at: Option<OneServer>) -> Result<Option<ServerId>, Failure> {
         Ok(match at {
             None => None,
@@ -718,12 +776,15 @@ impl<C: Cluster> Runner<C> {
         self.scenario_dirs.last().map(PathBuf::as_path)
     }
 
+    /// Executes `log`. Shows the same range of indexes for each server: the last `SHOWN_ENTRIES`
+    /// indexes of the longest log.
     async fn show_logs(&self, servers: &Servers) -> Result<(), Failure> {
-        let meant = self.cluster.resolve(servers)?;
+        let ids = self.cluster.resolve(servers)?;
         let status = self.cluster.status().await?;
-        let servers: Vec<_> = meant.iter().filter_map(|id| status.server(*id)).collect();
+        let servers: Vec<_> = ids.iter().filter_map(|id| status.server(*id)).collect();
         let last = servers.iter().map(|server| server.last_log.index).max().unwrap_or_default();
         let after = Index(last.0.saturating_sub(SHOWN_ENTRIES));
+
         let mut logs = Vec::with_capacity(servers.len());
         for server in servers {
             let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
@@ -735,7 +796,7 @@ impl<C: Cluster> Runner<C> {
     }
 }
 
-/// The methods of [`Runner`] that are for the other crates, and not for programs.
+/// The methods of [`Runner`] that only jangada's own crates use. They are not public API.
 #[ext(RunnerExt)]
 pub impl<C: Cluster> Runner<C> {
     /// Returns the statements so far and when they started, or `None` if there were too many to
@@ -749,8 +810,9 @@ pub impl<C: Cluster> Runner<C> {
         &self.variables
     }
 
-    /// Executes one line as it was typed; a blank one does nothing. Dropping the future interrupts
-    /// it; a file command may then have been carried out or not.
+    /// Executes one line that was typed at the prompt. A blank line does nothing. Dropping the
+    /// future interrupts the line, in which case a file command may or may not have been carried
+    /// out.
     async fn run_line(&mut self, text: &str) -> Result<Flow, Failure> {
         // An interrupted line may have left stale scenario directories here.
         self.scenario_dirs.clear();
@@ -759,31 +821,37 @@ pub impl<C: Cluster> Runner<C> {
         self.parse_and_execute(text).await
     }
 
-    /// Returns how many servers have bootstrapped the cluster.
+    /// Returns how many servers the cluster started with.
     fn founders(&self) -> u64 {
         self.founders
     }
 }
 
-/// Whether this line of a scenario is `expect violated`.
+/// Returns whether this line of a scenario is `expect violated`.
 pub(crate) fn expects_violation(line: &str) -> bool {
     matches!(parse(line, &Variables::new()), Ok(Some(statement)) if statement.expects_violation())
 }
 
-/// Returns the statement to record, if it is worth repeating.
+/// Returns the form in which an executed statement is recorded for `save`. Returns `None` if a
+/// saved scenario should not repeat the statement, for example because it only displays something.
 fn statement_to_record(
     statement: Statement,
-    done: &Result<Flow, Failure>,
+    result: &Result<Flow, Failure>,
     outcome: &Cell<CommandOutcome>,
 ) -> Option<Statement> {
     match statement {
+        // Record a plain `load`. The variable is not needed, because later statements are recorded
+        // with the name of the file.
         Statement::Let { binding: Binding::Load(load), .. } => {
             let call = FileCall { at: None, command: FileCommand::Load(load) };
-            statement_to_record(Statement::File { call, background: false }, done, outcome)
+            statement_to_record(Statement::File { call, background: false }, result, outcome)
         }
+        // A file command that has ended is recorded even if it failed. The scenario will expect the
+        // same outcome.
         Statement::File { background: false, .. } => {
             (outcome.get() != CommandOutcome::Pending).then_some(statement)
         }
+        // These statements are recorded only if they succeeded.
         Statement::Order(_)
         | Statement::Try(_)
         | Statement::Intervene(_)
@@ -802,7 +870,7 @@ fn statement_to_record(
         | Statement::File { background: true, .. }
         | Statement::ExpectUnknownInBackground(_)
         | Statement::Wait(Wait::Leader(_) | Wait::Members { .. } | Wait::Jobs)
-        | Statement::Expect(_) => done.is_ok().then_some(statement),
+        | Statement::Expect(_) => result.is_ok().then_some(statement),
         _ => None,
     }
 }

@@ -1,6 +1,14 @@
 //! To rehearse an upgrade, each server of a sandbox runs either the old or the new version of a
 //! custom state machine. This module tracks which, executes `install`, and decides whether `raise`
 //! is allowed.
+//!
+//! A *program* is the binary that a server would run: the old or the new one. A rehearsal has three
+//! steps:
+//!
+//! 1. `install old`, on all servers and before any call, starts the cluster with the old program.
+//! 2. `install new` upgrades servers. `install old` can still roll them back.
+//! 3. `raise` activates the new version, once every server has the new program. After that, a
+//!    rollback is impossible.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,18 +26,19 @@ pub(super) struct Programs(Rc<RefCell<Installed>>);
 
 #[derive(Default)]
 struct Installed {
+    /// The servers whose program `install` has changed. These entries override `on_all`.
     by_server: BTreeMap<ServerId, Program>,
     /// The program that was last installed on all servers. Servers that are added later get it,
     /// too.
     on_all: Option<Program>,
     /// Whether the cluster started with the old program.
     is_upgrade: bool,
-    /// Whether the new version may be in force already, which rules out a rollback.
+    /// Whether the new version may be active already, which rules out a rollback.
     is_final: bool,
 }
 
 impl Installed {
-    fn on(&self, server: ServerId) -> Program {
+    fn program_of(&self, server: ServerId) -> Program {
         self.by_server.get(&server).copied().or(self.on_all).unwrap_or(Program::New)
     }
 }
@@ -39,11 +48,13 @@ impl Programs {
         self.0.borrow().is_upgrade
     }
 
-    /// Records a client's call. Unless the cluster started with the old program, its first call
-    /// puts the new version in force.
+    /// Records that a client makes a call. If the cluster did not start with the old program, the
+    /// first call activates the new version, so `install old` must be refused from then on.
     pub(super) fn note_call(&self) {
         let installed = &mut *self.0.borrow_mut();
-        installed.is_final |= !installed.is_upgrade;
+        if !installed.is_upgrade {
+            installed.is_final = true;
+        }
     }
 
     /// Installs a program on these servers. A running server whose program changes is restarted.
@@ -54,20 +65,23 @@ impl Programs {
         program: Program,
         servers: &Servers,
     ) -> Result<(), OrderError> {
-        let meant = sandbox.resolve(servers)?;
+        let ids = sandbox.resolve(servers)?;
         if program == Program::Old {
             self.admit_old(sandbox, blueprint, servers).map_err(OrderError::Process)?;
         }
-        for server in meant {
-            if self.0.borrow().on(server) != program {
+
+        for server in ids {
+            if self.0.borrow().program_of(server) != program {
                 let was_up = sandbox.order(Order::Stop(server.into())).await.is_ok();
                 self.0.borrow_mut().by_server.insert(server, program);
                 if was_up {
-                    // A server that finds its disk corrupted stays down, and says so itself.
+                    // Ignore a failure to start. A server that finds its disk corrupted stays down,
+                    // and reports that by itself.
                     drop(sandbox.order(Order::Start(server.into())).await);
                 }
             }
         }
+
         if *servers == Servers::All {
             self.0.borrow_mut().on_all = Some(program);
         }
@@ -90,27 +104,33 @@ impl Programs {
                     .into(),
             );
         };
+
+        // The first `install old` must cover all servers. Later ones may roll back single servers.
         let is_partial_start = !installed.is_upgrade && *servers != Servers::All;
         if installed.is_final || is_partial_start {
             return Err("the old program can be installed only before `raise`, and only in a \
                         cluster that has begun with `install old` on all servers"
                 .into());
         }
+
         installed.is_upgrade = true;
         let programs = self.clone();
         let new = blueprint.clone();
-        sandbox.choose_machines(move |server| match programs.0.borrow().on(server) {
+        sandbox.choose_machines(move |server| match programs.0.borrow().program_of(server) {
             Program::Old => old.fresh(),
             Program::New => new.successor(),
         });
         Ok(())
     }
 
-    /// Checks that the version may be raised. From then on, no server gets the old program.
+    /// Checks that `raise` is allowed, which requires the new program on every server. If so, marks
+    /// the upgrade as final, so that no server can get the old program again.
     pub(super) fn admit_raise(&self, sandbox: &Sandbox) -> Result<(), OrderError> {
         let servers = sandbox.resolve(&Servers::All)?;
         let installed = &mut *self.0.borrow_mut();
-        if let Some(server) = servers.into_iter().find(|it| installed.on(*it) == Program::Old) {
+        if let Some(server) =
+            servers.into_iter().find(|id| installed.program_of(*id) == Program::Old)
+        {
             let advice = format!("{server} has the old program; `install new` comes first");
             return Err(OrderError::Process(advice));
         }

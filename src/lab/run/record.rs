@@ -1,5 +1,12 @@
 //! The runner records the statements that it has executed, with their times and outcomes, so that
 //! `save` can write them as a scenario.
+//!
+//! The saved scenario should take the same course as the session. So it contains three things
+//! besides the statements:
+//!
+//! - a `wait` for each pause between two statements;
+//! - `expect refused` or `expect unknown` around each file command that did not succeed;
+//! - a transfer of leadership to the original leader, before a statement that names servers.
 
 use std::cell::Cell;
 use std::fmt::Write;
@@ -39,10 +46,10 @@ pub(super) struct Recording {
     ended: Time,
     /// The server that the saved scenario has made the leader by this point.
     leader: Option<ServerId>,
-    /// The typed `let` statements that bind a server: the number of entries before each, its time,
-    /// and its text.
+    /// The `let` statements that were typed to bind a variable to the leader or a follower. Each
+    /// tuple has the number of `entries` before the statement, its time, and its text.
     bindings: Vec<(usize, Time, String)>,
-    /// The variables that those statements have set.
+    /// The variables that the statements in `bindings` have set.
     bound: Variables,
     /// The approximate size of the recording as text.
     bytes: usize,
@@ -50,21 +57,22 @@ pub(super) struct Recording {
 
 /// One executed statement.
 struct Entry {
-    /// When it started.
+    /// When the statement started.
     began: Time,
-    /// The idle time before it.
+    /// The time between the end of the previous statement and the start of this one.
     pause: Duration,
-    /// The server that must lead before it.
+    /// The server that the saved scenario must make the leader before this statement, if any.
     leader: Option<ServerId>,
     statement: Statement,
     /// The line as it was typed, if it uses variables that name servers.
     typed: Option<String>,
+    /// The outcome of a file command. It is shared, because a background command sets it later.
     outcome: Rc<Cell<CommandOutcome>>,
 }
 
 impl CommandOutcome {
-    pub(super) fn of<T>(done: &Result<T, Failure>) -> Self {
-        match done {
+    pub(super) fn of<T>(result: &Result<T, Failure>) -> Self {
+        match result {
             Ok(_) => Self::Done,
             Err(failure) if failure.is_unknown() => Self::Unknown,
             Err(_) => Self::Refused,
@@ -73,10 +81,12 @@ impl CommandOutcome {
 }
 
 impl Recording {
-    /// Whether the scenario must ensure that this server leads before the statement. A user who
-    /// names servers has seen which one leads.
+    /// Returns whether the saved scenario must make `leader` the leader before `statement`.
+    ///
+    /// A user who types `crash 2` has seen whether S2 leads. The replay has the same effect only if
+    /// the same server leads there.
     pub(super) fn needs_leader(&self, leader: ServerId, statement: &Statement) -> bool {
-        let matters = match statement {
+        let depends_on_leader = match statement {
             Statement::Order(_)
             | Statement::Try(_)
             | Statement::BothWays { .. }
@@ -88,7 +98,7 @@ impl Recording {
             | Statement::ExpectUnknownInBackground(call) => call.at.is_some(),
             _ => false,
         };
-        matters && self.leader != Some(leader)
+        depends_on_leader && self.leader != Some(leader)
     }
 
     /// Adds a statement that was carried out, or a file command that was refused or whose outcome
@@ -111,8 +121,11 @@ impl Recording {
         self.ended = ended;
     }
 
-    /// Records how the latest statement was typed. A replay then evaluates variables anew, so that
-    /// they name the server that leads or follows in the replay.
+    /// Records the `text` that was typed for the latest statement, if it sets or uses a variable
+    /// that names a server.
+    ///
+    /// A parsed statement contains only server IDs. With the original text, a replay evaluates the
+    /// variables again, so that they name the server that leads or follows in the replay.
     pub(super) fn note_typed(
         &mut self,
         text: &str,
@@ -123,14 +136,26 @@ impl Recording {
         if self.is_full() {
             return;
         }
+
         if let Statement::Let { name, binding: Binding::Leader | Binding::Follower } = statement {
-            self.bound.extend(variables.get(name).map(|value| (name.clone(), *value)));
+            if let Some(value) = variables.get(name) {
+                self.bound.insert(name.clone(), *value);
+            }
             self.bindings.push((self.entries.len(), now, statement.to_string()));
             self.bytes += text.len();
-        } else if let Some(entry) = self.entries.last_mut().filter(|it| it.statement == *statement)
-            && text.contains('$')
-            && parse(text, &self.bound).is_ok_and(|parsed| parsed.as_ref() == Some(statement))
-        {
+            return;
+        }
+
+        // Stop unless the statement was recorded unchanged, and its text uses a variable.
+        let Some(entry) = self.entries.last_mut() else { return };
+        if entry.statement != *statement || !text.contains('$') {
+            return;
+        }
+
+        // A replay has only the variables in `bound`, so these must suffice to parse the text.
+        let is_replayable =
+            parse(text, &self.bound).is_ok_and(|parsed| parsed.as_ref() == Some(statement));
+        if is_replayable {
             entry.typed = Some(text.trim_start().to_owned());
             self.bytes += text.len();
         }
@@ -144,8 +169,9 @@ impl Recording {
     pub(super) fn lines(&self) -> Option<Vec<(Time, String)>> {
         let mut lines = Vec::new();
         let mut bindings = self.bindings.iter().peekable();
-        for (place, entry) in self.entries.iter().enumerate() {
-            while let Some((_, at, text)) = bindings.next_if(|(before, ..)| *before == place) {
+        for (position, entry) in self.entries.iter().enumerate() {
+            // First insert the `let` statements that were typed just before this entry.
+            while let Some((_, at, text)) = bindings.next_if(|(before, ..)| *before == position) {
                 lines.push((*at, text.clone()));
             }
             let text = entry.typed.clone().unwrap_or_else(|| entry.statement.to_string());
@@ -154,8 +180,9 @@ impl Recording {
         (!self.is_full()).then_some(lines)
     }
 
-    /// Returns the text of a scenario in `folder` that begins with `settings` and lasts until
-    /// `now`. If jobs are `still_running`, the scenario does not wait for them at its end.
+    /// Returns the recording as the text of a scenario, which begins with `settings` and lasts
+    /// until `now`. `folder` is the directory in which the scenario will be saved. If background
+    /// jobs are `still_running`, the scenario does not wait for them at its end.
     pub(super) fn scenario(
         &self,
         settings: &[Statement],
@@ -210,8 +237,8 @@ fn too_long() -> Failure {
     Failure::Other("not saved: the session is too long for a scenario (4 MiB)".to_owned())
 }
 
-/// Returns the text of a scenario if it can be parsed again. That can fail, for example if escape
-/// sequences make a line too long.
+/// Checks that the generated `text` of a scenario can be parsed again, and returns it unchanged.
+/// Parsing can fail, for example if escape sequences make a line too long.
 pub(crate) fn readable(text: String) -> Result<String, Failure> {
     match Scenario::parse(text.as_bytes()) {
         Ok(_) => Ok(text),
@@ -222,7 +249,8 @@ pub(crate) fn readable(text: String) -> Result<String, Failure> {
     }
 }
 
-/// Returns the statements that let this time pass.
+/// Returns `wait` statements that add up to `time`. Several may be needed, because a single `wait`
+/// is limited to `MAX_DURATION`.
 pub(crate) fn waits(mut time: Duration) -> impl Iterator<Item = Statement> {
     std::iter::from_fn(move || {
         let part = time.min(MAX_DURATION);
@@ -251,12 +279,19 @@ impl Entry {
     }
 }
 
-/// Returns the statements that make this server the leader. If it leads already they do nothing,
-/// because one more election would shift the index of every later entry.
+/// Returns the statements that make `server` the leader: wait for any leader, try to transfer the
+/// leadership, and wait until `server` leads.
+///
+/// If `server` leads already, the statements do nothing. That matters, because an extra election
+/// would shift the index of every later entry.
 fn leadership_statements(server: ServerId) -> [Statement; 3] {
     let within = Duration::from_secs(10);
-    let leader = |server| Statement::Expect(ClusterState::Leader(server).within(within));
-    [leader(None), Statement::Try(Order::Transfer(Some(server))), leader(Some(server))]
+    let expect_leader = |server| Statement::Expect(ClusterState::Leader(server).within(within));
+    [
+        expect_leader(None),
+        Statement::Try(Order::Transfer(Some(server))),
+        expect_leader(Some(server)),
+    ]
 }
 
 /// Rounds a pause up to whole milliseconds. A pause of at most 1 ms becomes zero.

@@ -28,7 +28,7 @@ pub fn read_scenario_for(path: &Path, machine: Option<&Blueprint>) -> Result<Sce
     let name = jangada_text::name(path);
     let scenario = if jangada_text::is_standard(path) {
         read_stream(Ok(io::stdin()), Path::new(&*name))
-    } else if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+    } else if is_pipe_or_device(path) {
         read_stream(File::open(path), path)
     } else {
         read_regular(path)
@@ -37,14 +37,24 @@ pub fn read_scenario_for(path: &Path, machine: Option<&Blueprint>) -> Result<Sce
     Ok(scenario)
 }
 
-/// Reads a scenario from a regular file. `submit` accepts nothing else, because a pipe would block
-/// the servers, and could not be replayed.
+/// Returns whether `path` exists, but is neither a regular file nor a directory.
+fn is_pipe_or_device(path: &Path) -> bool {
+    path.metadata().is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
+}
+
+/// Reads a scenario from a regular file. The statement `submit` accepts only such files: reading a
+/// pipe would block the thread on which the servers run, and could not be repeated in a replay.
 pub(super) fn read_regular(path: &Path) -> Result<Scenario, Failure> {
     let mut input = Input::open(path)?;
     let bytes = input.read_all(MAX_BYTES).map_err(|error| HostError::io("read", path, &error))?;
-    parse(&bytes.ok_or_else(|| HostError::too_large(path, input.size, MAX_BYTES as u64))?, path)
+    let Some(bytes) = bytes else {
+        return Err(HostError::too_large(path, input.size, MAX_BYTES as u64).into());
+    };
+    parse(&bytes, path)
 }
 
+/// Reads a scenario from a stream of unknown length. `input` is the result of opening the stream,
+/// and `path` names it in error messages.
 fn read_stream(input: io::Result<impl Read>, path: &Path) -> Result<Scenario, Failure> {
     let mut bytes = Vec::new();
     // Read one byte beyond the limit, so that the parser can tell that the input is too long.

@@ -11,17 +11,19 @@ use jangada_script::internal::{Remark, Variables, remarks};
 /// method shows nothing. Background jobs share the screen, so the methods take `&self`. They are
 /// never called reentrantly.
 pub trait Screen {
-    /// Shows a text that was asked for, such as help. It may have several lines.
+    /// Shows a text that the user has asked for, such as help, or a warning. The text may have
+    /// several lines.
     fn print(&self, _text: &str) {}
-    /// Shows the outcome of a statement.
+    /// Shows the outcome of a statement. Unlike `print`, a screen may omit this in a quiet run.
     fn info(&self, _text: &str) {}
-    /// Shows what was asked for as a table.
+    /// Shows the result of a statement such as `status` as a table.
     fn table(&self, _table: &Table) {}
     /// Shows part of a file's content. The parts of one file come in order.
     fn content(&self, _bytes: &[u8]) {}
     /// Shows the progress of a transfer; `None` when it has ended, successfully or not.
     fn progress(&self, _progress: Option<&Progress>) {}
-    /// Switches live notices on or off. Returns whether they are on now.
+    /// Toggles whether the cluster's events are shown as they happen, for the statement `watch`.
+    /// Returns whether they are shown from now on.
     fn watch(&self) -> bool {
         false
     }
@@ -29,12 +31,13 @@ pub trait Screen {
     fn step(&self, _step: &Step) {}
 }
 
-/// Shows notes on those parts of a line that may not mean what the user expects. `place` is
-/// `FILE:LINE: `, or empty.
+/// Shows *remarks*: notes on the parts of a line that may not mean what the user expects. `place`
+/// is the location of the line as `FILE:LINE: `, or empty at the prompt.
 pub fn show_remarks(screen: &dyn Screen, place: &str, line: &str, variables: &Variables) {
     print_remarks(screen, place, &remarks(line, variables));
 }
 
+/// Does what `show_remarks` does, for a line that has been parsed already.
 pub(super) fn print_remarks(screen: &dyn Screen, place: &str, remarks: &[Remark]) {
     for remark in remarks {
         if remark.is_warning() {
@@ -48,19 +51,20 @@ pub(super) fn print_remarks(screen: &dyn Screen, place: &str, remarks: &[Remark]
 /// A result that is shown as a table.
 #[derive(Clone, Debug)]
 pub enum Table {
-    /// The servers.
+    /// The state of each server.
     Status(ClusterStatus),
     /// The members of the cluster.
     Members(ClusterStatus),
-    /// The files.
+    /// A listing of the stored files.
     Files(Vec<FileInfo>),
-    /// The log entries of some servers after an index. Several logs are shown in comparison.
+    /// A log index, and the entries after that index for each of some servers. The logs of several
+    /// servers are shown so that they can be compared.
     Logs(Index, Vec<(ServerStatus, Vec<LogLine>)>),
     /// Events, newest last.
     Events(Vec<Event>),
 }
 
-/// Shows nothing, for runs of which only the outcome counts.
+/// A screen that shows nothing, for runs where only success or failure matters.
 pub(crate) struct NoScreen;
 
 impl Screen for NoScreen {}

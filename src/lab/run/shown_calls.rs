@@ -11,28 +11,30 @@ use jangada_script::internal::FileCommand;
 use super::failure::Failure;
 use super::record::CommandOutcome;
 
-/// The most calls that are kept.
+/// The maximum number of calls that are kept. The oldest call is discarded first.
 const MAX_CALLS: usize = 20;
 
 /// A file command of a scenario or of the prompt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShownCall {
-    /// Counts the calls of the run, from 1.
+    /// The sequence number of the call within the run, starting at 1.
     pub number: u64,
-    /// What was asked for.
+    /// The command that was sent.
     pub command: FileCommand,
-    /// The only server that is asked.
+    /// The server that the command is directed at, or `None` if the client may contact any server.
     pub server: Option<ServerId>,
     /// When the call began.
     pub began: Time,
-    /// When the call ended, unless it still waits.
+    /// When the call ended, or `None` while it waits for its answer.
     pub ended: Option<Time>,
-    /// Whether it was carried out, if that is known.
+    /// Whether the command was carried out. `None` while the call waits, or if its outcome is
+    /// unknown.
     pub done: Option<bool>,
-    /// The result, or why there is none.
+    /// A description of the result, or the error message. It is empty while the call waits.
     pub text: String,
 }
 
+/// The latest calls, oldest first.
 #[derive(Default)]
 pub(super) struct ShownCalls(VecDeque<ShownCall>);
 
@@ -42,11 +44,14 @@ pub(super) struct OpenCall<'a> {
     calls: &'a RefCell<ShownCalls>,
     number: u64,
     clock: Clock,
-    /// The values for the fields `done` and `text` of the `ShownCall`.
-    outcome: (Option<bool>, String),
+    /// The value that `ShownCall::done` gets when the guard is dropped.
+    done: Option<bool>,
+    /// The value that `ShownCall::text` gets when the guard is dropped.
+    text: String,
 }
 
 impl ShownCalls {
+    /// Adds a call that begins now to `calls`. Returns a guard that records the end of the call.
     pub(super) fn begin<'a>(
         calls: &'a RefCell<Self>,
         command: &FileCommand,
@@ -58,11 +63,17 @@ impl ShownCalls {
         if all.len() == MAX_CALLS {
             all.pop_front();
         }
-        let command = command.clone();
-        let began = clock.now();
-        let text = String::new();
-        all.push_back(ShownCall { number, command, server, began, ended: None, done: None, text });
-        OpenCall { calls, number, clock, outcome: (None, "interrupted".to_owned()) }
+
+        all.push_back(ShownCall {
+            number,
+            command: command.clone(),
+            server,
+            began: clock.now(),
+            ended: None,
+            done: None,
+            text: String::new(),
+        });
+        OpenCall { calls, number, clock, done: None, text: "interrupted".to_owned() }
     }
 
     pub(super) fn latest(&self) -> Vec<ShownCall> {
@@ -71,10 +82,14 @@ impl ShownCalls {
 }
 
 impl OpenCall<'_> {
-    pub(super) fn end(&mut self, done: &Result<String, Failure>) {
-        let known = CommandOutcome::of(done) != CommandOutcome::Unknown;
-        let text = done.as_ref().map_or_else(Failure::to_string, String::clone);
-        self.outcome = (known.then_some(done.is_ok()), text);
+    /// Stores the result of the call, which becomes visible when the guard is dropped.
+    pub(super) fn end(&mut self, result: &Result<String, Failure>) {
+        let is_unknown = CommandOutcome::of(result) == CommandOutcome::Unknown;
+        self.done = if is_unknown { None } else { Some(result.is_ok()) };
+        self.text = match result {
+            Ok(description) => description.clone(),
+            Err(failure) => failure.to_string(),
+        };
     }
 }
 
@@ -83,7 +98,8 @@ impl Drop for OpenCall<'_> {
         let ShownCalls(all) = &mut *self.calls.borrow_mut();
         if let Some(call) = all.iter_mut().find(|call| call.number == self.number) {
             call.ended = Some(self.clock.now());
-            (call.done, call.text) = std::mem::take(&mut self.outcome);
+            call.done = self.done;
+            call.text = std::mem::take(&mut self.text);
         }
     }
 }

@@ -1,5 +1,8 @@
 //! A scenario can expect that a stale read has happened. [`StaleReads`] detects one: a read that
 //! misses a change which was acknowledged before the read began.
+//!
+//! The runner passes each successful change to `acknowledge`. Before a read it notes the value of
+//! `latest`, and after the read it passes that value to `check`.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +10,12 @@ use jangada_files::Answer;
 use jangada_raft::Index;
 use jangada_script::internal::FileCommand;
 
-/// The most files whose changes are kept.
+/// The maximum number of files that are tracked. Stale reads of further files go undetected.
 const MAX_FILES: usize = 4096;
 
 #[derive(Default)]
 pub(super) struct StaleReads {
-    /// The latest acknowledged change of each file, by its name.
+    /// The log index of the latest acknowledged change of each file, by the file's name.
     changes: BTreeMap<String, Index>,
     /// The index of the latest acknowledged change of any file.
     latest: Index,
@@ -24,22 +27,27 @@ pub(super) struct StaleReads {
 }
 
 impl StaleReads {
-    /// Returns the latest change that was acknowledged: what a read that begins now has to see.
+    /// Returns the log index of the latest acknowledged change. A read that begins now is stale if
+    /// it misses a change up to this index.
     pub(super) fn latest(&self) -> Index {
         self.latest
     }
 
-    /// Describes the first stale read.
+    /// Returns a description of the first stale read, or `None` if there has been none.
     pub(super) fn first(&self) -> Option<&str> {
         self.first.as_deref()
     }
 
+    /// Records that a client has received the answer to the command at this log index.
     pub(super) fn acknowledge_entry(&mut self, index: Index) {
         self.latest = self.latest.max(index);
     }
 
+    /// Records that a client has received `answer` to the command at `index`, and which files that
+    /// command has changed.
     pub(super) fn acknowledge(&mut self, answer: &Answer, index: Index) {
         self.acknowledge_entry(index);
+
         let name = match answer {
             Answer::Created { file, .. } => &file.name,
             Answer::Written(written) => &written.file.name,
@@ -59,17 +67,20 @@ impl StaleReads {
         }
     }
 
-    /// Checks a query of a custom state machine. Any command may affect its answer, so it is stale
-    /// if the index that it has `seen` is below `latest`.
+    /// Checks a query of a custom state machine. `latest` is the index of the latest acknowledged
+    /// command when the query began, and `seen` is the index of the answer. Any command may affect
+    /// the answer, so the query is stale whenever `seen` is below `latest`.
     pub(super) fn check_query(&mut self, query: &FileCommand, latest: Index, seen: Index) {
         if seen < latest {
             self.first.get_or_insert_with(|| format!("`{query}` missed entry {latest}"));
         }
     }
 
-    /// Checks a read of a file. `latest` is the latest change that was acknowledged when the read
-    /// began. `seen` is the index of the answer, or `None` if the file was not found.
+    /// Checks a read of a file. `latest` is the index of the latest acknowledged change when the
+    /// read began. `seen` is the index of the answer, or `None` if the file was not found.
     pub(super) fn check(&mut self, name: &str, latest: Index, seen: Option<Index>) {
+        // Only the last change of the file is known. If it was acknowledged while the read was in
+        // progress, the read was allowed to miss it.
         let Some(&change) = self.changes.get(name) else { return };
         let was_acknowledged_before = change <= latest;
         let was_missed = match seen {

@@ -12,10 +12,12 @@ use super::{Cluster, Failure, Runner, scenario_file};
 const MAX_DEPTH: usize = 8;
 
 impl<C: Cluster> Runner<C> {
+    /// Runs the scenario in the host file at `path`.
     pub(super) async fn submit(&mut self, path: &str) -> Result<(), Failure> {
+        // A scenario may submit other scenarios. Refuse cycles, and nesting that is too deep.
         let path = self.host_path(path);
-        let real = path.canonicalize().unwrap_or_else(|_| path.clone());
-        if self.submitted.contains(&real) {
+        let canonical_path = path.canonicalize().unwrap_or_else(|_| path.clone());
+        if self.submitted.contains(&canonical_path) {
             let message = format!("{} submits itself, which would never end", path.display());
             return Err(Failure::Other(message));
         }
@@ -31,25 +33,31 @@ impl<C: Cluster> Runner<C> {
         let scenario = scenario_file::read_regular(&path)?;
         let settings = self.settings();
         for wanted in scenario.settings().iter().filter(|wanted| !settings.contains(wanted)) {
-            let own = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
-            // Fast failover is the only setting that `settings` can lack.
-            let own = own.map_or("no fast failover".to_owned(), |own| format!("`{own}`"));
+            // Describe the cluster's own value for the setting that differs.
+            let same_kind = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
+            let actual = match same_kind {
+                Some(own) => format!("`{own}`"),
+                // Fast failover is the only kind of setting that `settings` can lack.
+                None => "no fast failover".to_owned(),
+            };
+
             if let Setting::Seed(_) = wanted {
                 self.screen
-                    .info(&format!("the scenario's seed is not used: this cluster has {own}"));
+                    .info(&format!("the scenario's seed is not used: this cluster has {actual}"));
                 continue;
             }
             return Err(Failure::Other(format!(
-                "{} needs `{wanted}`, but this cluster has {own}; `jangada run {0}` runs it on a \
-                 new cluster with that setting",
+                "{} needs `{wanted}`, but this cluster has {actual}; `jangada run {0}` runs it on \
+                 a new cluster with that setting",
                 path.display()
             )));
         }
 
-        self.submitted.push(real);
-        let done = Box::pin(self.run_scenario(&scenario, &path)).await;
+        // Box the future, because `run_scenario` may call this method recursively.
+        self.submitted.push(canonical_path);
+        let result = Box::pin(self.run_scenario(&scenario, &path)).await;
         self.submitted.pop();
-        done
+        result
     }
 
     /// Returns the settings that describe the running cluster.

@@ -1,6 +1,9 @@
 //! Two file names are Unicode variants if they look the same but differ in their Unicode form. This
 //! module warns when a command creates a variant, and points to the variant of a name that is not
 //! found.
+//!
+//! For example, `é` can be one code point, or `e` followed by a combining accent. Other modules
+//! call such names *twins*.
 
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::{Answer, Query, Refusal};
@@ -10,7 +13,7 @@ use super::caller::Caller;
 use super::failure::Failure;
 
 impl Caller {
-    /// Warns if a change has given a file the variant of another file's name.
+    /// Prints a warning if `answer` reports a new file name that is a variant of an existing name.
     pub(super) async fn warn_of_unicode_variant(&self, answer: &Answer) {
         let name = match answer {
             Answer::Created { file, .. } => &file.name,
@@ -38,12 +41,14 @@ impl Caller {
 
     /// Returns an existing file name that is a variant of `name`, if there is one.
     async fn unicode_variant(&self, name: &str) -> Option<String> {
-        // A stale read needs no leader, and is not recorded in the history.
+        // Use stale reads, because they need no leader, and are not recorded in the history.
         let client = self.client.with(Consistency::Stale);
         for variant in twins::spellings(name) {
             match client.query(Query::Stat { file: variant.clone() }).await {
                 Ok(_) => return Some(variant),
+                // No file has this spelling.
                 Err(ClientError::Refused(_)) => {}
+                // The cluster does not respond, and the hint is not worth further attempts.
                 Err(_) => break,
             }
         }

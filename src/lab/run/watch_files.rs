@@ -14,9 +14,11 @@ use super::{Cluster, Runner};
 const POLL: Duration = Duration::from_millis(20);
 
 impl<C: Cluster> Runner<C> {
-    /// Shows the changes until the time is up. The leader may change meanwhile, or be missing for a
-    /// while; the index of the last change ensures that none is left out or shown twice.
+    /// Shows the changes until the time is up. Each query continues from the log index that the
+    /// previous one reached. So no change is skipped or shown twice, even if the leader changes or
+    /// is missing for a while.
     pub(super) async fn watch_files(&self, watch_files: &WatchFiles) -> Result<(), Failure> {
+        // Only a user at the prompt, in real time, can interrupt a watch that has no time limit.
         let interruptible = self.clock_kind == ClockKind::Real && self.scenario_dir().is_none();
         if watch_files.time.is_none() && !interruptible {
             let message = "give a duration, as in `watch files for 5s`; without one, the command \
@@ -25,28 +27,29 @@ impl<C: Cluster> Runner<C> {
         }
 
         let clock = self.cluster.clock();
-        let until = watch_files.time.map(|time| clock.now() + time);
-        // The index up to which changes have been shown; `None` until it is known.
+        let deadline = watch_files.time.map(|time| clock.now() + time);
+        // The index up to which changes have been shown. If the statement gives no start, this is
+        // `None` until the first query has returned the current index.
         let mut after = watch_files.from.map(|from| from.0.saturating_sub(1));
         loop {
-            let left = until.map(|until| until.since(clock.now()));
+            let left = deadline.map(|deadline| deadline.since(clock.now()));
             if left.is_some_and(|left| left.is_zero()) {
                 return Ok(());
             }
 
             // Fetch the next changes, but do not wait beyond the deadline.
-            let asked = self.fetch_changes(after);
-            let news = match left {
-                Some(left) => tokio::time::timeout(left, asked).await,
-                None => Ok(asked.await),
+            let fetch = self.fetch_changes(after);
+            let fetched = match left {
+                Some(left) => tokio::time::timeout(left, fetch).await,
+                None => Ok(fetch.await),
             };
 
             // Ask again without a pause if there were changes, because more may follow.
             let mut pause = POLL;
-            match news {
+            match fetched {
                 Ok(Ok((changes, next))) => {
                     for change in &changes {
-                        self.screen.print(&line(change));
+                        self.screen.print(&format_change(change));
                     }
                     if !changes.is_empty() {
                         pause = Duration::ZERO;
@@ -65,8 +68,9 @@ impl<C: Cluster> Runner<C> {
     /// returns no changes and the current index.
     async fn fetch_changes(&self, after: Option<u64>) -> Result<(Vec<Change>, u64), ClientError> {
         let Some(after) = after else {
-            let done = self.client.query(Query::List { after: None, limit: 1 }).await?;
-            return Ok((Vec::new(), done.index.0));
+            // Any cheap query will do, because only the index of its response is needed.
+            let response = self.client.query(Query::List { after: None, limit: 1 }).await?;
+            return Ok((Vec::new(), response.index.0));
         };
         let query = Query::Changes { after, limit: MAX_PAGE as u64 };
         match self.client.query(query).await?.answer {
@@ -78,7 +82,7 @@ impl<C: Cluster> Runner<C> {
 
 /// Formats a change, such as `    17  appended 5 B to notes.txt: 23 B, revision 3`.
 #[deny(clippy::wildcard_enum_match_arm)]
-fn line(change: &Change) -> String {
+fn format_change(change: &Change) -> String {
     let Change { index, uuid, name, revision, kind } = change;
     let what = match kind {
         ChangeKind::Created { size, replaced } => match replaced {

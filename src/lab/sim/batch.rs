@@ -20,9 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Batch {
     /// The seeds of the worlds.
     pub seeds: Range<u64>,
-    /// The options that they share.
+    /// The options that all worlds share.
     pub options: WorldOptions,
-    /// How many run at a time, each on a thread of its own.
+    /// How many worlds run at a time, each on a thread of its own.
     pub jobs: usize,
     /// Whether to continue after a violation.
     pub keep_going: bool,
@@ -31,20 +31,21 @@ pub struct Batch {
 /// The results of a batch.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What happened, in all worlds together.
+    /// The counts of faults, elections and other events, summed over all worlds.
     pub tally: Tally,
-    /// The worlds with a violation, by seed: the first [`Batch::MAX_FAILED`] that were found.
+    /// The first [`Batch::MAX_FAILED`] worlds in which a violation was found, sorted by seed.
     pub failed: Vec<FailedWorld>,
     /// How many worlds had a violation.
     pub violations: u64,
-    /// The worlds whose linearizability could not be decided, by seed: the first
-    /// [`Batch::MAX_FAILED`] that were found.
+    /// The sorted seeds of the first [`Batch::MAX_FAILED`] worlds whose linearizability could not
+    /// be decided.
     pub undecided: Vec<u64>,
     /// How often locks were taken, renewed or lost, their holders stalled or died, and so on.
     pub locks: BTreeMap<&'static str, u64>,
-    /// How often the clients that use all commands and queries have run each kind.
+    /// How often each kind of command or query was run, in the worlds that test the file store's
+    /// whole interface.
     pub commands: BTreeMap<&'static str, u64>,
-    /// How many of these were not refused.
+    /// How many of the calls in `commands` were not refused, for each kind.
     pub commands_done: BTreeMap<&'static str, u64>,
     /// For each block of 1000 seeds, by `seed / 1000`: how many worlds were run, and how often each
     /// fault occurred.
@@ -74,49 +75,54 @@ impl Report {
         }
     }
 
-    /// Adds the result of one world. `world` regenerates the world, and is called only if the
-    /// report keeps it.
+    /// Adds the result of one world. `regenerate_world` is called only if the world has failed, and
+    /// is to be kept in `failed`.
     fn add(
         &mut self,
         seed: u64,
         outcome: Outcome,
         calls: &CallCounts,
-        world: impl FnOnce() -> World,
+        regenerate_world: impl FnOnce() -> World,
     ) {
         tally::add(&mut self.locks, &calls.locks);
         tally::add(&mut self.commands, &calls.commands);
         tally::add(&mut self.commands_done, &calls.commands_done);
         self.tally.add(&outcome.tally);
-        let (seeds, faults) = self.thousands.entry(seed / 1000).or_default();
-        *seeds += 1;
-        tally::add(faults, &outcome.tally.faults);
+
+        let (worlds_in_block, faults_in_block) = self.thousands.entry(seed / 1000).or_default();
+        *worlds_in_block += 1;
+        tally::add(faults_in_block, &outcome.tally.faults);
+
         if outcome.tally.undecided > 0 && self.undecided.len() < Batch::MAX_FAILED {
             self.undecided.push(seed);
         }
         if let Some(violation) = outcome.violation {
             self.violations += 1;
             if self.failed.len() < Batch::MAX_FAILED {
-                self.failed.push(FailedWorld { world: world(), violation });
+                self.failed.push(FailedWorld { world: regenerate_world(), violation });
             }
         }
     }
 
-    /// Returns the faults that never occurred in a block of 1000 seeds, each with the first seed of
-    /// the block. Only blocks that were run completely count, and only faults that are possible
-    /// with this many servers.
+    /// Checks the coverage of faults: each fault of the profile should occur in every block of 1000
+    /// seeds. Returns a pair of the block's first seed and the fault wherever one did not.
+    ///
+    /// Blocks that were not run completely are skipped, as are faults that need more servers than
+    /// `options` allows.
     pub fn missing(&self, options: &WorldOptions) -> Vec<(u64, Fault)> {
-        let mut demanded = options.profile.faults();
+        let mut expected_faults = options.profile.faults();
         if let Some(servers) = options.servers {
-            demanded.retain(|fault| fault.min_servers() <= servers);
+            expected_faults.retain(|fault| fault.min_servers() <= servers);
         }
+
         let mut missing = Vec::new();
-        for (thousand, (seeds, faults)) in &self.thousands {
-            if *seeds != 1000 {
+        for (block, (worlds_run, fault_counts)) in &self.thousands {
+            if *worlds_run != 1000 {
                 continue;
             }
-            for fault in &demanded {
-                if faults.get(fault.name()).is_none_or(|count| *count == 0) {
-                    missing.push((thousand * 1000, *fault));
+            for fault in &expected_faults {
+                if fault_counts.get(fault.name()).is_none_or(|count| *count == 0) {
+                    missing.push((block * 1000, *fault));
                 }
             }
         }
@@ -124,14 +130,15 @@ impl Report {
     }
 }
 
+/// A function that runs one world.
 type RunWorld = dyn Fn(&World) -> io::Result<(Outcome, CallCounts)> + Send + Sync;
 
 impl Batch {
-    /// The most failed worlds in a report, and the most undecided ones.
+    /// The maximum length of a report's `failed` list, and of its `undecided` list.
     pub const MAX_FAILED: usize = 100;
 
-    /// Runs every seed, or up to the first violation. `progress` is called with the report after
-    /// each world.
+    /// Runs every seed. Stops at the first violation unless `keep_going` is set. `progress` is
+    /// called with the report after each world.
     ///
     /// A world that loops without letting virtual time pass cannot be stopped. It counts as a
     /// violation of `termination` once all other worlds are done and it has taken hundreds of times
@@ -161,19 +168,26 @@ impl Batch {
     ) -> io::Result<Report> {
         let options = self.options;
         let mut report = Report::new();
-        let expand_here = expand.clone();
-        let run = move |seed| run(&expand(seed, options));
-        let take = |seed, (outcome, calls)| {
-            report.add(seed, outcome, &calls, || expand_here(seed, options));
+
+        // The worker threads generate and run the worlds. This thread adds up the results, and
+        // generates a world again if the report has to keep it.
+        let regenerate = expand.clone();
+        let run_seed = move |seed| run(&expand(seed, options));
+        // The closure returns whether to continue with further seeds.
+        let on_result = |seed, (outcome, calls)| {
+            report.add(seed, outcome, &calls, || regenerate(seed, options));
             progress(&report);
             report.violations == 0 || self.keep_going
         };
-        let endless = run_seeds(self.seeds.clone(), self.jobs, timeout, run, take)?;
-        for seed in endless {
+        let endless_seeds = run_seeds(self.seeds.clone(), self.jobs, timeout, run_seed, on_result)?;
+
+        // Count each world that did not end within the timeout as a violation.
+        for seed in endless_seeds {
             let tally = Tally { seeds: 1, ..Tally::default() };
             let outcome = Outcome { tally, violation: Some(Violation::endless(timeout)) };
-            report.add(seed, outcome, &CallCounts::default(), || expand_here(seed, options));
+            report.add(seed, outcome, &CallCounts::default(), || regenerate(seed, options));
         }
+
         report.failed.sort_by_key(|failed| failed.world.seed);
         report.undecided.sort_unstable();
         Ok(report)

@@ -1,5 +1,8 @@
 //! This module executes `expect` statements. It checks each against the cluster, repeatedly if the
 //! statement allows some time, and says what was found instead if the check fails.
+//!
+//! Most checks return a `CheckResult`, which is a nested `Result`: `Ok(Ok(()))` if the expectation
+//! holds, `Ok(Err(found))` if it does not, and `Err(failure)` if it could not be checked.
 
 mod past;
 
@@ -42,7 +45,8 @@ const LINEARIZABLE: Consistency = Consistency::Linearizable;
 type CheckResult = Result<Result<(), String>, Failure>;
 
 impl<C: Cluster> Runner<C> {
-    /// Fails unless the expectation holds, or becomes true in time.
+    /// Executes `expect`. Fails unless the expectation holds, or becomes true within its time
+    /// limit.
     pub(super) async fn expect(&self, expectation: &Expectation) -> Result<(), Failure> {
         let unmet = |found| {
             let events = self.cluster.events().latest(SHOWN_EVENTS);
@@ -63,7 +67,9 @@ impl<C: Cluster> Runner<C> {
             Expectation::Lasting { state, within, time } => self.lasts(state, *within, *time).await,
             Expectation::Not(expectation) => {
                 if let Expectation::Content { file, .. } = &**expectation {
-                    // A read that gets no response does not prove that the content differs.
+                    // The content check treats a read that gets no response as a mismatch, which
+                    // the negation would turn into a success. So query the file first, only to fail
+                    // if the cluster does not respond.
                     drop(self.no_file(file).await?);
                 }
                 let checked = Box::pin(self.check(expectation)).await?;
@@ -76,7 +82,10 @@ impl<C: Cluster> Runner<C> {
                 self.refused_order(because.as_deref().unwrap_or_default(), order).await
             }
             Expectation::Linearizable => self.linearizable().await,
+            // No alarm of the custom state machine may be overdue.
             Expectation::Woken => self.own_machine().woken().await,
+            // Servers that run a student's Raft, in the exercise, have a progress check of their
+            // own.
             Expectation::Progress { within } if has_student_servers() => {
                 Ok(self.sandbox()?.await_student_progress(*within).await)
             }
@@ -93,7 +102,8 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Makes a write and a read, both of which must be answered in time.
+    /// Checks that the cluster makes progress: it must answer a write and then a read. `within` is
+    /// the time limit for both together.
     async fn progress(&self, within: Duration) -> Result<(), Failure> {
         if let Some(machine) = &self.machine {
             return machine.progress(within).await;
@@ -104,7 +114,8 @@ impl<C: Cluster> Runner<C> {
         client.set_timeout(within);
         client.check_writable().await?;
         client.set_timeout(deadline.since(clock.now()));
-        Ok(client.query(Query::List { after: None, limit: 1 }).await.map(drop)?)
+        client.query(Query::List { after: None, limit: 1 }).await?;
+        Ok(())
     }
 
     async fn check_state(&self, state: &ClusterState) -> CheckResult {
@@ -113,67 +124,73 @@ impl<C: Cluster> Runner<C> {
 
     /// Checks whether the cluster, as `status` shows it, is in the expected state.
     async fn check_status(&self, status: &ClusterStatus, state: &ClusterState) -> CheckResult {
-        let holds =
-            |holds: bool, otherwise: &str| if holds { Ok(()) } else { Err(otherwise.to_owned()) };
+        let require =
+            |condition: bool, found: &str| if condition { Ok(()) } else { Err(found.to_owned()) };
         Ok(match state {
             ClusterState::Leader(None) => check_leader(status, |leader| leader.is_some()),
             ClusterState::Leader(server) => check_leader(status, |leader| leader == *server),
             ClusterState::NoLeader => check_leader(status, |leader| leader.is_none()),
-            ClusterState::Members(voters) => check_members(status, |known| {
-                !known.is_changing() && known.voters() == sorted(voters)
+            ClusterState::Members(voters) => check_members(status, |configuration| {
+                !configuration.is_changing() && configuration.voters() == sorted(voters)
             }),
             ClusterState::Learners(learners) => {
-                check_members(status, |known| known.learners() == sorted(learners))
+                check_members(status, |configuration| configuration.learners() == sorted(learners))
             }
-            ClusterState::Snapshot { servers, index } => self.resolve(servers).and_then(|meant| {
-                let snapshot =
-                    |it: &ServerStatus| it.raft.as_ref().map_or(Index(0), |raft| raft.snapshot);
-                let index = index.unwrap_or(Bound::at_least(1));
-                check_indexes(status, &meant, snapshot, index, "has a snapshot up to")
+            ClusterState::Snapshot { servers, index } => self.resolve(servers).and_then(|ids| {
+                let snapshot_index = |server: &ServerStatus| {
+                    server.raft.as_ref().map_or(Index(0), |raft| raft.snapshot)
+                };
+                // Without a bound, any snapshot will do.
+                let bound = index.unwrap_or(Bound::at_least(1));
+                check_indexes(status, &ids, snapshot_index, bound, "has a snapshot up to")
             }),
             ClusterState::FilesEqual | ClusterState::StatesEqual => {
                 self.states_equal(status).await?
             }
             ClusterState::LogsEqual => self.logs_equal(status).await?,
             ClusterState::Role { servers, role } => {
-                self.resolve(servers).and_then(|meant| check_roles(status, &meant, *role))
+                self.resolve(servers).and_then(|ids| check_roles(status, &ids, *role))
             }
-            ClusterState::Commit { servers, index } => self.resolve(servers).and_then(|meant| {
-                check_indexes(status, &meant, |it| it.commit_index, *index, "knows of")
+            ClusterState::Commit { servers, index } => self.resolve(servers).and_then(|ids| {
+                check_indexes(status, &ids, |server| server.commit_index, *index, "knows of")
             }),
             ClusterState::CaughtUp(servers) => self.caught_up(status, servers),
-            ClusterState::Term { servers, term } => self.resolve(servers).and_then(|meant| {
-                let mut meant = meant.iter().filter_map(|id| status.server(*id));
-                let wrong = meant.find(|server| !term.admits(server.term.0));
-                wrong.map_or(Ok(()), |it| Err(format!("{} is in term {}", it.id, it.term)))
+            ClusterState::Term { servers, term } => self.resolve(servers).and_then(|ids| {
+                let mut selected = ids.iter().filter_map(|id| status.server(*id));
+                match selected.find(|server| !term.admits(server.term.0)) {
+                    Some(server) => Err(format!("{} is in term {}", server.id, server.term)),
+                    None => Ok(()),
+                }
             }),
             ClusterState::Leaders(count) => {
                 let leaders = status.servers.iter().filter(|server| server.leads()).count();
-                holds(count.admits(leaders as u64), &describe_roles(status))
+                require(count.admits(leaders as u64), &describe_roles(status))
             }
             ClusterState::HasEntry { servers, entry } => match self.resolve(servers) {
-                Ok(meant) => self.has_entry(status, &meant, *entry).await?,
+                Ok(ids) => self.has_entry(status, &ids, *entry).await?,
                 Err(found) => Err(found),
             },
+            // The chronicle is the invariant monitor's record of all that has happened in the run.
             ClusterState::Committed(entry) => {
-                holds(self.chronicle(|it| it.is_committed(*entry))?, "no server has committed it")
+                require(self.chronicle(|it| it.is_committed(*entry))?, "no server has committed it")
             }
-            ClusterState::Overwritten(entry) => {
-                holds(self.chronicle(|it| it.was_overwritten(*entry))?, "no server has given it up")
-            }
-            ClusterState::SplitVote => holds(
+            ClusterState::Overwritten(entry) => require(
+                self.chronicle(|it| it.was_overwritten(*entry))?,
+                "no server has given it up",
+            ),
+            ClusterState::SplitVote => require(
                 self.chronicle(|it| it.split_term().is_some())?,
                 "no term with several candidates has ended without a leader",
             ),
-            ClusterState::TiedVote => holds(
+            ClusterState::TiedVote => require(
                 self.chronicle(Chronicle::has_tied_vote)?,
                 "in every term, a candidate could have got a majority of the votes",
             ),
-            ClusterState::RepeatedCommand => holds(
+            ClusterState::RepeatedCommand => require(
                 self.chronicle(Chronicle::has_repeated_command)?,
                 "no command of a client was committed twice",
             ),
-            ClusterState::StaleRead => holds(
+            ClusterState::StaleRead => require(
                 self.calls.borrow().stale_reads.first().is_some(),
                 "no read has missed a change that was acknowledged before it",
             ),
@@ -190,25 +207,29 @@ impl<C: Cluster> Runner<C> {
     /// be false for each of them.
     async fn check_opposite(&self, status: &ClusterStatus, state: &ClusterState) -> CheckResult {
         let mut state = state.clone();
-        // A state that selects no servers is checked once, which `None` stands for.
+        // Check the state once for each server that it selects. A state that is not about
+        // particular servers is checked just once, with the target `None`.
         let targets = match state.servers_mut().map(|servers| self.resolve(servers)) {
             None => vec![None],
-            Some(Ok(meant)) => meant.into_iter().map(Some).collect(),
+            Some(Ok(ids)) => ids.into_iter().map(Some).collect(),
             Some(Err(found)) => return Ok(Err(found)),
         };
-        for server in targets {
+
+        for target in targets {
+            // Restrict the state to this one server.
             if let Some(servers) = state.servers_mut()
-                && let Some(server) = server
+                && let Some(server) = target
             {
                 *servers = server.into();
             }
+
             if Box::pin(self.check_status(status, &state)).await?.is_ok() {
                 let first_stale_read = self.calls.borrow().stale_reads.first().map(str::to_owned);
-                let how = match first_stale_read {
+                let details = match first_stale_read {
                     Some(read) if state == ClusterState::StaleRead => read,
                     _ => describe_roles(status),
                 };
-                return Ok(Err(format!("`{state}` holds: {how}")));
+                return Ok(Err(format!("`{state}` holds: {details}")));
             }
         }
         Ok(Ok(()))
@@ -218,24 +239,32 @@ impl<C: Cluster> Runner<C> {
     fn caught_up(&self, status: &ClusterStatus, servers: &Servers) -> Result<(), String> {
         let leader = followed_leader(status).and_then(|id| status.server(id));
         let Some(leader) = leader else { return Err(describe_roles(status)) };
-        let mut meant = self.resolve(servers)?;
+        let mut ids = self.resolve(servers)?;
         if !matches!(servers, Servers::Only(_)) {
-            // Servers that are not members receive no entries.
-            meant.retain(|id| status.membership(*id) != Membership::NonMember);
+            // Servers that are not members receive no entries, so skip them unless the statement
+            // names them by number.
+            ids.retain(|id| status.membership(*id) != Membership::NonMember);
         }
 
-        // A custom state machine that keeps setting alarms keeps appending entries, so followers
-        // would never catch up. Ignore those trailing entries.
+        // The leader appends an entry for each alarm of a custom state machine. If the machine
+        // keeps setting alarms, followers would never catch up, so ignore trailing alarm entries.
         let committed_log = self.machine.as_ref().map(|machine| machine.committed_log().borrow());
-        let committed = leader.commit_index;
-        let committed =
-            Bound::at_least(committed_log.map_or(committed, |it| it.before_alarms(committed)).0);
-        check_indexes(status, &meant, |it| it.applied_index, committed, "has applied")
+        let required_index = match committed_log {
+            Some(log) => log.before_alarms(leader.commit_index),
+            None => leader.commit_index,
+        };
+        let bound = Bound::at_least(required_index.0);
+        check_indexes(status, &ids, |server| server.applied_index, bound, "has applied")
     }
 
+    /// Checks that the clients' calls so far are linearizable, and shows what the check covered.
     async fn linearizable(&self) -> CheckResult {
         if let Some(machine) = &self.machine {
-            return Ok(machine.linearizable().await?.map(|checked| self.screen.info(&checked)));
+            let result = machine.linearizable().await?;
+            if let Ok(summary) = &result {
+                self.screen.info(summary);
+            }
+            return Ok(result.map(drop));
         }
 
         // Report the violations that were detected while the calls ran.
@@ -254,7 +283,8 @@ impl<C: Cluster> Runner<C> {
         // Check the recorded history.
         match calls.check() {
             Ok(checked) => {
-                // Say what the check does not cover, so that its result is not trusted too far.
+                // If the check has skipped some files or calls, use `print`, which even a quiet run
+                // shows. The user should not trust the result too far.
                 if checked.gaps.is_empty() {
                     self.screen.info(&checked.to_string());
                 } else {
@@ -290,11 +320,12 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
+    /// Checks that the message of `refusal` contains `because`, and shows the message if so.
     fn check_reason(&self, refusal: &Failure, because: &str) -> Result<(), String> {
         let reason = refusal.to_string();
         // Scenarios for 0.1.1 and earlier expect the old wording of storage errors.
-        let released = reason.replace("corrupted", "damaged").replace("fsynced", "synced");
-        if !reason.contains(because) && !released.contains(because) {
+        let old_wording = reason.replace("corrupted", "damaged").replace("fsynced", "synced");
+        if !reason.contains(because) && !old_wording.contains(because) {
             return Err(format!("it was refused for a different reason: {reason}"));
         }
         self.screen.info(&format!("refused, as expected: {reason}"));
@@ -314,22 +345,25 @@ impl<C: Cluster> Runner<C> {
     async fn reply(&self, expected: &Json, FileCall { at, command }: &FileCall) -> CheckResult {
         let blueprint = self.blueprint().expect("invariant: a line is checked before it runs");
         let expected = normal_form(blueprint, command, expected).map_err(Failure::Other)?;
+
         let caller = self.caller(*at)?;
-        let mut shown = ShownCalls::begin(&self.shown, command, caller.server, caller.clock);
-        let done = caller.call_machine(command).await.map(|reply| reply.json);
-        shown.end(&done);
-        done.map(|found| if found == expected { Ok(()) } else { Err(found) })
+        let mut shown_call = ShownCalls::begin(&self.shown, command, caller.server, caller.clock);
+        let result = caller.call_machine(command).await.map(|reply| reply.json);
+        shown_call.end(&result);
+
+        let found = result?;
+        Ok(if found == expected { Ok(()) } else { Err(found) })
     }
 
     /// Returns the selected servers. It is an error if `followers` selects none because all are
     /// down, since any expectation would then hold trivially. A single-server cluster is exempt.
     fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, String> {
         let resolve = |servers| self.cluster.resolve(servers).map_err(|error| error.to_string());
-        let meant = resolve(servers)?;
-        if meant.is_empty() && resolve(&Servers::All)?.len() > 1 {
+        let ids = resolve(servers)?;
+        if ids.is_empty() && resolve(&Servers::All)?.len() > 1 {
             Err("no follower is up".to_owned())
         } else {
-            Ok(meant)
+            Ok(ids)
         }
     }
 
@@ -351,39 +385,45 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Checks that a state lasts for `time` without interruption. The state must begin, or begin
-    /// again after an interruption, within `within`.
+    /// Checks that the cluster stays in a state for the duration `time` without interruption.
+    ///
+    /// `within` is a grace period at the start of the check. During that period the state may be
+    /// false, and an interruption only restarts the count. After it, an interruption fails the
+    /// check.
     async fn lasts(&self, state: &ClusterState, within: Duration, time: Duration) -> CheckResult {
         let clock = self.cluster.clock();
         let began = clock.now();
 
-        // Since when the state has held and, if it is about a leader, under which leader and term.
-        let mut holding = None;
+        // The current uninterrupted period in which the state holds: its start, relative to
+        // `began`, and its leader and term if the state is about a leader. `None` while the state
+        // is false.
+        let mut streak = None;
         loop {
             // Check the state. A change of leader or term counts as an interruption.
             let status = self.cluster.status().await?;
-            let passed = status.at.since(began);
+            let elapsed = status.at.since(began);
             let leader = match state {
                 ClusterState::Leader(_) => status.leader().map(|leader| (leader.id, leader.term)),
                 _ => None,
             };
             let mut found = self.check_status(&status, state).await?;
-            if found.is_ok() && holding.is_some_and(|(_, before)| before != leader) {
+            let has_leader_changed = streak.is_some_and(|(_, first_leader)| first_leader != leader);
+            if found.is_ok() && has_leader_changed {
                 found = Err(format!("there was an election: {}", describe_roles(&status)));
             }
 
             // Work out how much longer to wait: for the state to last, or for it to begin.
             let left = match found {
                 Ok(()) => {
-                    let (since, _) = *holding.get_or_insert((passed.min(within), leader));
-                    (since + time).saturating_sub(passed)
+                    let (since, _) = *streak.get_or_insert((elapsed.min(within), leader));
+                    (since + time).saturating_sub(elapsed)
                 }
-                Err(found) if passed >= within => {
-                    return Ok(Err(format!("after {:.3} s: {found}", passed.as_secs_f64())));
+                Err(found) if elapsed >= within => {
+                    return Ok(Err(format!("after {:.3} s: {found}", elapsed.as_secs_f64())));
                 }
                 Err(_) => {
-                    holding = None;
-                    within - passed
+                    streak = None;
+                    within - elapsed
                 }
             };
 
@@ -399,11 +439,13 @@ impl<C: Cluster> Runner<C> {
         let mut states = self.cluster.states().await?;
         states.retain(|(id, ..)| status.server(*id).is_some_and(ServerStatus::is_up));
         states.retain(|(id, ..)| status.membership(*id) != Membership::NonMember);
+
         let mut digests = states.iter().map(|(_, _, digest)| digest);
         let first = digests.next();
         if digests.all(|digest| Some(digest) == first) {
             return Ok(Ok(()));
         }
+
         let found = states.iter().map(|(id, applied, digest)| {
             let digest = blake3::Hash::from(*digest).to_hex();
             format!("{id} has applied {applied}, digest {}…", &digest[..8])
@@ -415,34 +457,37 @@ impl<C: Cluster> Runner<C> {
     async fn logs_equal(&self, status: &ClusterStatus) -> CheckResult {
         let up = status.servers.iter().filter(|server| server.is_up());
         let members = up.filter(|server| status.membership(server.id) != Membership::NonMember);
-        let up: Vec<_> = members.collect();
-        let Some((first, others)) = up.split_first() else { return Ok(Ok(())) };
+        let members: Vec<_> = members.collect();
+        let Some((first, others)) = members.split_first() else { return Ok(Ok(())) };
 
         // The logs must end at the same position.
         if others.iter().any(|server| server.last_log != first.last_log) {
-            let ends = up.iter().map(|it| {
+            let ends = members.iter().map(|server| {
                 format!(
                     "the log of {} ends at {}, term {}",
-                    it.id, it.last_log.index, it.last_log.term
+                    server.id, server.last_log.index, server.last_log.term
                 )
             });
             return Ok(Err(ends.collect::<Vec<_>>().join("; ")));
         }
 
-        // Compare the entries page by page.
+        // Compare the entries page by page. Compacted entries cannot be compared, so start after
+        // the last entry that any member has compacted.
         let last = first.last_log.index;
-        // Compacted entries cannot be compared.
-        let base = up.iter().filter_map(|server| server.raft.as_ref()).map(|raft| raft.log_base);
-        let mut after = base.max().unwrap_or_default();
+        let bases =
+            members.iter().filter_map(|server| server.raft.as_ref()).map(|raft| raft.log_base);
+        let mut after = bases.max().unwrap_or_default();
         while after < last {
             let page = self.cluster.log(first.id, after, last).await?;
             let Some(end) = page.last().map(|line| line.index) else { break };
             for server in others {
-                let other = self.cluster.log(server.id, after, end).await?;
-                if let Some(place) = (0..page.len()).find(|&it| page.get(it) != other.get(it)) {
-                    let one = describe_entry(page.get(place));
-                    let other = describe_entry(other.get(place));
-                    let found = format!("{} has {one}, {} has {other}", first.id, server.id);
+                let other_page = self.cluster.log(server.id, after, end).await?;
+                let mismatch = (0..page.len()).find(|&i| page.get(i) != other_page.get(i));
+                if let Some(offset) = mismatch {
+                    let entry = describe_entry(page.get(offset));
+                    let other_entry = describe_entry(other_page.get(offset));
+                    let found =
+                        format!("{} has {entry}, {} has {other_entry}", first.id, server.id);
                     return Ok(Err(found));
                 }
             }
@@ -464,21 +509,23 @@ impl<C: Cluster> Runner<C> {
 
     /// Checks that the file has this content, by comparing hashes.
     async fn content(&self, file: &str, content: &Content) -> CheckResult {
-        let expected = match content {
+        let expected_hash = match content {
             Content::Text(text) => blake3::hash(text),
             Content::Path(path) => {
                 let path = self.host_path(path);
                 let mut chunks = Input::open(&path)?.chunks(self.clock_kind);
                 let mut hasher = blake3::Hasher::new();
-                let io = |error: std::io::Error| HostError::io("read", &path, &error);
-                while let Some(chunk) = chunks.next().await.map_err(io)? {
+                let read_error = |error: std::io::Error| HostError::io("read", &path, &error);
+                while let Some(chunk) = chunks.next().await.map_err(read_error)? {
                     hasher.update(&chunk);
                 }
                 hasher.finalize()
             }
         };
+
         match self.caller(None)?.read(file, LINEARIZABLE, |_| Ok(())).await {
-            Ok(ReadResult { file, .. }) if file.hash.0 == *expected.as_bytes() => Ok(Ok(())),
+            Ok(ReadResult { file, .. }) if file.hash.0 == *expected_hash.as_bytes() => Ok(Ok(())),
+            // The content was too long to keep, so describe it by its size and hash.
             Ok(ReadResult { file, content: None, .. }) => {
                 Ok(Err(format!("`{}` has {}, hash {}", file.name, ByteSize(file.size), file.hash)))
             }
@@ -493,29 +540,33 @@ impl<C: Cluster> Runner<C> {
     }
 }
 
-/// Returns the leader that a quorum of the voters follows, itself included.
+/// Returns the leader, provided that it is up and a quorum of the voters follows it. The leader
+/// counts as following itself.
 pub(super) fn followed_leader(status: &ClusterStatus) -> Option<ServerId> {
     let leader = status.leader().filter(|leader| leader.is_up())?;
-    let follows = |it: &ServerStatus| {
-        it.is_up() && it.term == leader.term && (it.id == leader.id || it.leader == Some(leader.id))
+    let follows = |id: ServerId| {
+        let Some(server) = status.server(id) else { return false };
+        let accepts_leader = server.id == leader.id || server.leader == Some(leader.id);
+        server.is_up() && server.term == leader.term && accepts_leader
     };
-    let follows = |id: ServerId| status.server(id).is_some_and(follows);
     let configuration = &leader.raft.as_ref()?.configuration;
     configuration.reached_by_quorum(follows).then_some(leader.id)
 }
 
 fn describe_members(status: &ClusterStatus) -> String {
-    let known = status.leader().and_then(|leader| leader.raft.as_ref());
-    match known {
+    let leader_raft = status.leader().and_then(|leader| leader.raft.as_ref());
+    match leader_raft {
         None => format!("there is no leader: {}", describe_roles(status)),
         Some(raft) => {
-            let open = if raft.configured_at <= raft.commit_index { "" } else { ", not committed" };
-            format!("{} knows{open}: {}", raft.id, raft.configuration)
+            let is_committed = raft.configured_at <= raft.commit_index;
+            let caveat = if is_committed { "" } else { ", not committed" };
+            format!("{} knows{caveat}: {}", raft.id, raft.configuration)
         }
     }
 }
 
-/// Checks which leader a quorum follows.
+/// Checks that `expected` accepts the leader that a quorum follows. `expected` is called with
+/// `None` if there is no such leader.
 fn check_leader(
     status: &ClusterStatus,
     expected: impl Fn(Option<ServerId>) -> bool,
@@ -534,8 +585,8 @@ fn role_of(server: &ServerStatus) -> Role {
     }
 }
 
-/// Whether a server has the expected role. A pre-candidate counts as a candidate, because an
-/// isolated server never gets any further.
+/// Returns whether a server has the expected role. A pre-candidate also counts as a candidate,
+/// because an isolated server never wins the pre-vote, and so never becomes a real candidate.
 fn has_role(server: &ServerStatus, expected: Role) -> bool {
     match role_of(server) {
         Role::PreCandidate => matches!(expected, Role::PreCandidate | Role::Candidate),
@@ -543,19 +594,21 @@ fn has_role(server: &ServerStatus, expected: Role) -> bool {
     }
 }
 
-fn check_roles(status: &ClusterStatus, meant: &[ServerId], role: Role) -> Result<(), String> {
-    let right = |id: &ServerId| status.server(*id).is_some_and(|server| has_role(server, role));
-    if meant.iter().all(right) { Ok(()) } else { Err(describe_roles(status)) }
+fn check_roles(status: &ClusterStatus, ids: &[ServerId], role: Role) -> Result<(), String> {
+    let is_in_role =
+        |id: &ServerId| status.server(*id).is_some_and(|server| has_role(server, role));
+    if ids.iter().all(is_in_role) { Ok(()) } else { Err(describe_roles(status)) }
 }
 
-/// Sorts servers as a configuration does.
+/// Returns the IDs in ascending order, which is how a `Configuration` lists them.
 fn sorted(servers: &[ServerId]) -> Vec<ServerId> {
     let mut servers = servers.to_vec();
     servers.sort_unstable();
     servers
 }
 
-/// Checks the configuration of a leader that a quorum follows, which must be committed.
+/// Checks that a quorum follows a leader, that the leader's configuration is committed, and that
+/// `expected` accepts that configuration.
 fn check_members(
     status: &ClusterStatus,
     expected: impl Fn(&Configuration) -> bool,
@@ -569,26 +622,31 @@ fn check_members(
     }
 }
 
-/// Checks that each of the `meant` servers is up, and that the index that `reached` returns for it
-/// is within the bound. `verb` describes that index in the error message.
+/// Checks that each server in `ids` is up, and that the index that `index_of` returns for it is
+/// within the bound. `verb` introduces that index in the error message, as in `S2 has applied 7`.
 fn check_indexes(
     status: &ClusterStatus,
-    meant: &[ServerId],
-    reached: impl Fn(&ServerStatus) -> Index,
+    ids: &[ServerId],
+    index_of: impl Fn(&ServerStatus) -> Index,
     bound: Bound,
     verb: &str,
 ) -> Result<(), String> {
-    let servers: Vec<_> = meant.iter().filter_map(|id| status.server(*id)).collect();
-    if servers.iter().all(|server| server.is_up() && bound.admits(reached(server).0)) {
+    let servers: Vec<_> = ids.iter().filter_map(|id| status.server(*id)).collect();
+    if servers.iter().all(|server| server.is_up() && bound.admits(index_of(server).0)) {
         return Ok(());
     }
+
+    // List the index of each server. For a lower bound such as `>= 9`, end with `, of 9`.
     let found = servers.iter().map(|server| match role_of(server) {
         Role::Dead => format!("{} is down", server.id),
-        _ => format!("{} {verb} {}", server.id, reached(server)),
+        _ => format!("{} {verb} {}", server.id, index_of(server)),
     });
     let bound = bound.to_string();
-    let wanted = bound.strip_prefix(">= ").map_or(String::new(), |index| format!(", of {index}"));
-    Err(found.collect::<Vec<_>>().join("; ") + &wanted)
+    let suffix = match bound.strip_prefix(">= ") {
+        Some(index) => format!(", of {index}"),
+        None => String::new(),
+    };
+    Err(found.collect::<Vec<_>>().join("; ") + &suffix)
 }
 
 fn describe_roles(status: &ClusterStatus) -> String {

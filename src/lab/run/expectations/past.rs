@@ -1,6 +1,9 @@
 //! Some expectations are about single log entries, or about what has happened earlier in the run.
 //! This module checks them against the logs, and against the *chronicle*: the record of the run
 //! that a sandbox's invariant monitor keeps.
+//!
+//! A check returns `Ok(Ok(()))` if the expectation holds, `Ok(Err(found))` with a description of
+//! what was found instead, and `Err(failure)` if the expectation could not be checked.
 
 use jangada_engine::ClusterStatus;
 use jangada_engine::internal::Chronicle;
@@ -11,9 +14,10 @@ use jangada_raft::{Position, ServerId};
 use super::{CheckResult, Cluster, Failure, Runner};
 
 impl<C: Cluster> Runner<C> {
-    /// Calls `look` with the chronicle. Fails unless the cluster is a sandbox with a monitor.
-    pub(super) fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Result<T, Failure> {
-        self.sandbox()?.events().chronicle(look).ok_or_else(|| {
+    /// Calls `inspect` with the chronicle, and returns its result. Fails unless the cluster is a
+    /// sandbox with an invariant monitor.
+    pub(super) fn chronicle<T>(&self, inspect: impl FnOnce(&Chronicle) -> T) -> Result<T, Failure> {
+        self.sandbox()?.events().chronicle(inspect).ok_or_else(|| {
             Failure::Other(
                 "the history of this cluster is not recorded; use `jangada --virtual` or `jangada \
                  run` for this check"
@@ -26,10 +30,10 @@ impl<C: Cluster> Runner<C> {
     pub(super) async fn has_entry(
         &self,
         status: &ClusterStatus,
-        meant: &[ServerId],
+        ids: &[ServerId],
         entry: Position,
     ) -> CheckResult {
-        for server in meant.iter().filter_map(|id| status.server(*id)) {
+        for server in ids.iter().filter_map(|id| status.server(*id)) {
             let id = server.id;
             let last = server.last_log;
             if last.index < entry.index {
@@ -42,7 +46,9 @@ impl<C: Cluster> Runner<C> {
                     let other = Position::new(line.term, line.index);
                     return Ok(Err(format!("{id} has {other} there ({})", line.command)));
                 }
-                // The entry has been compacted, and a snapshot contains only committed entries.
+                // The log has been compacted at this index. A snapshot contains only committed
+                // entries, so the server has the expected entry exactly if that entry was
+                // committed.
                 None if self.chronicle(|past| past.is_committed(entry))? => {}
                 None => return Ok(Err(format!("the snapshot of {id} has another entry there"))),
             }
@@ -53,8 +59,9 @@ impl<C: Cluster> Runner<C> {
     /// Checks that the monitor has found a violation of this property, or of any property if
     /// `None`.
     pub(super) fn violated(&self, property: Option<Property>) -> CheckResult {
-        // Without a monitor, every property would seem to hold.
+        // Fail if the sandbox has no monitor, because every property would then seem to hold.
         self.chronicle(|_| ())?;
+
         let violations = self.sandbox()?.events().violations();
         if violations.iter().any(|it| property.is_none_or(|wanted| wanted == it.property)) {
             return Ok(Ok(()));

@@ -1,7 +1,10 @@
-//! These simulated clients contend for locks, and behave as badly as holders can. They stall until
-//! just before or after their TTL expires, continue writing when they have lost a lock, and die.
+//! These simulated clients contend for locks, and misbehave in the ways that real lock holders can.
+//! They *stall*, like a paused process, until just before or after their TTL expires. They continue
+//! writing when they have lost a lock. They *die*, which means that they never release the lock.
 //!
 //! Each lock protects a *ledger*: a file that the holder reads, and writes with its fencing token.
+//! The calls are recorded in the history, so that `expect linearizable` detects a write that the
+//! store accepted from a holder that had lost its lock.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -27,7 +30,7 @@ pub(crate) const LOCKS: [&str; 3] = ["locks/gate", "locks/hive", "locks/nest"];
 pub(super) struct Contender {
     client: WorkloadClient,
     ttl: Duration,
-    /// How many lines the contender has written.
+    /// How many lines the contender has written to ledgers. The count makes each line unique.
     lines: u64,
 }
 
@@ -47,7 +50,7 @@ impl Contender {
         while self.client.pause().await {
             match self.client.random_below(LOCKS.len() as u64) {
                 0 => self.hold_with_a_guard(LOCKS[0]).await,
-                place => self.hold_with_calls(LOCKS[place as usize]).await,
+                index => self.hold_with_calls(LOCKS[index as usize]).await,
             }
         }
     }
@@ -63,13 +66,17 @@ impl Contender {
 
         // For a random number of rounds, use the ledger or renew the lock. After a stall, the
         // contender carries on even if the lock has expired.
-        let mut renewed = self.now();
+        let mut renewed_at = self.now();
         while self.client.random_below(8) > 0 && self.client.pause().await {
             let stalls = self.client.random_below(8) == 0;
             if stalls {
-                self.stall(renewed).await;
+                self.stall(renewed_at).await;
             }
-            if self.client.random_below(if stalls { 2 } else { 3 }) > 0 {
+
+            // Renew in one round out of three, or in one out of two after a stall.
+            let renew_one_in = if stalls { 2 } else { 3 };
+            let renews = self.client.random_below(renew_one_in) == 0;
+            if !renews {
                 self.use_ledger(taken).await;
                 continue;
             }
@@ -78,7 +85,7 @@ impl Contender {
             let renew = async { client.renew(token).await.map(|_| None) };
             let operation = LockOperation::Renew { lock: lock.to_owned(), token: token.index() };
             if self.record(operation, renew).await.is_ok() {
-                renewed = self.now();
+                renewed_at = self.now();
             }
         }
 
@@ -91,42 +98,49 @@ impl Contender {
         }
     }
 
-    /// Waits until the lock is about to expire, so that the next call races with the expiry, or
-    /// until others have had time to take it.
-    async fn stall(&mut self, renewed: Time) {
+    /// Sleeps until about the time at which a lock that was renewed at `renewed_at` expires. The
+    /// contender wakes either just before, so that its next call races with the expiry, or up to a
+    /// second later, so that others have had time to take the lock.
+    async fn stall(&mut self, renewed_at: Time) {
         self.count("holder stalled");
         let wakes_before_expiry = self.client.random_below(2) == 0;
-        let mut millis = |limit| Duration::from_millis(self.client.random_below(limit));
+        let mut random_millis = |limit| Duration::from_millis(self.client.random_below(limit));
         let time = if wakes_before_expiry {
-            self.ttl.saturating_sub(millis(30))
+            self.ttl.saturating_sub(random_millis(30))
         } else {
-            self.ttl + millis(1000)
+            self.ttl + random_millis(1000)
         };
-        self.client.caller.clock.sleep_until(renewed + time).await;
+        self.client.caller.clock.sleep_until(renewed_at + time).await;
     }
 
     /// Awaits a call, and sometimes stalls between two polls of it, so that the answer is outdated
     /// when the contender sees it.
     async fn stall_amid<T>(&mut self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
-        let mut steps = self.client.random_below(16);
-        if steps > 2 {
+        // Stall in 3 of 16 calls: after the first, the second or the third poll.
+        let mut extra_polls = self.client.random_below(16);
+        if extra_polls > 2 {
             return call.await;
         }
-        let first_steps = poll_fn(|context| match call.as_mut().poll(context) {
-            Poll::Pending if steps == 0 => Poll::Ready(None),
+
+        // Poll the call `extra_polls + 1` times. Yields `None` if it is still pending then.
+        let first_polls = poll_fn(|context| match call.as_mut().poll(context) {
+            Poll::Pending if extra_polls == 0 => Poll::Ready(None),
             polled => {
-                steps = steps.saturating_sub(1);
+                extra_polls = extra_polls.saturating_sub(1);
                 polled.map(Some)
             }
         });
-        if let Some(done) = first_steps.await {
-            return done;
+        if let Some(output) = first_polls.await {
+            return output;
         }
+
         self.stall(self.now()).await;
         call.await
     }
 
+    /// Decides at random whether the contender dies instead of releasing its lock, and counts the
+    /// death. The contender still goes on to take further locks.
     fn dies(&mut self) -> bool {
         let dies = self.client.random_below(6) == 0;
         if dies {
@@ -138,6 +152,7 @@ impl Contender {
     /// Takes a lock through a guard, and works under it. The history records only the acquisition:
     /// renewals do not matter to the check, and a release has the same effect as an expiry.
     async fn hold_with_a_guard(&mut self, lock: &'static str) {
+        // Wait for the lock for 0, 1 or 2 TTLs, and record the attempt.
         let caller = self.client.caller.clone();
         let began = self.now();
         let wait = self.ttl * self.client.random_below(3) as u32;
@@ -150,10 +165,12 @@ impl Contender {
             Err(_) => LockOutcome::Other(Outcome::NotDone),
         };
         caller.calls.borrow_mut().end_on_lock(&pending, self.now(), outcome);
+
         let Ok(guard) = guard else { return };
         if self.now() > began + self.ttl / 2 {
             self.count("taken after waiting");
         }
+
         self.work_under(&guard, Taken { lock, token: guard.token() }).await;
         if self.dies() {
             guard.abandon();
@@ -162,14 +179,16 @@ impl Contender {
         }
     }
 
-    /// Uses the ledger for up to twice the time to live, and tells the monitor for how long the
-    /// guard believes that it holds the lock.
+    /// Uses the ledger for up to twice the TTL, or until the guard has lost the lock. Reports to
+    /// the invariant monitor when the guard starts and stops believing that it holds the lock.
     async fn work_under(&mut self, guard: &Lock, taken: Taken) {
         let recorder = self.client.recorder.clone();
         let token = taken.token.index();
-        let tell = |believes| recorder.report_lock(&LockFact::Guard { token, believes });
+        let report_belief = |believes| recorder.report_lock(&LockFact::Guard { token, believes });
+        // Work for 0 to 8 quarters of the TTL.
         let until = self.now() + self.ttl * self.client.random_below(9) as u32 / 4;
-        tell(guard.is_held());
+
+        report_belief(guard.is_held());
         let work = async {
             while self.client.pause().await && self.now() < until {
                 self.use_ledger(taken).await;
@@ -180,31 +199,36 @@ impl Contender {
             _ = guard.lost() => self.count("guard gave up"),
             () = work => {}
         }
-        tell(false);
+        report_belief(false);
     }
 
     /// Reads the lock's ledger, or writes to it with the fencing token.
     async fn use_ledger(&mut self, Taken { lock, token }: Taken) {
         let name = format!("{lock}.ledger");
-        let kind = self.client.random_below(6);
-        if kind < 2 {
+        // Of six calls, two read the ledger, one replaces it, and three append to it.
+        let choice = self.client.random_below(6);
+        if choice < 2 {
             let _ = self.client.caller.read(&name, self.client.reading, |_| Ok(())).await;
             return;
         }
+        let replaces = choice == 2;
+
         self.lines += 1;
         let line = Bytes::from(format!("{}.{}\n", self.client.caller.number, self.lines));
         let content = Content(line.clone());
         let client = self.any_server().if_lock(token);
-        let change = match kind {
-            2 => Operation::Create { name: name.clone(), content, replace: true },
-            _ => Operation::Append { name: name.clone(), content },
+        let change = if replaces {
+            Operation::Create { name: name.clone(), content, replace: true }
+        } else {
+            Operation::Append { name: name.clone(), content }
         };
         let write = async {
-            let done = match kind {
-                2 => client.load(&name, line.len() as u64, line, true, |_| {}).await,
-                _ => client.append_bytes(&name, line).await,
+            let result = if replaces {
+                client.load(&name, line.len() as u64, line, true, |_| {}).await
+            } else {
+                client.append_bytes(&name, line).await
             };
-            done.map(|_| None)
+            result.map(|_| None)
         };
         let fenced = LockOperation::Fenced { lock: lock.to_owned(), token: token.index(), change };
         let _ = self.record(fenced, write).await;
@@ -220,22 +244,27 @@ impl Contender {
         let calls = self.client.caller.calls.clone();
         let number = self.client.caller.number;
         let pending = calls.borrow_mut().begin_on_lock(number, self.now(), operation);
-        let done = tokio::time::timeout(self.client.random_timeout(), call).await;
-        let done = done.unwrap_or(Err(ClientError::Unknown));
-        let outcome = match &done {
+
+        // The outcome of an abandoned call is unknown.
+        let timed = tokio::time::timeout(self.client.random_timeout(), call).await;
+        let result = timed.unwrap_or(Err(ClientError::Unknown));
+
+        let outcome = match &result {
             Ok(Some(token)) => LockOutcome::Token(token.index()),
             Ok(None) => LockOutcome::Other(Outcome::Done),
             Err(ClientError::Refused(Refusal::LockLost { .. })) => LockOutcome::LockLost,
             Err(error) => LockOutcome::Other(outcome_of(error)),
         };
         calls.borrow_mut().end_on_lock(&pending, self.now(), outcome);
-        done
+        result
     }
 
+    /// Returns a client for the next call. Sometimes it contacts only one random server.
     fn any_server(&mut self) -> Client {
         self.client.random_caller().client
     }
 
+    /// Counts an event under the label `what`, for the simulation's statistics.
     fn count(&self, what: &'static str) {
         self.client.caller.calls.borrow_mut().count_lock_event(what);
     }

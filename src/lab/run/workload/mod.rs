@@ -1,9 +1,13 @@
 //! The statement `clients` starts simulated clients, which use a few shared files at random for a
 //! given time.
 //!
-//! Their commands are generated from the seed. Every line that they append is unique, so that a
-//! history reveals more. They retry, give up early, ask servers that do not lead, and send requests
-//! twice. It does not matter whether they are refused, only that the responses are correct.
+//! Their commands are generated from the seed. Every line that they append is unique, so that the
+//! linearizability check can tell which writes a read has seen. The clients retry, give up early,
+//! ask servers that do not lead, and send requests twice. It does not matter whether they are
+//! refused, only that the responses are correct.
+//!
+//! This file has the default workload. The submodule `contenders` has clients that compete for
+//! locks, and `all_commands` has clients that use every command of the file store.
 
 mod all_commands;
 pub(super) mod contenders;
@@ -43,8 +47,9 @@ pub(super) struct WorkloadClient {
     rng: ChaCha8Rng,
     /// How many servers the cluster started with.
     servers: u64,
-    /// Whether the client contacts one server only.
+    /// Whether the `clients` statement has directed this client at a single server.
     pinned: bool,
+    /// The time after which the client starts no further command.
     ends_at: Time,
     /// The average pause between two commands.
     every: Duration,
@@ -53,6 +58,7 @@ pub(super) struct WorkloadClient {
 }
 
 impl<C: Cluster> Runner<C> {
+    /// Executes `clients`: starts each simulated client as a background job.
     pub(super) fn start_clients(&mut self, clients: &Clients) -> Result<(), Failure> {
         let clock = self.cluster.clock();
         let servers = self.founders;
@@ -69,7 +75,8 @@ impl<C: Cluster> Runner<C> {
                 client = client.at(server);
             }
 
-            // Each client has its own stream of random numbers, derived from the seed.
+            // Each client has its own stream of random numbers. The seed is inverted, so that the
+            // streams differ from any that use the cluster's seed directly.
             let mut rng = ChaCha8Rng::seed_from_u64(!self.cluster.seed());
             rng.set_stream(number);
             let client = WorkloadClient {
@@ -83,6 +90,7 @@ impl<C: Cluster> Runner<C> {
                 reading: clients.reading,
             };
 
+            // There is a model only for the workload that uses all commands.
             match (clients.workload, model.clone()) {
                 (_, Some(model)) => self.jobs.spawn(AllCommands::new(client, model).run()),
                 (Workload::Locks(ttl), _) => self.jobs.spawn(Contender::new(client, ttl).run()),
@@ -94,6 +102,7 @@ impl<C: Cluster> Runner<C> {
 }
 
 impl WorkloadClient {
+    /// Runs the default workload until the client's time is up.
     async fn run(mut self) {
         for turn in 0_u64.. {
             if !self.pause().await {
@@ -114,11 +123,13 @@ impl WorkloadClient {
         self.caller.clock.now() < self.ends_at
     }
 
-    /// Returns how long the client waits for the answer to the next command.
+    /// Returns how long the client waits for the answer to the next command. One command in 16 is
+    /// abandoned after less than 30 ms.
     pub(super) fn random_timeout(&mut self) -> Duration {
         match self.random_below(16) {
             0 => Duration::from_millis(self.random_below(30)),
-            // Each command ends by itself. `wait jobs` fails if one does not.
+            // Impose no limit, because the client's own timeout should end every command. If a
+            // command hangs anyway, `wait jobs` reports that.
             _ => Duration::MAX,
         }
     }
@@ -135,21 +146,24 @@ impl WorkloadClient {
         }
     }
 
+    /// Runs one random command. `turn` counts this client's commands, and makes the written line
+    /// unique.
     async fn run_random_command(&mut self, turn: u64) {
         let file = self.random_name();
         let replace = self.random_below(2) == 0;
         let other = self.random_name();
-        let kind = match self.random_below(1000) {
-            // Every other pinned client only reads, because a write to a deposed leader would keep
-            // it waiting.
-            _ if self.pinned && self.caller.number.is_multiple_of(2) => READS.start,
-            kind => kind,
-        };
+        let mut choice = self.random_below(1000);
+        // Half of the clients that are pinned to a server only read. If that server is a deposed
+        // leader, a write would keep the client waiting, and it could not test the server's reads.
+        let only_reads = self.pinned && self.caller.number.is_multiple_of(2);
+        if only_reads {
+            choice = READS.start;
+        }
         let line = Bytes::from(format!("{}.{turn}\n", self.caller.number));
         let caller = self.random_caller();
 
         // The results can be dropped, because the caller records them in the history.
-        match kind {
+        match choice {
             0..380 => drop(caller.append_data(file, line.into()).await),
             380..420 => {
                 if let Ok(seen) = self.caller.read(file, LINEARIZABLE, |_| Ok(())).await {
@@ -158,7 +172,7 @@ impl WorkloadClient {
             }
             420..450 if file != other => drop(caller.append_both([file, other], &line).await),
             420..450 => {}
-            kind if READS.contains(&kind) => {
+            _ if READS.contains(&choice) => {
                 let seen = caller.read(file, self.reading, |_| Ok(())).await;
                 if let (Ok(seen), Consistency::Stale) = (seen, self.reading) {
                     self.caller.check_stale(&seen).await;
@@ -170,7 +184,8 @@ impl WorkloadClient {
             900..998 => drop(caller.client.list().await),
             998 => drop(caller.read(LARGE, LINEARIZABLE, |_| Ok(())).await),
             _ => {
-                // No two versions share a chunk, so a torn read matches neither.
+                // Replace the large file with repetitions of the unique line. No two versions then
+                // share a chunk, so a read that mixes two versions matches neither of them.
                 let size = CHUNK_BYTES + 1 + line.len();
                 let mut content = line.repeat(size.div_ceil(line.len()));
                 content.truncate(size);

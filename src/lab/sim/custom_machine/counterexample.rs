@@ -1,5 +1,9 @@
 //! When the simulation of a custom state machine fails, it reports a [`Counterexample`]: the shrunk
 //! scenario, the likely cause, and the command that runs it again.
+//!
+//! To *shrink* a scenario is to remove as many statements as possible while it still fails. What is
+//! left suggests the cause. For example, if a snapshot is left, the state machine probably omits
+//! part of its state from snapshots.
 
 use std::env;
 use std::fmt::{self, Formatter};
@@ -17,9 +21,10 @@ use super::run::{ERROR, INVARIANT, IS_BROKEN, PANIC, PROPERTY, UPGRADE};
 use crate::sim::Violation;
 use crate::sim::shrink::count_orders;
 
-/// The most lines of a scenario that are shown.
+/// The maximum number of lines of the scenario that the report shows.
 const SHOWN_LINES: usize = 60;
 
+// The hints about the likely cause, of which `Counterexample::hint` chooses one.
 const NOT_DETERMINISTIC: &str = "The same commands give different results, without any fault. \
     Does the state machine iterate\nover a HashMap or a HashSet, reply with one, read a clock, or \
     generate a random number?\nUse a BTreeMap, and put times and random numbers into the \
@@ -55,29 +60,31 @@ const NEEDS_FAULTS: &str = "The failure does not occur when the same calls run s
 pub struct Counterexample(Box<Report>);
 
 struct Report {
+    /// The name of the state machine.
     machine: &'static str,
     scenario: Scenario,
     violation: Violation,
     /// The seed of the world that the scenario was shrunk from, and that world's number of orders.
     world: Option<(u64, usize)>,
+    /// The file that contains the scenario, or the reason why there is none.
     file: io::Result<PathBuf>,
-    /// The test that runs the simulation.
+    /// The name of the test that runs the simulation, if it runs in a test.
     test: Option<String>,
 }
 
 /// Where a scenario comes from.
 pub(super) enum Origin<'a> {
-    World {
-        seed: u64,
-        scenario: &'a Scenario,
-    },
+    /// A generated world. `scenario` is its original scenario, before shrinking.
+    World { seed: u64, scenario: &'a Scenario },
+    /// A saved scenario file that was replayed.
     File(&'a Path),
     /// The failure needs no scenario, because the state machine's types alone show it.
     Types,
 }
 
 impl Counterexample {
-    /// Writes the scenario to a file, unless it comes from one.
+    /// Creates the report. If the scenario comes from a generated world, also saves it to a new
+    /// file, so that it can be replayed.
     pub(super) fn new(
         machine: &'static str,
         scenario: Scenario,
@@ -86,9 +93,9 @@ impl Counterexample {
         test: Option<&str>,
     ) -> Self {
         let (world, file) = match *origin {
-            Origin::World { seed, scenario: whole } => {
+            Origin::World { seed, scenario: original } => {
                 let text = format!("# {}\n{scenario}", headline(machine, &violation));
-                (Some((seed, count_orders(whole))), save(machine, &text))
+                (Some((seed, count_orders(original))), save(machine, &text))
             }
             Origin::File(path) => (None, std::path::absolute(path)),
             Origin::Types => (None, Err(io::ErrorKind::NotFound.into())),
@@ -97,18 +104,19 @@ impl Counterexample {
         Self(Box::new(Report { machine, scenario, violation, world, file, test }))
     }
 
-    /// Returns the seed that failed. Returns `None` if a saved scenario failed, or the check of an
-    /// upgrade's types.
+    /// Returns the seed that failed. Returns `None` if the failure came from a saved scenario, or
+    /// from checking the types of an upgrade.
     pub fn seed(&self) -> Option<u64> {
         self.0.world.map(|(seed, _)| seed)
     }
 
-    /// Returns what is violated.
+    /// Returns the property that was violated, and how.
     pub fn violation(&self) -> &Violation {
         &self.0.violation
     }
 
-    /// Returns the shortest scenario that was found to fail. It needs no generator.
+    /// Returns the shortest scenario that was found to fail. It spells out every call, so it can
+    /// be replayed without the simulation's generator of commands.
     pub fn scenario(&self) -> &Scenario {
         &self.0.scenario
     }
@@ -118,22 +126,23 @@ impl Counterexample {
         count_orders(&self.0.scenario)
     }
 
-    /// Returns the file that has the scenario, unless none could be written.
+    /// Returns the file that contains the scenario, or `None` if no file was written.
     pub fn file(&self) -> Option<&Path> {
         self.0.file.as_deref().ok()
     }
 
-    /// Returns the likely cause. Every statement that survived shrinking is needed for the failure,
-    /// so the scenario points to the cause.
+    /// Returns a hint about the likely cause, or `None` if there is no useful hint. Every statement
+    /// that survived shrinking is needed for the failure, so the scenario points to the cause.
     fn hint(&self) -> Option<&'static str> {
         let Report { scenario, violation, .. } = &*self.0;
 
         // Find out which features the scenario needs.
-        let mut snapshots = scenario.snapshots.is_some();
-        let mut restarts = false;
+        let mut has_snapshots = scenario.snapshots.is_some();
+        let mut has_restarts = false;
         // Whether the scenario is a plain sequence of calls, apart from snapshots and restarts.
         let mut is_sequence = true;
         let mut is_upgrade = false;
+        // Whether `raise` has completed the upgrade, which runs the machine's `migrate`.
         let mut is_raised = false;
         let mut calls_after_raise = false;
         for (_, statement) in scenario.statements() {
@@ -142,8 +151,9 @@ impl Counterexample {
                 Statement::Raise => is_raised = is_upgrade,
                 Statement::File { .. } => calls_after_raise = is_raised,
                 Statement::Order(order) | Statement::Try(order) => match order {
-                    Order::Snapshot(_) => snapshots = true,
-                    Order::Crash(_) | Order::Recover(_) => restarts = true,
+                    Order::Snapshot(_) => has_snapshots = true,
+                    Order::Crash(_) | Order::Recover(_) => has_restarts = true,
+                    // A jump of all clocks is not a fault. It only lets time pass.
                     Order::ClockJump { servers: Servers::All, .. } => {}
                     _ => is_sequence = false,
                 },
@@ -161,6 +171,7 @@ impl Counterexample {
         if violation.is_endless() {
             return Some(ENDLESS);
         }
+        // A user-defined property, or a mistake in an upgrade, gets no hint.
         if violation.property.starts_with(PROPERTY) || violation.property.starts_with(UPGRADE) {
             return None;
         }
@@ -168,16 +179,17 @@ impl Counterexample {
         let breaks_invariant = violation.property.starts_with(INVARIANT);
         let stops_server = violation.property.starts_with(PANIC) || violation.property == ERROR;
         let is_machine_violation = breaks_invariant || stops_server || violation.is_difference();
-        let needs_faults = !is_sequence && !snapshots;
+        let needs_faults = !is_sequence && !has_snapshots;
         if !is_machine_violation || needs_faults {
             // A scenario file may have been written by hand, so its faults are not necessarily
             // needed. Only a shrunk world, which has a seed, gets this hint.
-            self.seed().map(|_| NEEDS_FAULTS)
-        } else if snapshots && is_upgrade && !is_raised {
+            let is_shrunk = self.seed().is_some();
+            is_shrunk.then_some(NEEDS_FAULTS)
+        } else if has_snapshots && is_upgrade && !is_raised {
             Some(NOT_STORED_YET)
-        } else if snapshots {
+        } else if has_snapshots {
             Some(INCOMPLETE_SNAPSHOT)
-        } else if restarts {
+        } else if has_restarts {
             Some(NEEDS_RESTART)
         } else if calls_after_raise {
             Some(NEEDS_RAISE)
@@ -196,12 +208,14 @@ impl Counterexample {
         }
     }
 
-    /// Writes how the scenario is run again.
+    /// Writes the shell command that replays the scenario.
     fn write_replay(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let file = match &self.0.file {
             Ok(file) => file.to_string_lossy(),
             Err(error) => return write!(f, "The scenario could not be saved: {error}"),
         };
+
+        // An environment variable selects the scenario. On Windows, use the syntax of PowerShell.
         let variable = if cfg!(windows) {
             format!("$env:{SCENARIO_VARIABLE}='{}';", file.replace('\'', "''"))
         } else {
@@ -210,8 +224,11 @@ impl Counterexample {
         let Some(test) = &self.0.test else {
             return write!(f, "To replay it, run this program again with:\n\n    {variable}");
         };
-        let package = env::var("CARGO_PKG_NAME").map(|name| format!(" -p {}", shell_word(&name)));
-        let package = package.unwrap_or_default();
+
+        let package = match env::var("CARGO_PKG_NAME") {
+            Ok(name) => format!(" -p {}", shell_word(&name)),
+            Err(_) => String::new(),
+        };
         let test = shell_word(test);
         let target = target_option().unwrap_or_default();
         write!(f, "To replay it:\n\n    {variable} cargo test{package}{target} -- --exact {test}")
@@ -222,23 +239,27 @@ impl fmt::Display for Counterexample {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Report { machine, scenario, violation, world, .. } = &*self.0;
         writeln!(f, "{}", headline(machine, violation))?;
+        // For a broken invariant, the headline already says all that the violation's text does.
         if !violation.property.starts_with(INVARIANT) {
             write_indented(f, violation.text.lines())?;
         }
         if scenario.steps.is_empty() {
             return Ok(());
         }
+
+        // Show the scenario, or its beginning if it is long.
         let orders = pluralize(self.orders(), "order");
         match world {
-            Some((seed, all)) => {
-                writeln!(f, "\nSeed {seed} has {all} orders; shrunk to {orders}:")?;
+            Some((seed, original_count)) => {
+                writeln!(f, "\nSeed {seed} has {original_count} orders; shrunk to {orders}:")?;
             }
             None => writeln!(f, "\nThe scenario has {orders}:")?,
         }
         let text = scenario.to_string();
-        let more = text.lines().count().saturating_sub(SHOWN_LINES);
-        let more = (more > 0).then(|| format!("# and {}", pluralize(more, "more line")));
-        write_indented(f, text.lines().take(SHOWN_LINES).chain(more.as_deref()))?;
+        let omitted = text.lines().count().saturating_sub(SHOWN_LINES);
+        let footer = (omitted > 0).then(|| format!("# and {}", pluralize(omitted, "more line")));
+        write_indented(f, text.lines().take(SHOWN_LINES).chain(footer.as_deref()))?;
+
         if let Some(hint) = self.hint() {
             writeln!(f, "\n{hint}")?;
         }
@@ -255,7 +276,8 @@ impl fmt::Debug for Counterexample {
 
 impl std::error::Error for Counterexample {}
 
-/// Says in one line what is wrong.
+/// Returns a summary of the violation in one line. The prefix of the property's name tells which
+/// kind of violation it is.
 fn headline(machine: &str, violation: &Violation) -> String {
     let property = escape_control(&violation.property);
     if let Some(mistake) = property.strip_prefix(UPGRADE) {
@@ -284,13 +306,17 @@ fn write_indented<'a>(
 /// this program runs from there, and otherwise in the temporary directory.
 fn save(machine: &str, text: &str) -> io::Result<PathBuf> {
     let program = env::current_exe().unwrap_or_default();
+    // Cargo marks its target directory with the file `CACHEDIR.TAG`.
     let target = program.ancestors().find(|folder| folder.join("CACHEDIR.TAG").is_file());
-    let folder = target.map(|target| target.join("jangada"));
-    let folder = folder.filter(|folder| std::fs::create_dir_all(folder).is_ok());
+    let folder = match target.map(|target| target.join("jangada")) {
+        Some(folder) if std::fs::create_dir_all(&folder).is_ok() => folder,
+        _ => env::temp_dir(),
+    };
+
     let prefix = machine.replace(|c: char| !c.is_ascii_alphanumeric(), "_") + "-";
     let mut builder = tempfile::Builder::new();
     builder.prefix(&prefix).suffix(".jangada");
-    let mut file = builder.tempfile_in(folder.unwrap_or_else(env::temp_dir))?;
+    let mut file = builder.tempfile_in(folder)?;
     file.write_all(text.as_bytes())?;
     let (_, path) = file.keep()?;
     Ok(path)

@@ -1,5 +1,9 @@
 //! A simulation that passes proves little if its generator never reaches the interesting cases.
 //! [`Coverage`] counts the kinds of commands and replies, and warns of those that never occurred.
+//!
+//! The counts come from replaying each world's log on a `Specimen`, which is a copy of the state
+//! machine outside any server. `Shapes` describes the machine's types, and so knows which kinds
+//! exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +16,7 @@ use jangada_script::internal::pluralize;
 use super::run::Inputs;
 use crate::sim::{Tally, tally};
 
-/// The most kinds that one warning names.
+/// The maximum number of kinds that one warning lists.
 const MAX_NAMED: usize = 12;
 
 /// What the worlds of a [`Simulation`](super::Simulation) have done, and what they have not.
@@ -35,7 +39,8 @@ pub(super) struct Counts {
     calls: BTreeMap<(String, String), u64>,
     /// The kinds of commands that have changed the state.
     effective: BTreeSet<String>,
-    /// Up to two different replies to each kind of command.
+    /// Up to two different encoded replies to each kind of command. Two are enough to tell whether
+    /// the replies vary.
     replies: BTreeMap<String, BTreeSet<Vec<u8>>>,
     /// How often the state machine was woken by an alarm.
     wakes: u64,
@@ -47,30 +52,39 @@ impl Counts {
     pub(super) fn of<M: AnyMachine>(shapes: &Shapes, inputs: &Inputs<'_>) -> DiskResult<Self> {
         let mut counts = Self::default();
         let mut copy = Specimen::<M>::new()?;
-        let hashes = |copy: &mut Specimen<M>| -> DiskResult<Vec<_>> {
+        // Returns the hashes of a snapshot of the state, which change when the state does.
+        let state_hashes = |copy: &mut Specimen<M>| -> DiskResult<Vec<_>> {
             Ok(copy.stored(M::VERSION)?.into_iter().map(|(hash, _)| hash).collect())
         };
+
         for &(index, input) in inputs {
             // An input that is not a command is counted only if it wakes the state machine.
             let Input::Command(_, command) = input else {
-                let calls = copy.calls();
+                let calls_before = copy.calls();
                 copy.take(index, input)?;
-                counts.wakes += u64::from(matches!(input, Input::Time(_)) && copy.calls() > calls);
+                let was_called = copy.calls() > calls_before;
+                if matches!(input, Input::Time(_)) && was_called {
+                    counts.wakes += 1;
+                }
                 continue;
             };
 
-            // Compare the state before and after the command, until one of its kind has had an
-            // effect.
+            // Apply the command, and check whether it changes the state. Hashing the state is
+            // expensive, so skip the check once a command of this kind is known to have an effect.
             let kind = shapes.command().kind_of(command);
-            let before = (!counts.effective.contains(&kind)).then(|| hashes(&mut copy));
+            let is_known_effective = counts.effective.contains(&kind);
+            let hashes_before =
+                if is_known_effective { None } else { Some(state_hashes(&mut copy)) };
             let reply = copy.take(index, input)?.and_then(|reply| encode(&reply).ok());
-            if let Some(before) = before
-                && before? != hashes(&mut copy)?
+            if let Some(hashes_before) = hashes_before
+                && hashes_before? != state_hashes(&mut copy)?
             {
                 counts.effective.insert(kind.clone());
             }
+
             let reply = reply.unwrap_or_default();
-            *counts.calls.entry((kind.clone(), shapes.reply().kind_of(&reply))).or_default() += 1;
+            let reply_kind = shapes.reply().kind_of(&reply);
+            *counts.calls.entry((kind.clone(), reply_kind)).or_default() += 1;
             counts.keep_replies(kind, [reply]);
         }
         Ok(counts)
@@ -85,8 +99,8 @@ impl Counts {
         self.wakes += other.wakes;
     }
 
-    /// Keeps the two smallest replies to a kind of command, so that the order of the worlds does
-    /// not matter.
+    /// Adds replies to a kind of command, and keeps only two. It keeps the two that sort first, so
+    /// that the result does not depend on the order in which the worlds finish.
     fn keep_replies(&mut self, kind: String, replies: impl IntoIterator<Item = Vec<u8>>) {
         let kept = self.replies.entry(kind).or_default();
         kept.extend(replies);
@@ -95,7 +109,7 @@ impl Counts {
         }
     }
 
-    /// Returns each kind of command with its kinds of replies, and how often they came.
+    /// Groups the counts by the kind of command. Each value lists `(kind of reply, count)` pairs.
     fn by_command(&self) -> BTreeMap<&str, Vec<(&str, u64)>> {
         let mut commands = BTreeMap::<_, Vec<_>>::new();
         for ((command, reply), count) in &self.calls {
@@ -109,21 +123,30 @@ impl Counts {
 
         // Warn of the kinds of commands and replies that never occurred.
         let replies: BTreeSet<_> = self.calls.keys().map(|(_, reply)| reply).collect();
-        let mut no_command = shapes.command().kinds();
-        let mut no_reply = shapes.reply().kinds();
-        no_command.retain(|kind| !commands.contains_key(&**kind));
-        no_reply.retain(|kind| !replies.contains(kind));
+        let mut unseen_commands = shapes.command().kinds();
+        let mut unseen_replies = shapes.reply().kinds();
+        unseen_commands.retain(|kind| !commands.contains_key(&**kind));
+        unseen_replies.retain(|kind| !replies.contains(kind));
         let mut warnings = Vec::new();
-        warnings.extend(listed(&no_command).map(|kinds| format!("no command was {kinds}")));
-        warnings.extend(listed(&no_reply).map(|kinds| format!("no reply was {kinds}")));
+        if let Some(kinds) = listed(&unseen_commands) {
+            warnings.push(format!("no command was {kinds}"));
+        }
+        if let Some(kinds) = listed(&unseen_replies) {
+            warnings.push(format!("no reply was {kinds}"));
+        }
 
         // Warn of the commands that never had an effect.
         for (command, replies) in commands {
+            if self.effective.contains(command) {
+                continue;
+            }
+
+            // A read-only command never changes the state either, and deserves no warning. It can
+            // be recognized by its replies, which vary and are not all errors.
             let is_refusal = |(reply, _): &(&str, u64)| reply.split('(').next() == Some("Err");
-            // A read-only command changes nothing either, but it should get varying replies.
-            if !self.effective.contains(command)
-                && (self.replies[command].len() == 1 || replies.iter().all(is_refusal))
-            {
+            let has_constant_reply = self.replies[command].len() == 1;
+            let is_always_refused = replies.iter().all(is_refusal);
+            if has_constant_reply || is_always_refused {
                 let count = replies.iter().map(|(_, count)| *count as usize).sum();
                 warnings.push(format!(
                     "{} was proposed {}, and never changed the state; if it needs a value from an \
@@ -164,7 +187,7 @@ impl Coverage {
         Self { machine, tally, counts, warnings }
     }
 
-    /// Returns the faults, the elections and so on of all worlds.
+    /// Returns the counts of faults, elections and other events, summed over all worlds.
     pub fn tally(&self) -> &Tally {
         &self.tally
     }
@@ -174,7 +197,7 @@ impl Coverage {
         self.counts.calls.get(&(command.to_owned(), reply.to_owned())).copied().unwrap_or(0)
     }
 
-    /// Returns each kind of command with each kind of reply that it has had, and how often.
+    /// Returns `(kind of command, kind of reply, count)` for each combination that has occurred.
     pub fn counts(&self) -> impl Iterator<Item = (&str, &str, u64)> {
         self.counts.calls.iter().map(|((command, reply), count)| (&**command, &**reply, *count))
     }

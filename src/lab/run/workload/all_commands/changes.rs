@@ -1,8 +1,13 @@
 //! Generates random changes for the simulated clients that use all commands of the file store, with
 //! content, preconditions and idempotency keys.
 //!
-//! The ranges of each `match self.below(n)` are the weights of its cases. `self.kind(label, x)`
-//! returns `x`, and labels the call for the statistics.
+//! `self.below(n)` returns a random number in `0..n`, so the ranges of each `match self.below(n)`
+//! are the weights of its cases. `self.one_in(n)` is true with a probability of 1/n, and
+//! `self.maybe(f)` returns either `None` or a value from `f`. `self.kind(label, x)` returns `x`,
+//! and adds a label to `self.kinds`, under which the call is counted in the statistics.
+//!
+//! Content either travels in the command itself, or is *staged*: sent in advance as the chunks of
+//! an upload, to which the command then refers.
 
 use std::rc::Rc;
 
@@ -17,14 +22,15 @@ use uuid::Uuid;
 use super::AllCommands;
 use crate::model::{File, Upload};
 
-/// Folders to rename, into each other, into themselves and into another bucket.
+/// The sources and targets of folder renames. They are chosen so that a folder may be moved to a
+/// sibling, into itself, or into another bucket.
 const FOLDERS: [&str; 4] = ["model-a/d", "model-a/e", "model-a/d/e", "model-b"];
 pub(super) const ACCESS: [Access; 3] = [Access::Read, Access::Write, Access::Admin];
-/// With more files than this, the clients' single-file changes are all deletions.
+/// While the store has more files than this, every change of a single file is a deletion.
 const MANY_FILES: usize = 12;
-/// With this many multipart uploads open, the clients usually begin no further one.
+/// While this many multipart uploads are open, the clients usually do not begin another.
 const MANY_UPLOADS: usize = 3;
-/// From a file of this size, only short ranges are copied into a part.
+/// If a file has at least this many bytes, `CopyPart` copies only a short range of it.
 const MANY_BYTES: u64 = 200 << 10;
 
 /// A command and its data.
@@ -35,12 +41,12 @@ impl AllCommands {
     pub(super) async fn make_a_change(&mut self) {
         let (command, data) = match self.below(19) {
             0..4 if self.has_lowered_limits() => (self.restore_limits(), Bytes::new()),
-            0..8 => self.on_a_file().await,
-            8..12 => self.on_an_upload().await,
+            0..8 => self.file_change().await,
+            8..12 => self.multipart_step().await,
             12..14 => {
                 let mut parts = Vec::new();
                 for _ in 0..2 + self.below(2) {
-                    let (command, data) = self.on_a_file().await;
+                    let (command, data) = self.file_change().await;
                     parts.push((self.with_condition(command, 6), data));
                 }
                 let parts = parts.iter().map(|(command, data)| (command.clone(), &data[..]));
@@ -48,7 +54,7 @@ impl AllCommands {
             }
             14 if self.one_in(2) => return self.keep_configuring().await,
             14..16 => (self.configure_bucket(), Bytes::new()),
-            _ => (self.on_the_store(), Bytes::new()),
+            _ => (self.store_change(), Bytes::new()),
         };
         let command = self.with_condition(command, 3);
         let key = self.key();
@@ -56,7 +62,7 @@ impl AllCommands {
     }
 
     /// Generates a change of a single file, which can also be part of a batch.
-    async fn on_a_file(&mut self) -> Change {
+    async fn file_change(&mut self) -> Change {
         let uuid = self.new_uuid();
         let name = self.any_name();
         let file = self.reference();
@@ -121,12 +127,15 @@ impl AllCommands {
     }
 
     /// Generates a step of a multipart upload.
-    async fn on_an_upload(&mut self) -> Change {
-        let count = self.state.uploads.len();
-        let known = self.some_upload();
-        // Begin an upload if none is known, and sometimes also while few are open.
-        let continued = known.filter(|_| count >= MANY_UPLOADS || !self.one_in(6));
-        let Some((upload, open)) = continued else {
+    async fn multipart_step(&mut self) -> Change {
+        let few_are_open = self.state.uploads.len() < MANY_UPLOADS;
+        let mut known = self.some_upload();
+
+        // Begin an upload if none is known. While few are open, sometimes begin another anyway.
+        if known.is_some() && few_are_open && self.one_in(6) {
+            known = None;
+        }
+        let Some((upload, open)) = known else {
             let upload = Multipart::new(self.any_name(), self.new_uuid());
             let command = Command::BeginMultipart { upload, attributes: self.attributes() };
             return (self.kind("begin multipart", command), Bytes::new());
@@ -137,8 +146,9 @@ impl AllCommands {
         label.checksum = self.maybe(Self::text);
         let command = match self.below(12) {
             0..5 => {
-                let before = open.parts.range(..label.number);
-                let at = before.map(|(_, part)| part.content.len() as u64).sum();
+                // `at` is the offset that the part is expected to have in the final file.
+                let earlier_parts = open.parts.range(..label.number);
+                let at = earlier_parts.map(|(_, part)| part.content.len() as u64).sum();
                 let stage =
                     |upload, offset| ("stage part", Command::StagePart { upload, offset, at });
                 let (size, staged, data) = self.content(stage).await;
@@ -151,13 +161,15 @@ impl AllCommands {
                 // A copy may consist of only a limited number of pieces. A file from a multipart
                 // upload has the pieces of all its parts, so copy only a short range of such a
                 // file, or of a large one.
-                let is_plain = known.is_some_and(|it| it.layout.is_empty() && size < MANY_BYTES);
+                let may_copy_all =
+                    known.is_some_and(|file| file.layout.is_empty() && size < MANY_BYTES);
                 let start = self.below(size + 1);
-                let max_length = (size - start).min(if is_plain { size } else { 60 });
+                let max_length = (size - start).min(if may_copy_all { size } else { 60 });
                 // The length may exceed the maximum by one, and so reach beyond the end of the
                 // file.
                 let length = self.below(max_length + 2);
-                let range = (!is_plain || self.one_in(2)).then_some(start..start + length);
+                let copies_all = may_copy_all && !self.one_in(2);
+                let range = if copies_all { None } else { Some(start..start + length) };
                 self.kind("copy part", Command::CopyPart { upload, label, file, range })
             }
             7..11 => {
@@ -169,12 +181,21 @@ impl AllCommands {
         (command, Bytes::new())
     }
 
-    /// Returns an upload that is open, or that was a moment ago and may be completed again.
+    /// Picks a random multipart upload. Returns its identifier and the model's record of it, or
+    /// `None` if no upload is open.
+    ///
+    /// Sometimes the upload is taken from a slightly older state. It may have ended since, which
+    /// tests requests such as a repeated completion.
     pub(super) fn some_upload(&mut self) -> Option<(Multipart, Rc<Upload>)> {
-        let ago = if self.one_in(4) { self.below(8) } else { 0 };
-        let place = self.below(1000) as usize;
-        let state = self.model.borrow().state(ago as usize);
-        let (id, open) = state.uploads.iter().nth(place.checked_rem(state.uploads.len())?)?;
+        let changes_ago = if self.one_in(4) { self.below(8) } else { 0 };
+        let pick = self.below(1000) as usize;
+        let state = self.model.borrow().state(changes_ago as usize);
+        if state.uploads.is_empty() {
+            return None;
+        }
+
+        let (id, open) = state.uploads.iter().nth(pick % state.uploads.len())?;
+        // Occasionally pair the ID with a name that is probably wrong.
         let name = if self.one_in(30) { self.any_name() } else { open.name.clone() };
         Some((Multipart::new(name, *id), Rc::clone(open)))
     }
@@ -198,7 +219,7 @@ impl AllCommands {
 
     /// Generates a change that affects several files, a bucket, an access key or the store's
     /// limits.
-    fn on_the_store(&mut self) -> Command {
+    fn store_change(&mut self) -> Command {
         match self.below(14) {
             0..3 => {
                 let [folder, name] = [(); 2].map(|()| (*self.choose(&FOLDERS)).to_owned());
@@ -208,7 +229,9 @@ impl AllCommands {
                 let deletion = |this: &mut Self| {
                     let (name, file) = this.some_file();
                     let mut deletion = Deletion::new(name);
-                    deletion.tests.extend(this.maybe(|this| this.test(file.as_deref())));
+                    if let Some(test) = this.maybe(|this| this.test(file.as_deref())) {
+                        deletion.tests.push(test);
+                    }
                     deletion
                 };
                 let files = (0..1 + self.below(3)).map(|_| deletion(self)).collect();
@@ -222,7 +245,9 @@ impl AllCommands {
                 let mut key = AccessKey::new(self.access_key(), [self.below(256) as u8; 32]);
                 key.label = self.text();
                 key.grants.insert(self.bucket(), *self.choose(&ACCESS));
-                key.grants.extend(self.maybe(|this| ("*".to_owned(), *this.choose(&ACCESS))));
+                if self.one_in(2) {
+                    key.grants.insert("*".to_owned(), *self.choose(&ACCESS));
+                }
                 let replace = self.one_in(2);
                 self.kind("put access key", Command::PutAccessKey { key, replace })
             }
@@ -231,27 +256,34 @@ impl AllCommands {
                 self.kind("revoke access key", Command::RevokeAccessKey { id })
             }
             _ => {
-                let own: u64 = self.state.files.values().map(|file| file.size()).sum();
+                // Lower the limits so far that the clients will soon run into them.
+                let used_bytes: u64 = self.state.files.values().map(|file| file.size()).sum();
                 let file_bytes = self.maybe(|this| 1 + this.below(2000));
-                let store_bytes = self.maybe(|this| own.min(1 << 20) + 1 + this.below(4000));
+                let store_bytes = self.maybe(|this| used_bytes.min(1 << 20) + 1 + this.below(4000));
                 let files = self.maybe(|this| 1 + this.below(16));
                 self.kind("set limits", Command::SetCapacity { file_bytes, store_bytes, files })
             }
         }
     }
 
-    /// Generates random content, and sometimes stages it in two chunks. Returns the size, the ID of
-    /// the upload if the content was staged, and otherwise the data. If staging a chunk fails, the
-    /// store must refuse the command that uses the upload.
+    /// Generates random content, and sometimes stages it in two chunks. Returns
+    /// `(size, Some(upload ID), no data)` if the content was staged, and `(size, None, content)`
+    /// otherwise.
+    ///
+    /// `stage` takes the upload's ID and a chunk's offset. It returns the label for the statistics,
+    /// and the command that stages the chunk. If staging a chunk fails, the upload is returned
+    /// anyway, and the store must refuse the command that uses it.
     async fn content(
         &mut self,
         stage: impl Fn(Uuid, u64) -> (&'static str, Command),
     ) -> (u64, Option<Uuid>, Bytes) {
         let line = self.text() + "\n";
         let size = match self.below(48) {
-            // This is more than the store keeps in the tail of a file.
+            // The store buffers up to 64 KiB at the end of a file before it turns them into a
+            // piece. Exceed that size.
             0 => (64 << 10) + self.below(8 << 10) as usize,
-            // The hashes of parts are joined at multiples of 1024 bytes.
+            // The store can combine the hashes of parts at multiples of 1024 bytes. Cover that
+            // case.
             1..12 => 1024 * (1 + self.below(2) as usize),
             12 => return (0, None, Bytes::new()),
             _ => line.len(),
@@ -304,9 +336,9 @@ impl AllCommands {
             return command;
         }
 
-        let (name, file) = match target_of(&command).filter(|_| !self.one_in(4)) {
-            Some(name) => (name.to_owned(), self.state.files.get(name).cloned()),
-            None => self.some_file(),
+        let (name, file) = match target_of(&command) {
+            Some(name) if !self.one_in(4) => (name.to_owned(), self.state.files.get(name).cloned()),
+            _ => self.some_file(),
         };
         let version = file.as_ref().map(|file| (file.uuid, file.revision));
 
@@ -317,8 +349,8 @@ impl AllCommands {
             }
             2 | 3 => {
                 let versions = Vec::from_iter(version);
-                let is = !self.one_in(4);
-                self.kind("if version", command.if_version(name, versions, is))
+                let must_match = !self.one_in(4);
+                self.kind("if version", command.if_version(name, versions, must_match))
             }
             4 => {
                 let key = self.access_key();
@@ -329,13 +361,16 @@ impl AllCommands {
             _ => {
                 let test = self.test(file.as_deref());
                 let bucket = self.maybe(Self::bucket).map(|name| Condition::Bucket { name });
-                self.kinds.extend(bucket.as_ref().map(|_| "when bucket"));
+                if bucket.is_some() {
+                    self.kinds.push("when bucket");
+                }
                 command.when(bucket.into_iter().chain([Condition::on(&name, test)]).collect())
             }
         }
     }
 
-    /// Generates a precondition from the file's known state, which may or may not hold.
+    /// Generates a precondition, which may or may not hold. `file` is the model's record of the
+    /// file, or `None` if the file does not exist.
     fn test(&mut self, file: Option<&File>) -> Test {
         let etags = Vec::from_iter(file.map(File::etag));
         let seconds = file.and_then(|file| file.attributes.modified).map_or(0, Timestamp::seconds);
@@ -362,6 +397,8 @@ impl AllCommands {
     fn key(&mut self) -> Option<IdempotencyKey> {
         let client = 1 + self.below(2);
         let highest = self.model.borrow().highest_key(client);
+        // The store remembers only the last `KEY_WINDOW` serial numbers of a client. Cases 6 and 11
+        // probe the edge of that window.
         let (kind, serial) = match self.below(40) {
             0..6 => ("new key", highest + 1),
             6 => ("new key", highest + KEY_WINDOW - 1),
@@ -370,9 +407,13 @@ impl AllCommands {
             _ => return None,
         };
         if kind == "repeated key" {
-            // The command itself is not executed.
+            // The store will not execute a command with a repeated key, so do not count the command
+            // under its own kinds.
             self.kinds.clear();
         }
+
+        // The fingerprint stands for a hash of the request. It is usually 0. A different value
+        // makes a repeated key look as if it were reused for another request.
         let fingerprint = u64::from(self.one_in(10));
         Some(self.kind(kind, IdempotencyKey { client, serial, fingerprint }))
     }

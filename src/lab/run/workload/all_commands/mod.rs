@@ -24,7 +24,8 @@ use crate::model::{Call, Clocks, Counts, File, Model, State};
 use crate::run::{Cluster, Failure, Runner};
 
 const BUCKETS: [&str; 2] = ["model-a", "model-b"];
-/// The names of the files. The second bucket has few, so that it is sometimes empty.
+/// The file names that the clients use. The second bucket has only two, so that it is sometimes
+/// empty.
 const NAMES: [&str; 9] = [
     "model-a/",
     "model-a/d",
@@ -47,13 +48,14 @@ pub(super) struct AllCommands {
     /// The kinds of the call that is being generated.
     kinds: Vec<&'static str>,
     /// How many unique texts the client has generated.
-    texts: u64,
-    /// The log index up to which the client has fetched the changes.
+    texts_generated: u64,
+    /// The log index up to which the client has fetched the store's feed of changes.
     watched: u64,
 }
 
 impl<C: Cluster> Runner<C> {
-    /// Returns the model, which follows the log from its first use on.
+    /// Returns the model of the file store. The first call creates the model, and subscribes it to
+    /// the cluster's events and committed commands.
     pub(super) fn model(&self) -> Result<Rc<RefCell<Model>>, Failure> {
         let recorder = self.sandbox()?.events();
         let servers = self.sandbox()?.resolve(&Servers::All)?;
@@ -67,39 +69,51 @@ impl<C: Cluster> Runner<C> {
                 clocks.follow(&event.kind);
             }
             model.borrow_mut().clocks = Some(clocks);
-            let follower = Rc::clone(&model);
+            let shared_model = Rc::clone(&model);
             recorder.watch(move |event| {
-                if let Some(clocks) = &mut follower.borrow_mut().clocks {
+                if let Some(clocks) = &mut shared_model.borrow_mut().clocks {
                     clocks.follow(&event.kind);
                 }
             });
 
             // Apply each committed command to the model.
-            let follower = Rc::clone(&model);
+            let shared_model = Rc::clone(&model);
             recorder.watch_commands(move |index, payload, answer, store| {
-                follower.borrow_mut().follow(index.0, payload, answer, store);
+                shared_model.borrow_mut().follow(index.0, payload, answer, store);
             });
             model
         });
         Ok(Rc::clone(model))
     }
 
-    /// Returns how often each kind of command and query was run, and how often it was not refused.
+    /// Returns two counts for each kind of command and query: how often it was run, and how often
+    /// it was not refused.
     pub(crate) fn tally_commands(&self) -> (Counts, Counts) {
-        let model = self.calls.borrow().model.clone();
-        model.map(|it| (it.borrow().run.clone(), it.borrow().done.clone())).unwrap_or_default()
+        let Some(model) = self.calls.borrow().model.clone() else {
+            return (Counts::new(), Counts::new());
+        };
+        let model = model.borrow();
+        (model.run.clone(), model.done.clone())
     }
 }
 
 impl AllCommands {
     pub(super) fn new(client: WorkloadClient, model: Rc<RefCell<Model>>) -> Self {
-        Self { client, model, state: Rc::default(), kinds: Vec::new(), texts: 0, watched: 0 }
+        Self {
+            client,
+            model,
+            state: Rc::default(),
+            kinds: Vec::new(),
+            texts_generated: 0,
+            watched: 0,
+        }
     }
 
+    /// Takes turns until the client's time is up. Some turns are abandoned after a short timeout.
     pub(super) async fn run(mut self) {
         while self.client.pause().await {
-            let limit = self.client.random_timeout();
-            let _ = tokio::time::timeout(limit, self.turn()).await;
+            let timeout = self.client.random_timeout();
+            let _ = tokio::time::timeout(timeout, self.turn()).await;
         }
 
         // Do not leave the store with lowered limits.
@@ -112,7 +126,8 @@ impl AllCommands {
     }
 
     async fn turn(&mut self) {
-        // Opening the session logs an entry, so afterwards the model has seen at least one.
+        // Open the session before reading the model's state. Opening it appends an entry to the
+        // log, which guarantees that the model has seen at least one entry.
         let Ok(session) = self.client.caller.client.session().await else { return };
         self.state = self.model.borrow().state(0);
         self.kinds.clear();
@@ -129,35 +144,44 @@ impl AllCommands {
         }
     }
 
-    /// Makes a change. Returns whether it was carried out.
+    /// Sends a change, and checks its result against the model. Returns whether it succeeded.
     async fn change(&mut self, command: Command, data: Bytes, key: Option<IdempotencyKey>) -> bool {
         let mut client = self.client.random_caller().client;
         let Ok(session) = client.session().await else { return false };
         if let Some(key) = key {
             client = client.with_key(key);
         }
+
         let call = Call { command, data, key };
         self.model.borrow_mut().begin(session, call.clone());
         self.count_run();
-        let told = client.change(call.command.clone(), &call.data).await;
-        self.model.borrow_mut().end(session, &call, &told);
-        self.count_done(told.is_ok());
-        told.is_ok()
+        let result = client.change(call.command.clone(), &call.data).await;
+        self.model.borrow_mut().end(session, &call, &result);
+        self.count_done(result.is_ok());
+        result.is_ok()
     }
 
     /// Sends a query, and checks its answer against the model.
     async fn query(&mut self, query: Query) -> Result<ClientResponse, ClientError> {
-        let consistency = if self.one_in(4) { Consistency::Stale } else { self.client.reading };
-        // A server that has applied nothing yet has limits that the model has never seen.
-        let consistency = if query == Query::Usage { Consistency::default() } else { consistency };
+        let mut consistency = if self.one_in(4) { Consistency::Stale } else { self.client.reading };
+        // `Usage` reports the store's limits, and must not be a stale read. It could reach a server
+        // that has applied nothing yet, whose limits the model has never seen.
+        if query == Query::Usage {
+            consistency = Consistency::default();
+        }
+
         // Unless the read is stale, its answer must include all that has been applied so far.
-        let includes = (consistency != Consistency::Stale).then(|| self.model.borrow().applied());
+        let min_index = match consistency {
+            Consistency::Stale => None,
+            _ => Some(self.model.borrow().applied()),
+        };
+
         let client = self.client.random_caller().client.with(consistency);
         self.count_run();
-        let told = client.query(query.clone()).await;
-        self.model.borrow_mut().check_query(&query, includes, &told);
-        self.count_done(told.is_ok());
-        told
+        let result = client.query(query.clone()).await;
+        self.model.borrow_mut().check_query(&query, min_index, &result);
+        self.count_done(result.is_ok());
+        result
     }
 
     /// Counts the current call as started, under each of its kinds.
@@ -180,13 +204,15 @@ impl AllCommands {
         call
     }
 
-    /// Whether a client has lowered the store's limits. The defaults of every feature level are far
-    /// above the numbers here.
+    /// Returns whether a client has lowered the store's limits. The thresholds, 16 MiB and 1000
+    /// files, are above any limit that a client sets, and far below the defaults of every feature
+    /// level.
     fn has_lowered_limits(&self) -> bool {
         let Capacity { file_bytes, store_bytes, files, .. } = self.state.capacity;
         file_bytes.min(store_bytes) < 1 << 24 || files < 1000
     }
 
+    /// Returns the command that resets the store's limits to their defaults.
     fn restore_limits(&mut self) -> Command {
         let Capacity { file_bytes, store_bytes, files, .. } = Capacity::default();
         let [file_bytes, store_bytes, files] = [file_bytes, store_bytes, files].map(Some);
@@ -197,11 +223,12 @@ impl AllCommands {
         (*self.choose(&NAMES)).to_owned()
     }
 
-    /// Returns a name that usually exists, and its file.
+    /// Picks a file name, usually the name of an existing file. Also returns the model's record of
+    /// that file, or `None` if it does not exist.
     fn some_file(&mut self) -> (String, Option<Rc<File>>) {
         let state = Rc::clone(&self.state);
-        let place = self.below(1000) as usize;
-        let existing = state.files.keys().nth(place % state.files.len().max(1));
+        let pick = self.below(1000) as usize;
+        let existing = state.files.keys().nth(pick % state.files.len().max(1));
         let name = match existing {
             Some(name) if !self.one_in(8) => name.clone(),
             _ => self.any_name(),
@@ -210,7 +237,8 @@ impl AllCommands {
         (name, file)
     }
 
-    /// Returns a reference to a file that usually exists.
+    /// Picks a file that usually exists, and returns its name with or without a leading `/`. A
+    /// command accepts both forms.
     fn reference(&mut self) -> String {
         let (name, _) = self.some_file();
         if self.one_in(2) { format!("/{name}") } else { name }
@@ -226,14 +254,16 @@ impl AllCommands {
 
     /// Returns a text that nobody has used before.
     fn text(&mut self) -> String {
-        self.texts += 1;
-        format!("{}.{}", self.client.caller.number, self.texts)
+        self.texts_generated += 1;
+        format!("{}.{}", self.client.caller.number, self.texts_generated)
     }
 
+    /// Returns a random number in `0..limit`.
     fn below(&mut self, limit: u64) -> u64 {
         self.client.random_below(limit)
     }
 
+    /// Returns `true` with a probability of 1 in `count`.
     fn one_in(&mut self, count: u64) -> bool {
         self.below(count) == 0
     }

@@ -1,5 +1,10 @@
 //! Generates random queries for simulated clients: for current files, earlier versions, and pages
 //! of changes.
+//!
+//! `self.below(n)` returns a random number in `0..n`, so the ranges of each `match self.below(n)`
+//! are the weights of its cases. `self.one_in(n)` is true with a probability of 1/n, and
+//! `self.maybe(f)` returns either `None` or a value from `f`. `self.kind(label, x)` returns `x`,
+//! and labels the call for the statistics.
 
 use jangada_engine::{ClientError, ClientResponse};
 use jangada_files::{Access, AccessKey, Answer, Multipart, Query, Refusal, Selection, Span};
@@ -36,6 +41,7 @@ impl AllCommands {
             8..10 => self.without_a_key(),
             _ => self.about_the_present(),
         };
+        // The result is not needed, because `query` checks it against the model.
         let _ = self.query(query).await;
     }
 
@@ -44,6 +50,8 @@ impl AllCommands {
         let after = self.watched;
         let limit = *self.choose(&[1, 7, 500]);
         let query = self.kind("watch", Query::Changes { after, limit });
+        // Continue after this page next time. If the store has discarded the requested changes,
+        // skip ahead to the changes that it still has.
         match self.query(query).await {
             Ok(ClientResponse { answer: Answer::Changes { next, .. }, .. })
             | Err(ClientError::Refused(Refusal::HistoryGone { first: next })) => {
@@ -53,6 +61,7 @@ impl AllCommands {
         }
     }
 
+    /// Generates a query for one bucket, for the list of buckets, or for the size of a folder.
     fn about_buckets(&mut self) -> Query {
         match self.below(3) {
             0 => {
@@ -70,10 +79,12 @@ impl AllCommands {
         }
     }
 
-    /// Generates a query of an anonymous client, which only a public bucket or file permits.
+    /// Generates a query without an access key. The store answers it only if the bucket or the file
+    /// is public.
     fn without_a_key(&mut self) -> Query {
         let query = Box::new(if self.one_in(2) {
-            Query::Get { file: format!("/{}", self.some_file().0), span: Span::From(0), limit: 9 }
+            let (name, _) = self.some_file();
+            Query::Get { file: format!("/{name}"), span: Span::From(0), limit: 9 }
         } else {
             self.about_the_present()
         });
@@ -83,6 +94,7 @@ impl AllCommands {
         self.kind("if public", Query::Granted { key, bucket, access, query })
     }
 
+    /// Generates a query about the current state of a file, a listing, or a multipart upload.
     fn about_the_present(&mut self) -> Query {
         let (file, known) = self.some_file();
         let (offset, limit) = self.range(known.as_ref().map_or(0, |file| file.size()));
@@ -100,9 +112,14 @@ impl AllCommands {
             }
             6 => {
                 let mut selection = self.selection();
-                let after = self.some_upload().filter(|_| self.one_in(2)).map(|(it, _)| it);
-                let after_id = after.as_ref().map(|upload| upload.id);
-                selection.after = after.map(|upload| upload.name).or(selection.after);
+                // Sometimes start the listing after a known upload.
+                let mut after_id = None;
+                if let Some((upload, _)) = self.some_upload()
+                    && self.one_in(2)
+                {
+                    after_id = Some(upload.id);
+                    selection.after = Some(upload.name);
+                }
                 self.kind("list multiparts", Query::Multiparts { selection, after_id })
             }
             7 => {
@@ -119,10 +136,11 @@ impl AllCommands {
         }
     }
 
-    /// Generates a query about an earlier state, and sets `state` to that state.
+    /// Generates a query about an earlier state of the store. As a side effect, sets `self.state`
+    /// to that state, so that `some_file` picks a file that existed then.
     fn about_the_past(&mut self) -> Query {
-        let ago = self.below(12) as usize;
-        self.state = self.model.borrow().state(ago);
+        let changes_ago = self.below(12) as usize;
+        self.state = self.model.borrow().state(changes_ago);
         let index = self.state.index;
         let (file, known) = self.some_file();
         let (offset, limit) = self.range(known.as_ref().map_or(0, |file| file.size()));
@@ -144,12 +162,15 @@ impl AllCommands {
         }
     }
 
-    /// Draws an offset and a limit: the whole file, or a range that may reach beyond it.
+    /// Returns a random `(offset, limit)` for reading a file of `size` bytes. The range may be the
+    /// whole file, and may reach beyond its end. The limit is at most 512 KiB.
     fn range(&mut self, size: u64) -> (u64, u64) {
         let offset = self.maybe(|this| this.below(size + 2)).unwrap_or(0);
-        (offset, self.maybe(|this| this.below(size + 2)).unwrap_or(size).min(1 << 19))
+        let limit = self.maybe(|this| this.below(size + 2)).unwrap_or(size);
+        (offset, limit.min(1 << 19))
     }
 
+    /// Generates the parameters of a listing: its prefix, delimiter, start and page size.
     fn selection(&mut self) -> Selection {
         let prefix = *self.choose(&[PREFIX, "model-a/", "model-a/d", "model-a/d/"]);
         let mut selection = Selection::new(prefix);
