@@ -1,6 +1,10 @@
 //! A [`Blueprint`] stands for an application's state machine with its types erased. The laboratory
 //! and the console use it to build the state machine and to convert its values from and to JSON, so
 //! that they need not be generic.
+//!
+//! A *copy* is one instance of the state machine, such as that of one server. To simulate an
+//! upgrade, a blueprint can also hold the blueprint of the *earlier binary*: the state machine that
+//! the cluster ran before the upgrade.
 
 use std::fmt;
 use std::rc::Rc;
@@ -24,6 +28,8 @@ struct Parts {
     name: &'static str,
     version: u32,
     uses_time: bool,
+    /// Returns the shapes (the fields and variants) of the state machine's types, as they are
+    /// stored while the given version is active.
     shapes: fn(u32) -> Shapes,
     /// The blueprint of the binary that this one upgrades, and the shapes of that binary's types.
     earlier: Option<(Blueprint, Shapes)>,
@@ -32,6 +38,8 @@ struct Parts {
     reply: Codec,
     query: Codec,
     answer: Codec,
+    /// Hashes an encoded answer, regardless of the order in its maps and sets. Returns `None` if
+    /// the answer cannot be decoded.
     answer_hash: fn(&[u8]) -> Option<StateHash>,
 }
 
@@ -79,6 +87,8 @@ impl Blueprint {
         let build: Build = Box::new(move |earlier| {
             let mut factory = MachineFactory::<M>::default();
             if let Some((earlier, shapes)) = earlier {
+                // Make a leader refuse the commands that the earlier binary could not read, for as
+                // long as that binary's version is active.
                 factory.controls.succeed(earlier.version(), shapes.command());
             }
 
@@ -94,12 +104,16 @@ impl Blueprint {
             M::build(factory)
         });
 
+        let earlier_with_shapes = earlier.map(|blueprint| {
+            let shapes = (blueprint.0.shapes)(blueprint.version());
+            (blueprint, shapes)
+        });
         Self(Arc::new(Parts {
             name: M::NAME,
             version: M::VERSION,
             uses_time: M::USES_TIME,
             shapes: Shapes::of::<M>,
-            earlier: earlier.map(|it| (it.clone(), (it.0.shapes)(it.version()))),
+            earlier: earlier_with_shapes,
             build,
             command: Codec::of::<M::Command>(),
             reply: Codec::of::<M::Reply>(),
@@ -119,12 +133,12 @@ impl Blueprint {
         self.0.version
     }
 
-    /// Whether the state machine's entries carry the leader's time.
+    /// Returns whether the state machine's entries carry the leader's time.
     pub fn uses_time(&self) -> bool {
         self.0.uses_time
     }
 
-    /// Returns the binary that this one is an upgrade of.
+    /// Returns the blueprint of the earlier binary, or `None` if this blueprint is not an upgrade.
     pub fn earlier(&self) -> Option<&Self> {
         self.0.earlier.as_ref().map(|(earlier, _)| earlier)
     }
@@ -136,12 +150,15 @@ impl Blueprint {
         options
     }
 
-    /// Returns an empty copy. It uses the encoding that [`wire`](crate::wire) describes.
+    /// Builds an empty copy of the state machine. Its entries and outcomes use the encoding that
+    /// [`wire`](crate::wire) describes.
     pub fn fresh(&self) -> Box<dyn StateMachine> {
         (self.0.build)(None)
     }
 
-    /// Returns an empty copy for a cluster that has begun with the earlier binary.
+    /// Builds an empty copy of the state machine for a cluster that has begun with the earlier
+    /// binary. While the earlier version is active, a leader with this copy refuses the commands
+    /// that the earlier binary could not read.
     pub fn successor(&self) -> Box<dyn StateMachine> {
         (self.0.build)(self.0.earlier.as_ref())
     }
@@ -186,10 +203,14 @@ impl Blueprint {
         (self.0.answer.to_json)(answer)
     }
 
-    /// Whether two encoded answers are equal, except for the order in their maps and sets.
+    /// Returns whether two encoded answers are equal, except for the order in their maps and sets.
     pub fn same_answer(&self, one: &[u8], other: &[u8]) -> bool {
-        let hash = self.0.answer_hash;
-        one == other || hash(one).is_some_and(|it| Some(it) == hash(other))
+        if one == other {
+            return true;
+        }
+        let hash_of = self.0.answer_hash;
+        let Some(hash) = hash_of(one) else { return false };
+        hash_of(other) == Some(hash)
     }
 }
 

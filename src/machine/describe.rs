@@ -1,5 +1,5 @@
 //! This module turns a state machine's log entries into short texts for events and error messages,
-//! and tells whether an outcome is a refusal.
+//! and tells whether an entry's outcome (its encoded result) is a refusal.
 
 use jangada_files::escape_control;
 
@@ -8,11 +8,13 @@ use crate::value::to_json;
 use crate::wire::backup::describe_step;
 use crate::wire::{AUDIT, Item, Message, Outcome, edition_of};
 
-/// The most characters of a command that are shown in events, and in errors.
-const IN_EVENTS: usize = 100;
-const IN_ERRORS: usize = 1000;
+/// The maximum number of characters of a command that an event shows.
+const MAX_CHARS_IN_EVENTS: usize = 100;
+/// The maximum number of characters of a command that an error message shows.
+const MAX_CHARS_IN_ERRORS: usize = 1000;
 
-/// Describes an entry by its first command, as short JSON.
+/// Describes a log entry in a few words. An entry with commands is described by the JSON of its
+/// first command, and the number of further commands.
 pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
     match Message::parse(entry) {
         Some(Message::Open { .. }) => "open a session".to_owned(),
@@ -22,7 +24,7 @@ pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
         },
         Some(Message::Raise(version)) => format!("raise the version to {version}"),
         Some(Message::Request { mut commands, .. }) => {
-            let first = command::<M>(commands.next(), IN_EVENTS);
+            let first = command::<M>(commands.next(), MAX_CHARS_IN_EVENTS);
             match commands.count() {
                 0 => first,
                 more => format!("{first} and {more} more"),
@@ -35,14 +37,17 @@ pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
     }
 }
 
-/// Describes one of the calls into the application's code that an entry causes. `place` is 0 for
-/// the call of `wake`, and counts the entry's commands, or its migration, from 1.
+/// Describes one call into the application's code, for an error message. An entry can cause several
+/// calls, and `place` selects one: 0 is the call of `wake`, 1 is the entry's first command or its
+/// migration, 2 is its second command, and so on.
 pub(crate) fn call<M: AnyMachine>(entry: &[u8], place: usize) -> String {
     match (Message::parse(entry), place.checked_sub(1)) {
-        (Some(Message::Request { mut commands, .. }), Some(before)) => {
-            // The failure that is being described may be a panic in decoding this command.
-            let shown =
-                std::panic::catch_unwind(move || command::<M>(commands.nth(before), IN_ERRORS));
+        (Some(Message::Request { mut commands, .. }), Some(position)) => {
+            // Showing the command decodes it. The failure that is being reported may have been a
+            // panic in that very decoding, so catch a second panic.
+            let shown = std::panic::catch_unwind(move || {
+                command::<M>(commands.nth(position), MAX_CHARS_IN_ERRORS)
+            });
             format!("the command {}", shown.as_deref().unwrap_or("that it cannot decode"))
         }
         (Some(Message::Raise(version)), Some(_)) => format!("the migration to version {version}"),
@@ -63,13 +68,14 @@ fn command<M: AnyMachine>(command: Option<Item<'_>>, max_chars: usize) -> String
     }
 }
 
-/// Whether an entry was refused: it was not executed, or it had commands and none of them reached
-/// the state machine.
+/// Returns whether the entry with this outcome was refused: it was not executed, or it had commands
+/// and none of them reached the state machine.
 pub(crate) fn is_refusal(outcome: &[u8]) -> bool {
     match Outcome::parse(outcome) {
         Some(Outcome::Done { results, .. }) => {
             let mut results = results.peekable();
-            results.peek().is_some() && results.all(|result| result == Item::Unreadable)
+            let had_commands = results.peek().is_some();
+            had_commands && results.all(|result| result == Item::Unreadable)
         }
         _ => true,
     }

@@ -1,7 +1,8 @@
 //! Every call of a client fails with the same error type, which tells the caller why, and whether
 //! the command may have been applied nonetheless.
 //!
-//! Scenarios match these messages with `expect refused because`, so only append to a released one.
+//! Users' scenario files match the text of these errors, with `expect refused because`. So once a
+//! message has been released, do not reword it; only append to it.
 
 use jangada_engine::{NotDone, RequestError};
 use jangada_raft::Refusal;
@@ -51,8 +52,9 @@ pub enum Error {
     /// running.
     #[error("not done: the query has failed: {0}")]
     QueryFailed(String),
-    /// The responses come from a different state machine. Servers that announce the name of their
-    /// state machine in advance cause [`NotDone::OtherMachine`] instead.
+    /// The responses come from a different state machine than the client's. If a server announces
+    /// the name of its state machine in advance, the client detects the mismatch earlier, and the
+    /// error is [`NotDone::OtherMachine`] instead.
     #[error("not done: the cluster does not run the machine `{expected}`: check its addresses")]
     #[non_exhaustive]
     WrongMachine {
@@ -81,13 +83,14 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the command was applied, may have been, or may still be.
+    /// Returns whether the command was applied, may have been, or may still be.
     pub fn may_have_applied(&self) -> bool {
         matches!(self, Self::Unknown | Self::ResultLost(_))
     }
 }
 
-/// Returns the message of an application's error, followed by those of its causes.
+/// Returns the message of an application's error, followed by the messages of its causes. A cause
+/// is left out if the text already contains its message.
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |&cause| cause.source());
     causes.map(ToString::to_string).fold(error.to_string(), |text, cause| {
@@ -95,8 +98,8 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     })
 }
 
-/// Returns a hint to append to a `Busy` refusal. The protocol uses that refusal both for a server
-/// that is overloaded and for one that does not serve yet.
+/// Returns a hint to append to the message of a `Busy` refusal, or "" for any other reason. That
+/// message mentions only overload, but a server that does not serve yet sends the same refusal.
 fn hint(reason: &NotDone) -> &'static str {
     match reason {
         NotDone::Refused { refusal: Refusal::Busy, .. } => {

@@ -1,8 +1,9 @@
 //! [`Since`] and [`Before`] mark the fields of a state that exist in only some versions of a state
 //! machine, so that an old and a new binary can store the same bytes during an upgrade.
 //!
-//! serde passes no argument down to a field. So the version for which a state is written, read,
-//! hashed or traced is kept in a thread-local variable.
+//! Whether such a field is stored depends on the active version, but serde has no way to pass an
+//! argument down to a field. So any code that encodes, decodes or hashes a state, or inspects its
+//! type, runs inside `as_of`, which puts the version into a thread-local variable.
 
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
@@ -10,13 +11,14 @@ use std::ops::{Deref, DerefMut};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 thread_local! {
-    /// The version whose fields serde sees. It is `None` when the program itself uses serde, which
-    /// then sees all fields.
+    /// The version whose fields serde sees. It is `None` outside `as_of`, for example when the
+    /// application serializes its state itself. serde then sees all fields.
     static STORED_VERSION: Cell<Option<u32>> = const { Cell::new(None) };
 }
 
 /// Calls `work`, during which serde sees only the fields that are stored in this version.
 pub(crate) fn as_of<T>(version: u32, work: impl FnOnce() -> T) -> T {
+    /// Restores the previous version when it is dropped, even if `work` panics.
     struct Reset(Option<u32>);
     impl Drop for Reset {
         fn drop(&mut self) {
@@ -59,7 +61,8 @@ pub struct Since<const VERSION: u32, T>(pub T);
 /// [`Since`].
 ///
 /// [`migrate`](crate::Machine::migrate) can still read it, and afterwards it has its default value.
-/// To change the type of a field, drop it, add another one, and move the contents there.
+/// To change the type of a field, mark the old field as `Before`, add a new field as `Since`, and
+/// move the contents over in `migrate`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Before<const VERSION: u32, T>(pub T);
 
@@ -67,7 +70,8 @@ pub struct Before<const VERSION: u32, T>(pub T);
 /// encoding or to the hash.
 type Absent = [(); 0];
 
-// Implements `Since` and `Before`, which differ only in the comparison operator.
+// Implements the traits of `Since` and `Before`. The two differ only in `$is`, the operator that
+// compares the active version with `VERSION` to decide whether the field is stored.
 macro_rules! field {
     ($name:ident, stored if version $is:tt VERSION) => {
         impl<const VERSION: u32, T> $name<VERSION, T> {

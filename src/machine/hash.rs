@@ -1,6 +1,10 @@
 //! Servers compare hashes of their states to detect a state machine that is not deterministic. This
 //! module computes the hash through serde, independently of the order of a `HashMap`. Servers of
-//! different releases compare it too, so the function must not change.
+//! different releases compare their hashes too, so the hash function must not change.
+//!
+//! Hashing a large state after every command would be too slow. So each hash comes with its *cost*,
+//! which is about the number of values that were hashed, and `LastHash` uses the cost to decide how
+//! many commands may pass before the next hash.
 
 use std::any::type_name;
 use std::fmt;
@@ -31,7 +35,7 @@ const BYTES_PER_VALUE: u64 = 32;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateHash {
     value: u64,
-    /// How many values were hashed.
+    /// How many values were hashed. A string counts one more for each `BYTES_PER_VALUE` bytes.
     cost: u64,
 }
 
@@ -43,25 +47,32 @@ impl StateHash {
         Self::with_skipped_field(value).0
     }
 
-    /// Also returns the name of a field that `skip_serializing_if` has left out, if there is one.
+    /// Hashes a value like `of`, and also returns the name of a field that `skip_serializing_if`
+    /// has left out, if there is one.
     #[inline]
     pub(crate) fn with_skipped_field<T: Serialize + ?Sized>(
         value: &T,
     ) -> (Self, Option<&'static str>) {
-        Self::with(value, false)
+        Self::compute(value, false)
     }
 
-    /// Hashes a record of a database. The order of object members in JSON text is ignored, too.
+    /// Hashes a record of a database. Unlike `of`, this also ignores the order of object members in
+    /// strings that contain JSON.
     pub(crate) fn of_record<T: Serialize>(record: &T) -> Self {
-        Self::with(record, true).0
+        Self::compute(record, true).0
     }
 
+    /// Returns the hash of `value`, and the last field that `skip_serializing_if` has left out. If
+    /// `reads_json`, the order of object members in JSON text is ignored.
     #[inline]
-    fn with<T: Serialize + ?Sized>(value: &T, reads_json: bool) -> (Self, Option<&'static str>) {
+    fn compute<T: Serialize + ?Sized>(value: &T, reads_json: bool) -> (Self, Option<&'static str>) {
         let mut hasher = Hasher { hash: Self::from(0), skipped_field: None, reads_json };
-        // A value that fails to serialize does so on every server, but perhaps after different
-        // elements, so the partial hash is discarded.
-        let hash = value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.hash);
+        let hash = match value.serialize(&mut hasher) {
+            Ok(()) => hasher.hash,
+            // Discard the partial hash. The value fails to serialize on every server, but in a
+            // `HashMap` each server may have hashed different elements before the failure.
+            Err(Failed) => Self::from(0),
+        };
         (hash, hasher.skipped_field)
     }
 
@@ -81,7 +92,8 @@ impl From<u64> for StateHash {
 }
 
 /// The most recently computed hash of a state. The more a hash costs, the more commands pass before
-/// the next one. That depends on the log alone, so all servers hash at the same entries.
+/// the next hash. For example, a state of 800 values is hashed about once per 100 commands. This
+/// schedule depends on the log alone, so all servers hash at the same entries.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct LastHash {
     value: u64,
@@ -90,7 +102,8 @@ pub(crate) struct LastHash {
 }
 
 impl LastHash {
-    /// Counts applied commands, and recomputes the hash if it is due. Returns whether it did so.
+    /// Records that `commands` more commands were applied. If a new hash is due, this calls `hash`
+    /// to compute it. Returns whether it did so.
     pub(crate) fn advance(&mut self, commands: u64, hash: impl FnOnce() -> StateHash) -> bool {
         let is_due = commands > self.owed;
         if is_due {
@@ -123,6 +136,7 @@ struct Unordered<'a> {
     hasher: &'a mut Hasher,
     /// The hash before the collection began.
     before: u64,
+    /// The sum of the hashes of the elements so far.
     sum: u64,
 }
 
@@ -139,32 +153,37 @@ impl ser::Error for Failed {
 }
 
 impl Hasher {
+    /// Mixes one value into the hash.
     #[inline]
     fn add(&mut self, word: u64) -> &mut Self {
         self.hash = StateHash { value: mix(self.hash.value, word), cost: self.hash.cost + 1 };
         self
     }
 
+    /// Like `add`, but returns the `Ok` with which a method of `Serializer` ends.
     #[inline]
     fn finish_with(&mut self, word: u64) -> Hashed {
         self.add(word);
         Ok(())
     }
 
+    /// Begins an unordered collection. The hash so far is saved and reset to 0, so that each
+    /// element is hashed from the same starting value.
     fn unordered(&mut self) -> Unordered<'_> {
         Unordered { before: std::mem::take(&mut self.hash.value), sum: 0, hasher: self }
     }
 }
 
-/// Whether the order of this collection is known to be part of its value. To serde, a `HashSet` is
-/// a sequence like any other, so only the type's name tells them apart. Unknown types count as
-/// unordered, because missing a difference is better than stopping a healthy server.
+/// Returns whether the order of this collection is known to be part of its value. serde presents a
+/// `HashSet` and a `Vec` in the same way, so only the type's name tells them apart. Unknown types
+/// count as unordered, because missing a difference is better than stopping a healthy server.
 fn is_ordered<Collection>() -> bool {
     let name = type_name::<Collection>().trim_start_matches('&');
     let path = name.split('<').next().unwrap_or(name);
     name.starts_with('[') || path.ends_with("::Vec") || path.ends_with("::VecDeque")
 }
 
+// Implements the methods of `Serializer` for the types that fit into one `u64`.
 macro_rules! numbers {
     ($($method:ident: $type:ty),*) => {$(
         #[inline]
@@ -202,7 +221,7 @@ impl<'a> Serializer for &'a mut Hasher {
     }
 
     fn serialize_f64(self, number: f64) -> Hashed {
-        // Processors differ in the bits of a NaN.
+        // Hash all NaNs alike, because different processors produce different bits for a NaN.
         self.finish_with(if number.is_nan() { u64::MAX } else { number.to_bits() })
     }
 
@@ -253,12 +272,16 @@ impl<'a> Serializer for &'a mut Hasher {
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, elements: I) -> Hashed {
         let mut elements = elements.into_iter();
         if is_ordered::<I>() {
+            // Put a 1 before each element and a 0 at the end, so that the hash covers the length.
             elements.try_for_each(|element| element.serialize(self.add(1)))?;
             return self.finish_with(0);
         }
-        let mut all = self.unordered();
-        elements.try_for_each(|it| ser::SerializeSeq::serialize_element(&mut all, &it))?;
-        ser::SerializeSeq::end(all)
+
+        let mut collection = self.unordered();
+        for element in elements {
+            ser::SerializeSeq::serialize_element(&mut collection, &element)?;
+        }
+        ser::SerializeSeq::end(collection)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Unordered<'a>, Failed> {
@@ -306,6 +329,8 @@ impl<'a> Serializer for &'a mut Hasher {
     }
 }
 
+// Implements serde's traits for tuples and structs, whose fields are hashed in order. `$name` is
+// given for the traits with named fields, which also report the fields that are skipped.
 macro_rules! fields {
     ($($trait:ident::$method:ident($($name:ty)?)),*) => {$(
         impl ser::$trait for &mut Hasher {
@@ -358,6 +383,7 @@ impl ser::SerializeMap for Unordered<'_> {
     type Error = Failed;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Hashed {
+        // The key stays in the running hash, so that it forms one element with its value.
         key.serialize(&mut *self.hasher)
     }
 

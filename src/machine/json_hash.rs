@@ -7,22 +7,37 @@ use jangada_files::internal::checksum::{self, mix};
 /// Text that is nested more deeply is not hashed as JSON, so the order of its members counts.
 const MAX_DEPTH: usize = 128;
 
-/// Returns the hash of a JSON object or array, or `None` for most other text. Any difference other
-/// than the order of members changes the hash.
+/// An object or an array whose closing bracket has not been reached yet.
+struct Container {
+    /// The opening bracket, `{` or `[`.
+    bracket: u8,
+    /// The hash of the enclosing member, up to and including the bracket.
+    hash_before: u64,
+    /// The sum of the hashes of the members that have ended.
+    member_sum: u64,
+}
+
+/// Returns the hash of a JSON object or array. Any difference other than the order of members
+/// changes the hash.
+///
+/// Returns `None` if the text is not enclosed in balanced brackets. Nothing else is validated, so
+/// some invalid JSON gets a hash too.
 pub(crate) fn hash(text: &[u8]) -> Option<u64> {
     if !matches!(text.first(), Some(b'{' | b'[')) {
         return None;
     }
 
-    // For each open bracket: the bracket, the hash before it, and the sum of its finished members.
-    let mut open: Vec<(u8, u64, u64)> = Vec::new();
+    // The containers around the current position, innermost last.
+    let mut open: Vec<Container> = Vec::new();
+    // The hash of the current member, up to `start`.
     let mut hash = 0;
     // The offset of the first byte that has not been hashed yet.
     let mut start = 0;
     let mut bytes = text.iter().copied().enumerate();
 
     while let Some((at, byte)) = bytes.next() {
-        match (byte, open.last()) {
+        let innermost_bracket = open.last().map(|container| container.bracket);
+        match (byte, innermost_bracket) {
             // Skip over a string, in which brackets and commas mean nothing.
             (b'"', _) => loop {
                 match bytes.next()?.1 {
@@ -32,23 +47,28 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
                 }
             },
             (b'{' | b'[', _) if open.len() < MAX_DEPTH => {
-                open.push((byte, mix(hash, checksum::of(&text[start..=at])), 0));
+                let hash_before = mix(hash, checksum::of(&text[start..=at]));
+                open.push(Container { bracket: byte, hash_before, member_sum: 0 });
                 hash = 0;
                 start = at + 1;
             }
             // A member or an array ends. The hashes of an object's members are added, which makes
             // their order irrelevant. An array is hashed as a single member.
-            (b',' | b'}', Some((b'{', ..))) | (b']', Some((b'[', ..))) => {
-                let (bracket, before, sum) = open.pop()?;
+            (b',' | b'}', Some(b'{')) | (b']', Some(b'[')) => {
+                let mut container = open.pop()?;
                 let member = mix(hash, checksum::of(text[start..at].trim_ascii()));
-                let sum = sum.wrapping_add(mix(member, 1));
+                container.member_sum = container.member_sum.wrapping_add(mix(member, 1));
                 hash = 0;
                 start = at + 1;
-                match byte {
-                    b',' => open.push((bracket, before, sum)),
-                    _ => hash = mix(before, sum),
+                if byte == b',' {
+                    // Another member of the same object follows.
+                    open.push(container);
+                } else {
+                    // The container ends, so continue with the member that encloses it.
+                    hash = mix(container.hash_before, container.member_sum);
                 }
             }
+            // The nesting is too deep, or a closing bracket does not match.
             (b'{' | b'[' | b'}' | b']', _) => return None,
             _ => {}
         }

@@ -3,8 +3,10 @@
 //! The backup arrives in parts, through the log. Each server appends the parts to a temporary file
 //! (the spool), and builds a second state machine from them (the candidate). After the last part,
 //! the import is *sealed*: the candidate is completed, and can then replace the current state.
+//! `Portable`, in `portable.rs`, calls this module for each of these steps.
 //!
-//! A snapshot that is taken during an import begins with the staged import:
+//! A snapshot lets a server drop the log entries that carried the parts. So a snapshot that is
+//! taken during an import begins with the import's progress and the contents of the spool:
 //!
 //! ```text
 //! snapshot = "jangada import\n", 1, progress, has_bytes     one chunk, by postcard
@@ -34,17 +36,23 @@ const FORMAT: u8 = 1;
 /// The replicated part of an import's state, which is the same on all servers.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Progress {
+    /// The ID of the import, which is the ID of the client session that sends it.
     pub(super) id: u64,
+    /// The backup's `Description`, as JSON.
     pub(super) description: Bytes,
+    /// Whether the import may replace a state that has already been given commands or a backup.
     pub(super) replace: bool,
-    /// The active version and the log's time when the import began. A backup of an earlier version
-    /// is migrated to this version, at this time.
+    /// The state machine's active version when the import began. A backup of an earlier version is
+    /// migrated to this version.
     pub(super) version: u32,
+    /// The log's time when the import began, in milliseconds since the Unix epoch, or 0 if the log
+    /// has no times. The migration runs at this time.
     pub(super) time: u64,
     /// The number of snapshot bytes received so far.
     pub(super) length: u64,
     /// Whether the last part has been received.
     pub(super) is_sealed: bool,
+    /// The log index of the import's latest entry.
     pub(super) last_entry: u64,
 }
 
@@ -52,7 +60,8 @@ pub(super) struct Progress {
 pub(super) struct Staging<R> {
     pub(super) progress: Progress,
     /// This server's spool and candidate, or the reason why it failed to build them. Such a failure
-    /// does not stop the server. The import is abandoned when its sender asks for the status.
+    /// does not stop the server: the sender of the import learns of it through `is_ready`, and then
+    /// abandons the import.
     work: Result<Work<R>, String>,
 }
 
@@ -64,7 +73,8 @@ struct Work<R> {
     folder: Folder,
 }
 
-/// The directory of a candidate on disk, which is removed with this value.
+/// A guard that removes the candidate's directory when it is dropped. It holds `None` for a
+/// candidate in memory, which has no directory.
 struct Folder(Option<PathBuf>);
 
 impl Drop for Folder {
@@ -78,6 +88,7 @@ impl Drop for Folder {
 
 /// Removes the directory of a candidate that a crash has left behind.
 pub(super) fn clean_up<R: Replaceable>(home: &Home) {
+    // Dropping the guard removes the directory.
     drop(Folder(R::IS_ON_DISK.then(|| home.of_candidate())));
 }
 
@@ -100,7 +111,10 @@ impl<R: Replaceable> Staging<R> {
             Description::parse(&progress.description)?.check::<R::Machine>(R::IS_ON_DISK)?;
             clean_up::<R>(home);
             let folder = Folder(R::IS_ON_DISK.then(|| home.of_candidate()));
-            // The candidate must stay invisible, so it gets its own controls and no observer.
+
+            // Give the candidate a factory of its own, with new controls and no observer. With the
+            // live state machine's factory, the candidate would publish its version and alarm to
+            // the server, and show its state to a simulation's observer.
             let factory = MachineFactory::new(factory.arguments.clone());
             let candidate = R::open(&home.of_candidate(), home.cluster, factory)?;
             Ok(Work { spool: Spool::new(home)?, candidate, folder })
@@ -120,10 +134,14 @@ impl<R: Replaceable> Staging<R> {
 
     /// Appends the next part of the backup to the spool, and imports it into the candidate.
     pub(super) fn feed(&mut self, bytes: &Bytes) {
-        self.attempt(|work| work.spool.append(bytes).and_then(|()| work.candidate.import(bytes)));
+        self.attempt(|work| {
+            work.spool.append(bytes)?;
+            work.candidate.import(bytes)
+        });
     }
 
-    /// Completes the candidate, raises it to the active edition, and migrates it.
+    /// Completes the candidate after the last part. This commits the candidate, raises it to the
+    /// cluster's active `edition`, and migrates it to the version in `Progress`.
     pub(super) fn seal(&mut self, edition: u32) {
         let Progress { id, version, time, length, .. } = self.progress;
         self.progress.is_sealed = true;
@@ -143,17 +161,20 @@ impl<R: Replaceable> Staging<R> {
                 candidate.apply(Index(id), &wire::raise_edition(edition))?;
             }
             if candidate.instance().setting().version < version {
-                let raise = wire::raise(version);
-                let raise = if time > 0 { wire::timed(time, &raise) } else { raise };
-                let outcome = candidate.apply(Index(id), &raise)?;
+                let mut raise_entry = wire::raise(version);
+                if time > 0 {
+                    raise_entry = wire::timed(time, &raise_entry);
+                }
+                let outcome = candidate.apply(Index(id), &raise_entry)?;
                 if let Some(reason) = wire::refusal_of(&outcome) {
                     return Err(reason.to_owned());
                 }
                 candidate.commit(Checkpoint::default())?;
             }
 
-            // Hash the state now, while a panic only fails the import. Later it would stop every
-            // server.
+            // Hash the candidate once, only to find out whether the application's code panics on
+            // it. A panic here merely fails the import. Once the candidate is the live state, the
+            // same panic would stop every server.
             candidate.whole_hash();
             Ok(())
         });
@@ -164,19 +185,23 @@ impl<R: Replaceable> Staging<R> {
     /// # Errors
     /// Returns the reason if this server has failed to build the candidate.
     pub(super) fn is_ready(&self) -> Result<bool, String> {
-        self.work.as_ref().map(|_| self.progress.is_sealed).map_err(String::clone)
+        match &self.work {
+            Ok(_) => Ok(self.progress.is_sealed),
+            Err(reason) => Err(reason.clone()),
+        }
     }
 
     /// Returns the version, the time and the alarm of the candidate.
     pub(super) fn setting(&mut self) -> Result<Setting, String> {
-        self.work
-            .as_mut()
-            .map(|work| work.candidate.instance().setting())
-            .map_err(|why| why.clone())
+        match &mut self.work {
+            Ok(work) => Ok(work.candidate.instance().setting()),
+            Err(reason) => Err(reason.clone()),
+        }
     }
 
     /// Returns `machine`, with its state replaced by that of the candidate.
     pub(super) fn finish(self, machine: R) -> Result<R, String> {
+        // Keep the guard of the candidate's directory alive until the files have been moved out.
         let Work { candidate, folder: _kept_until_moved, .. } = self.work?;
         machine.with_state_of(candidate)
     }
@@ -184,10 +209,13 @@ impl<R: Replaceable> Staging<R> {
     /// Returns the chunks that represent this import at the beginning of a snapshot.
     pub(super) fn chunks(&self) -> ExportedChunks {
         let spool = self.work.as_ref().ok().map(|work| work.spool.clone());
+        // A server that has failed to stage the import has no spool, and writes only the head.
+        let has_bytes = spool.is_some();
+
         let mut head = [MAGIC, &[FORMAT]].concat();
-        let appended = value::append(&(&self.progress, spool.is_some()), &mut head);
-        let head = iter::once(appended.map(|()| head.into()));
-        Box::new(head.chain(spool.into_iter().flat_map(Spool::into_chunks)))
+        let appended = value::append(&(&self.progress, has_bytes), &mut head);
+        let head_chunk = iter::once(appended.map(|()| head.into()));
+        Box::new(head_chunk.chain(spool.into_iter().flat_map(Spool::into_chunks)))
     }
 
     /// Resumes an import from the first chunk of a snapshot. Returns the import, and how many of

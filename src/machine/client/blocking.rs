@@ -40,7 +40,8 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.query(query))
     }
 
-    /// Returns the answer to a query that commands do not wait for. See [`Client::long_query`].
+    /// Returns the answer to a long query, which the server runs on a separate thread so that it
+    /// does not delay commands. See [`Client::long_query`].
     ///
     /// # Errors
     /// [`Error`] lists the ways in which this can fail.
@@ -98,7 +99,8 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait_at_most(timeout, self.0.wait_for(query, is_wanted))
     }
 
-    /// Follows the changes of the state machine from this index on. See [`Client::watch`].
+    /// Follows the changes of the state machine, starting at the log index `from`. See
+    /// [`Client::watch`].
     pub fn watch(&self, from: u64) -> BlockingWatch<M> {
         BlockingWatch(self.0.watch(from))
     }
@@ -117,13 +119,15 @@ impl<M: AnyMachine> BlockingClient<M> {
         Self(self.0.with_reads_at(node))
     }
 
-    /// Returns a clone whose calls keep trying for this long.
+    /// Returns a clone whose calls keep retrying until `timeout` has passed.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self(self.0.with_timeout(timeout))
     }
 
-    /// Blocks on a call, unless the call needs this thread to make progress.
+    /// Blocks until `call` completes. Fails with `Error::WouldDeadlock` if the current thread runs
+    /// the client's background task (the driver) or the state machine, because the call could then
+    /// never complete.
     fn wait<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         if self.0.driver.needs_this_thread() {
             return Err(Error::WouldDeadlock);
@@ -131,8 +135,9 @@ impl<M: AnyMachine> BlockingClient<M> {
         block_on(call)
     }
 
-    /// Like `wait`, but returns `None` after `timeout`. The calling thread has no timers, so the
-    /// driver does the sleeping.
+    /// Like `wait`, but returns `None` after `timeout`. The calling thread has no async runtime to
+    /// provide a timer. So this sends a `Kind::Sleep` call to the client's background task, which
+    /// answers it after `timeout`.
     fn wait_at_most<T>(
         &self,
         timeout: Duration,
@@ -176,6 +181,7 @@ impl<M: AnyMachine> Iterator for BlockingWatch<M> {
             return None;
         }
         let received = self.recv();
+        // End the iteration after an error that would recur in every further call.
         self.0.has_ended = is_last(&received);
         Some(received)
     }

@@ -3,7 +3,8 @@
 //!
 //! The driver batches the commands that are queued at the same time into one log entry. So the more
 //! callers there are, the less each of them costs in the log, on the network and in the session
-//! table.
+//! table. Queries are not batched: the driver spawns a task for each. The calls of `wait_for` and
+//! of watches, which wait for the state to change, are handed to `Waiters`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -25,33 +26,43 @@ use crate::error::Error;
 
 /// The capacity of the channel to the driver. Further callers wait for space, in FIFO order.
 const MAX_QUEUED: usize = 1024;
-/// The driver takes no calls while it holds this many bytes of queries and of unsent commands.
+/// The driver stops receiving calls while its running queries and unsent commands add up to this
+/// many bytes.
 const MAX_HELD_BYTES: usize = 64 << 20;
 /// The overhead that is counted for each call, in addition to the bytes of its value.
 const CALL_BYTES: usize = 2048;
 /// The maximum number of entries in flight. Each of them needs its own session.
 const MAX_ENTRIES: usize = 16;
-/// The maximum number of commands in an entry. It is limited because a server applies them all
-/// without a pause.
+/// The maximum number of commands in an entry. A server applies all commands of an entry in one go,
+/// so a larger batch would delay its other work.
 const MAX_BATCH: usize = 256;
-/// The maximum size of an entry's commands, unless it has only one. At this size, a server decodes
-/// the commands while they are still in the processor's cache.
+/// The maximum total size of the commands in an entry. A single larger command gets an entry of its
+/// own. At this size, a server decodes the commands while they are still in the processor's cache.
 const MAX_BATCH_BYTES: usize = 64 << 10;
-/// How late a command may time out. The deadlines of unsent commands are checked at this interval.
-/// It also limits the spread of the deadlines in one batch, whose commands all get the latest one.
-const PRECISION: Duration = Duration::from_millis(25);
+/// How long after its deadline a command may time out. It can be late for two reasons:
+///
+/// - The deadlines of unsent commands are checked only at this interval.
+/// - All commands in a batch share the latest of their deadlines, which differ by at most this
+///   much.
+const DEADLINE_TOLERANCE: Duration = Duration::from_millis(25);
 /// Timeouts are capped at this, so that computing a deadline cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
 
-/// What a call asks for. A read may name the server that is to answer.
+/// What a call asks for. The `Option<ServerId>` of a read is the server that should answer it, if
+/// the client prefers one.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
+    /// Proposes a command.
     Write,
+    /// Runs a query.
     Read(Consistency, Option<ServerId>),
+    /// Runs a long query, which the server answers on a separate thread.
     LongRead(Option<ServerId>),
-    /// A read that waits until the state is newer than the given index, if there is one.
+    /// Reads as soon as an entry after the given index is committed, or at once if the index is
+    /// `None`.
     Wait(Topic, Option<ServerId>, Option<Index>),
-    /// Gets the index of a linearizable read. The answer is empty.
+    /// Gets the cluster's current log index, through a linearizable read without a query. The
+    /// answer is empty.
     Now,
     /// Sleeps for the call's timeout, on behalf of a thread that has no timers. The answer is
     /// empty.
@@ -62,8 +73,8 @@ pub(super) enum Kind {
 pub(super) struct Call {
     /// The encoded command or query.
     pub(super) value: Vec<u8>,
-    /// Decodes the value locally. If the server cannot decode the value, this tells whether the
-    /// cause is a type that postcard does not support.
+    /// Tries to decode `value` in this process. It is called only after the server has failed to
+    /// decode the value: if it fails here too, the cause is a type that postcard does not support.
     pub(super) check: fn(&[u8]) -> Result<(), Error>,
     pub(super) kind: Kind,
     pub(super) timeout: Duration,
@@ -88,7 +99,7 @@ pub(super) struct Inbox {
 struct Driver {
     client: SessionClient,
     waiters: Rc<Waiters>,
-    /// The commands that have not been put into a batch yet, with their deadlines.
+    /// The commands that have not been put into a batch yet, each preceded by its deadline.
     unsent: RefCell<VecDeque<(Instant, Call)>>,
     /// The number of entries in flight.
     entries_in_flight: Cell<usize>,
@@ -96,6 +107,7 @@ struct Driver {
     held_bytes: Cell<usize>,
 }
 
+/// Creates the channel from a client to its driver.
 pub(super) fn channel(machine_thread: Arc<OnceLock<ThreadId>>) -> (Handle, Inbox) {
     let (sender, receiver) = mpsc::channel(MAX_QUEUED);
     let thread = Arc::<OnceLock<_>>::default();
@@ -106,8 +118,8 @@ pub(super) fn channel(machine_thread: Arc<OnceLock<ThreadId>>) -> (Handle, Inbox
 }
 
 impl Handle {
-    /// Whether the current thread runs the driver or the state machine. Blocking it on a call could
-    /// then deadlock.
+    /// Returns whether the current thread runs the driver or the state machine. Blocking that
+    /// thread on a call could deadlock.
     pub(super) fn needs_this_thread(&self) -> bool {
         let current = thread::current().id();
         self.thread.get() == Some(&current) || self.machine_thread.get() == Some(&current)
@@ -115,6 +127,7 @@ impl Handle {
 }
 
 impl Call {
+    /// Returns how much this call counts against `MAX_HELD_BYTES`.
     fn bytes(&self) -> usize {
         CALL_BYTES + self.value.len()
     }
@@ -122,13 +135,17 @@ impl Call {
     /// Sends the result to the caller.
     pub(super) fn finish(self, mut result: Result<Response, Error>) {
         // If this binary cannot decode the value either, report that more precise error.
-        if matches!(result, Err(Error::NotUnderstood)) {
-            result = (self.check)(&self.value).and(result);
+        if matches!(result, Err(Error::NotUnderstood))
+            && let Err(local_error) = (self.check)(&self.value)
+        {
+            result = Err(local_error);
         }
+
         // The caller may have given up.
         let _ = self.result.send(result);
     }
 
+    /// Serves a `Kind::Sleep` call: answers it after its timeout, unless the caller gives up first.
     async fn sleep(mut self) {
         tokio::select! {
             biased;
@@ -142,16 +159,22 @@ impl Call {
 
 impl Inbox {
     /// Returns the driver's future, which must run on this thread. It runs until the handle is
-    /// dropped, or until a call arrives after the server `has_ended`.
+    /// dropped, or until a call arrives after the client's server has stopped, which `has_ended`
+    /// reports.
     pub(super) fn drive(
         mut self,
         client: SessionClient,
         has_ended: impl Fn() -> bool + 'static,
     ) -> impl Future<Output = ()> {
         self.thread.get_or_init(|| thread::current().id());
-        let (unsent, entries_in_flight, held_bytes) = Default::default();
         let waiters = Waiters::new(client.clone(), Box::new(has_ended));
-        let driver = Rc::new(Driver { client, waiters, unsent, entries_in_flight, held_bytes });
+        let driver = Rc::new(Driver {
+            client,
+            waiters,
+            unsent: RefCell::default(),
+            entries_in_flight: Cell::new(0),
+            held_bytes: Cell::new(0),
+        });
 
         async move {
             let mut calls = Vec::new();
@@ -160,25 +183,26 @@ impl Inbox {
                 // Receive calls only while there is memory for them. While commands are waiting to
                 // be sent, wake up regularly to expire them.
                 let has_space = driver.held_bytes.get() < MAX_HELD_BYTES;
-                let received = self.calls.recv_many(&mut calls, MAX_QUEUED);
+                // This future yields the number of calls, which is 0 only if the channel is closed.
+                let receive = self.calls.recv_many(&mut calls, MAX_QUEUED);
                 let is_open = if has_space && driver.unsent.borrow().is_empty() {
-                    received.await > 0
+                    receive.await > 0
                 } else {
                     tokio::select! {
                         biased;
                         () = sleep_until(next_expiry_check) => {
-                            next_expiry_check = Instant::now() + PRECISION;
+                            next_expiry_check = Instant::now() + DEADLINE_TOLERANCE;
                             driver.expire_unsent();
                             true
                         }
-                        count = received, if has_space => count > 0,
+                        count = receive, if has_space => count > 0,
                     }
                 };
 
                 if !is_open || driver.waiters.has_ended() {
                     break;
                 }
-                driver.take(&mut calls);
+                driver.dispatch(&mut calls);
             }
 
             // Fail the commands that were never sent, and the calls that are still in the channel.
@@ -193,13 +217,13 @@ impl Inbox {
 }
 
 impl Driver {
-    /// Starts each call, or queues it if it is a command.
-    fn take(self: &Rc<Self>, calls: &mut Vec<Call>) {
+    /// Drains `calls`. Commands are queued and then sent in batches; all other calls start at once.
+    fn dispatch(self: &Rc<Self>, calls: &mut Vec<Call>) {
         let now = Instant::now();
         for call in calls.drain(..) {
             match call.kind {
-                // Waiters do not count towards the held bytes, or they could keep out the command
-                // that they are waiting for.
+                // Waiting calls do not count against `MAX_HELD_BYTES`. Otherwise enough of them
+                // would stop the driver from receiving the very command that they are waiting for.
                 Kind::Wait(topic, server, seen) => self.waiters.add(call, topic, server, seen),
                 Kind::Sleep => drop(spawn_local(call.sleep())),
                 Kind::Now => drop(spawn_local(self.clone().read_index(call))),
@@ -245,7 +269,8 @@ impl Driver {
         call.finish(done.map(|done| Response { index: done.index, answer: Bytes::new() }));
     }
 
-    /// Proposes this batch, and then further batches until no command is queued.
+    /// Proposes `batch`, which is a deadline and its commands, and then further batches until no
+    /// command is queued.
     async fn write(self: Rc<Self>, batch: (Instant, Vec<Call>)) {
         let mut next = Some(batch);
         while let Some((deadline, mut calls)) = next {
@@ -265,35 +290,39 @@ impl Driver {
                     }
                 }
             }
-            // The outcome had no space for the replies of the remaining commands, which were
-            // therefore not applied and are proposed again.
+
+            // A server stops applying an entry's commands once their replies fill its response. So
+            // any commands that got no reply were not applied, and are proposed again.
             calls = waiting.collect();
             next = if calls.is_empty() { self.next_batch() } else { Some((deadline, calls)) };
         }
         self.entries_in_flight.update(|entries| entries - 1);
     }
 
-    /// Takes the commands for the next entry from the queue. Returns them with their latest
-    /// deadline.
+    /// Takes the commands for the next entry from the queue. Returns the latest of their deadlines,
+    /// and the commands. Returns `None` if no command is left to send.
     fn next_batch(&self) -> Option<(Instant, Vec<Call>)> {
         let unsent = &mut *self.unsent.borrow_mut();
         loop {
             // Count the commands that fit into one entry, and have about the same deadline.
-            let (first, _) = *unsent.front()?;
+            let (first_deadline, _) = *unsent.front()?;
             let mut count = 0;
             let mut bytes = 0;
-            let mut last = first;
+            let mut latest_deadline = first_deadline;
             for (deadline, call) in unsent.iter().take(MAX_BATCH) {
                 bytes += call.value.len();
-                let is_near = *deadline == last || (first..=first + PRECISION).contains(deadline);
-                if count > 0 && (bytes > MAX_BATCH_BYTES || !is_near) {
+                let has_similar_deadline = *deadline == latest_deadline
+                    || (first_deadline..=first_deadline + DEADLINE_TOLERANCE).contains(deadline);
+                let fits = bytes <= MAX_BATCH_BYTES && has_similar_deadline;
+                // The first command is taken even if it is too large for a batch.
+                if count > 0 && !fits {
                     break;
                 }
                 count += 1;
-                last = last.max(*deadline);
+                latest_deadline = latest_deadline.max(*deadline);
             }
 
-            // Dequeue them, and drop those whose callers have given up.
+            // Dequeue these commands, and drop the ones whose callers have given up.
             let mut batch = Vec::with_capacity(count);
             for (_, call) in unsent.drain(..count) {
                 self.held_bytes.update(|held| held - call.bytes());
@@ -302,7 +331,7 @@ impl Driver {
                 }
             }
             if !batch.is_empty() {
-                return Some((last, batch));
+                return Some((latest_deadline, batch));
             }
         }
     }

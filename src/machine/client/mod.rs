@@ -57,28 +57,30 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Client<M: AnyMachine> {
     driver: Arc<Handle>,
     timeout: Duration,
+    /// The server that should answer the queries, if there is a preferred one.
     reads_at: Option<ServerId>,
-    /// Whether each command, or each query, must be decoded again before it is sent. That is needed
-    /// if some values of its type fail a round trip through postcard.
+    /// Whether each encoded command is decoded again, as a check, before it is sent. That is needed
+    /// if some values of the command type fail a round trip through postcard.
     checks_commands: bool,
+    /// Like `checks_commands`, for queries.
     checks_queries: bool,
     machine: PhantomData<fn() -> M>,
 }
 
 impl<M: AnyMachine> Client<M> {
+    /// Returns a client, and the receiving end of its channel. The caller must start the driver
+    /// task with `Inbox::drive`.
     fn new(reads_at: Option<ServerId>, machine_thread: Arc<OnceLock<ThreadId>>) -> (Self, Inbox) {
         let (driver, inbox) = driver::channel(machine_thread);
-        (
-            Self {
-                driver: Arc::new(driver),
-                timeout: DEFAULT_TIMEOUT,
-                reads_at,
-                checks_commands: is_suspect::<M, M::Command>(),
-                checks_queries: is_suspect::<M, M::Query>(),
-                machine: PhantomData,
-            },
-            inbox,
-        )
+        let client = Self {
+            driver: Arc::new(driver),
+            timeout: DEFAULT_TIMEOUT,
+            reads_at,
+            checks_commands: is_suspect::<M, M::Command>(),
+            checks_queries: is_suspect::<M, M::Query>(),
+            machine: PhantomData,
+        };
+        (client, inbox)
     }
 
     /// Returns a client of a sandbox. Other threads can use it, too, if the clock is real. Call
@@ -93,8 +95,8 @@ impl<M: AnyMachine> Client<M> {
         client
     }
 
-    /// Returns a client that works through this server, until the server stops. Any thread can call
-    /// this.
+    /// Returns a client that sends its calls through `replica`, a server in this process. The
+    /// client works until that server stops. Any thread can call this function.
     #[cfg(feature = "tcp")]
     pub fn of_replica(replica: &jangada_engine::ReplicaHandle) -> Self {
         let (client, inbox) = Self::new(Some(replica.id()), replica.machine_thread());
@@ -107,7 +109,7 @@ impl<M: AnyMachine> Client<M> {
     }
 
     /// Returns a client of servers in other processes. It connects in the background, on a thread
-    /// that ends with its last clone.
+    /// that ends when the client and all its clones have been dropped.
     ///
     /// # Errors
     /// If the name of the state machine is not valid, or the thread cannot be started.
@@ -119,7 +121,7 @@ impl<M: AnyMachine> Client<M> {
         let (client, inbox) = Self::new(None, Arc::default());
         config.listen = None;
         let drive = async move || {
-            // Only listening can fail.
+            // `open_for` fails only if it cannot listen, and listening is switched off above.
             if let Ok(connection) = Connection::open_for(machine, config).await {
                 let session = SessionClient::new(connection.state_machine_client(), M::NAME);
                 inbox.drive(session, || false).await;
@@ -138,15 +140,21 @@ impl<M: AnyMachine> Client<M> {
     pub async fn propose(&self, command: M::Command) -> Result<M::Reply, Error> {
         let value = encode_request(&command, self.checks_commands)?;
         drop(command);
+
+        // The rest duplicates `Self::send` instead of calling it, because each level of nested
+        // futures makes a write about 2 % more expensive.
         let (result, received) = oneshot::channel();
-        let check = check_readable::<M::Command>;
-        let timeout = self.timeout;
-        // This repeats `send` instead of calling it, because each future that is nested in this one
-        // makes a write about 2 % more expensive.
-        let call = Call { value, check, kind: Kind::Write, timeout, result };
+        let call = Call {
+            value,
+            check: check_readable::<M::Command>,
+            kind: Kind::Write,
+            timeout: self.timeout,
+            result,
+        };
         if let Err(refused) = self.driver.calls.try_send(call) {
             self.wait_for_space(refused).await?;
         }
+
         // If the channel is closed, the driver was dropped with its thread. It may have sent the
         // command before that, so the outcome is unknown.
         read_result(&received.await.map_err(|_| Error::Unknown)??)
@@ -161,9 +169,9 @@ impl<M: AnyMachine> Client<M> {
     }
 
     /// Runs a linearizable query on a thread of its own, so that commands do not wait for it. The
-    /// state machine must implement [`long_query`](crate::Machine::long_query) for that. A node runs
-    /// up to four long queries at a time. Use [`with_timeout`](Self::with_timeout) to allow more
-    /// than 5 s.
+    /// state machine must implement [`long_query`](crate::Machine::long_query) for that. A node
+    /// runs up to four long queries at a time. Use [`with_timeout`](Self::with_timeout) to allow
+    /// more than 5 s.
     ///
     /// # Errors
     /// [`Error`] lists the ways in which this can fail. It never returns [`Error::Unknown`].
@@ -234,6 +242,7 @@ impl<M: AnyMachine> Client<M> {
         mut is_wanted: impl FnMut(&M::Answer) -> bool,
     ) -> Result<M::Answer, Error> {
         let value = encode_request(&query, self.checks_queries)?;
+        // The log index of the last answer. The next query waits for a newer state.
         let mut seen = None;
         drop(query);
         loop {
@@ -247,7 +256,7 @@ impl<M: AnyMachine> Client<M> {
         }
     }
 
-    /// Follows the changes of the state machine, from the entry with this index on: each command
+    /// Follows the changes of the state machine, starting at the log index `from`: each command
     /// that was applied, with its reply, each call of `wake`, and each raise of the version. A
     /// command that was retried appears once, and one that never reached the state machine does not
     /// appear.
@@ -284,8 +293,8 @@ impl<M: AnyMachine> Client<M> {
         Ok(self.watch(now.index.0 + 1))
     }
 
-    /// Returns a clone whose queries are answered by this node. By default, a node's client queries
-    /// that node, and any other client queries the server that it reached last.
+    /// Returns a clone whose queries are answered by `node`. By default, a node's own client
+    /// queries that node, and any other client queries the server that it reached last.
     ///
     /// A [stale](Consistency::Stale) query goes to no other node, and is retried there until its
     /// timeout. For any other query, the node learns from the leader which entry it must have
@@ -297,7 +306,7 @@ impl<M: AnyMachine> Client<M> {
         Self { reads_at: Some(node.into()), ..self.clone() }
     }
 
-    /// Returns a clone whose calls keep trying for this long.
+    /// Returns a clone whose calls keep retrying until `timeout` has passed.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
@@ -308,7 +317,8 @@ impl<M: AnyMachine> Client<M> {
         BlockingClient(self.clone())
     }
 
-    /// Makes a call that is not a command.
+    /// Passes a call to the driver task, and waits for the response. Commands do not come through
+    /// here: see `propose`.
     async fn send(
         &self,
         value: Vec<u8>,
@@ -323,8 +333,11 @@ impl<M: AnyMachine> Client<M> {
         received.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Queues a call for which the driver's channel had no space. The future is boxed, because this
-    /// is rare, and it would otherwise make up most of the size of the caller's future.
+    /// Waits until the driver's channel has space, and then queues the call that `try_send` has
+    /// `refused`.
+    ///
+    /// The future is boxed. It is rarely needed, and would otherwise make up most of the size of
+    /// the caller's future.
     #[cold]
     fn wait_for_space(
         &self,
@@ -336,6 +349,7 @@ impl<M: AnyMachine> Client<M> {
     }
 }
 
+/// Decodes the reply or the answer in a response.
 #[inline]
 fn read_result<T: DeserializeOwned>(response: &Response) -> Result<T, Error> {
     decode(&response.answer).map_err(|reason| {

@@ -1,9 +1,11 @@
 //! This module chooses the server that answers a client's read.
 //!
 //! A read goes first to the server that the client has named, the *chosen* server. If that server
-//! is down, or slow to start the query, the read falls back on the other servers. A stale read
-//! never falls back. A server that has started the query does not count as slow, however long the
-//! query takes.
+//! is down, or slow to start the query, the read falls back on the other servers. A read with
+//! `Consistency::Stale` never falls back. A server that has started the query does not count as
+//! slow, however long the query takes.
+//!
+//! The client remembers which servers were slow, and most later reads skip them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 /// How long a read waits for the chosen server to start the query, before it falls back on others.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
-/// While a server counts as slow, only one read in this interval tries it.
+/// How long reads skip a slow server. After that, one read tries the server again.
 const AVOID_FOR: Duration = Duration::from_secs(2);
 /// The pause before a server is asked again.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(25);
@@ -26,11 +28,11 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// Sends reads, and remembers which servers are slow.
 pub(super) struct Reader {
     servers: StateMachineClient,
-    /// The servers that were too slow, and when a read last tried each.
+    /// The servers that were too slow, each with the time at which a read last tried it.
     slow: RefCell<BTreeMap<ServerId, Instant>>,
 }
 
-/// Whether an error is permanent, so that a retry cannot succeed.
+/// Returns whether an error is permanent, so that a retry cannot succeed.
 pub(super) fn is_final(reason: NotDone) -> bool {
     matches!(
         reason,
@@ -47,7 +49,7 @@ impl Reader {
     }
 
     /// Sends a read to the `chosen` server. Unless the read is stale, another server may answer
-    /// instead.
+    /// instead. Without a chosen server, the read goes first to the presumed leader.
     pub(super) async fn read(
         &self,
         query: Bytes,
@@ -55,24 +57,29 @@ impl Reader {
         chosen: Option<ServerId>,
         mut timeout: Duration,
     ) -> Result<Response, NotDone> {
-        match chosen {
-            Some(server) if consistency == Consistency::Stale => {
+        if let Some(server) = chosen {
+            if consistency == Consistency::Stale {
                 return self.retry_at(server, &Request::Read(query, consistency), timeout).await;
             }
-            // The leader needs no attempt of its own: `repeat_query` asks it first, and waits for
-            // it as long as it leads.
-            Some(server) if self.servers.leader() != Some(server) && self.claim_attempt(server) => {
-                // The read is made linearizable, because with a lease a follower would wait for the
-                // next heartbeat to learn that the last entry is committed. For a linearizable
-                // read, the leader sends a heartbeat at once.
+
+            // Try the chosen server once, unless it is being skipped as slow. If it is the leader,
+            // it needs no separate attempt: `repeat_query` below asks the leader first, and waits
+            // for it as long as it leads.
+            let is_leader = self.servers.leader() == Some(server);
+            if !is_leader && self.claim_attempt(server) {
+                // Make the read linearizable even if the caller has asked for a lease read. With a
+                // lease, a follower would have to wait for the next heartbeat to learn that the
+                // last entry is committed. For a linearizable read, the leader sends a heartbeat at
+                // once.
                 let request = Request::Read(query.clone(), Consistency::Linearizable);
                 match self.try_once(server, &request, &mut timeout).await {
+                    // There is time left to fall back on the other servers.
                     Err(_) if !timeout.is_zero() => {}
                     answered => return answered,
                 }
             }
-            _ => {}
         }
+
         self.servers.repeat_query(Request::Read(query, consistency), timeout).await
     }
 
@@ -87,19 +94,19 @@ impl Reader {
     ) -> Vec<Response> {
         let request = Request::Read(query, Consistency::Linearizable);
         let began = Instant::now();
-        let mut silent = self.servers.servers();
+        let mut unanswered = self.servers.servers();
         let mut answers = Vec::new();
         loop {
-            for server in std::mem::take(&mut silent) {
+            for server in std::mem::take(&mut unanswered) {
                 match self.servers.ask_once(server, &request, START_TIMEOUT).await {
                     Ok(response) => answers.push(response),
-                    Err(_) => silent.push(server),
+                    Err(_) => unanswered.push(server),
                 }
                 if answers.last().is_some_and(&is_wanted) {
                     return answers;
                 }
             }
-            if silent.is_empty() || began.elapsed() >= timeout {
+            if unanswered.is_empty() || began.elapsed() >= timeout {
                 return answers;
             }
             sleep(RETRY_DELAY).await;
@@ -114,10 +121,11 @@ impl Reader {
         timeout: Duration,
     ) -> Result<Response, NotDone> {
         let began = Instant::now();
-        let left = || timeout.saturating_sub(began.elapsed());
+        let time_left = || timeout.saturating_sub(began.elapsed());
         loop {
-            match self.servers.ask_once(server, request, left()).await {
-                Err(reason) if !is_final(reason) && left() > RETRY_DELAY => {}
+            match self.servers.ask_once(server, request, time_left()).await {
+                Err(reason) if !is_final(reason) && time_left() > RETRY_DELAY => {}
+                // Report the duration of all attempts, and not only that of the last attempt.
                 Err(NotDone::Timeout(_)) => return Err(NotDone::Timeout(began.elapsed())),
                 answered => return answered,
             }
@@ -125,14 +133,14 @@ impl Reader {
         }
     }
 
-    /// Returns whether a read may try `server` now. A slow server gets one attempt per `AVOID_FOR`,
-    /// which this call uses up.
+    /// Returns whether a read may try `server` now. A slow server is tried only once per
+    /// `AVOID_FOR`, so returning `true` for a slow server also restarts that interval.
     fn claim_attempt(&self, server: ServerId) -> bool {
         let slow = &mut *self.slow.borrow_mut();
-        let Some(tried) = slow.get_mut(&server) else { return true };
-        let is_due = tried.elapsed() >= AVOID_FOR;
+        let Some(last_tried) = slow.get_mut(&server) else { return true };
+        let is_due = last_tried.elapsed() >= AVOID_FOR;
         if is_due {
-            *tried = Instant::now();
+            *last_tried = Instant::now();
         }
         is_due
     }
@@ -145,12 +153,13 @@ impl Reader {
         request: &Request,
         timeout: &mut Duration,
     ) -> Result<Response, NotDone> {
+        // If the server does not start the query, leave at least half the time for other servers.
         let start_timeout = START_TIMEOUT.min(*timeout / 2);
-        let before = *timeout;
+        let initial_timeout = *timeout;
         let answered = self.servers.query_once(server, request, start_timeout, timeout).await;
 
         // A quick refusal costs little, so only a late failure marks the server as slow.
-        let spent = before - *timeout;
+        let spent = initial_timeout - *timeout;
         if spent >= start_timeout / 2 && answered.is_err() {
             self.slow.borrow_mut().insert(server, Instant::now());
         } else {

@@ -1,6 +1,10 @@
 //! [`SessionClient`] is the client's half of exactly-once commands (Raft thesis, section 6.3). It
 //! opens sessions, numbers their requests, and retries under the same number. It stays on one
 //! thread, and handles values only as bytes.
+//!
+//! A *request* is one log entry, with any number of commands. The server's encoded response to a
+//! request or a query is its *outcome*. An outcome is either a refusal, or `Done` with a list of
+//! *items*: a result for each command, or the answer to the query.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -32,6 +36,7 @@ pub struct SessionClient {
 struct Shared {
     servers: StateMachineClient,
     reader: Reader,
+    /// The name of the state machine.
     machine: &'static str,
     timeout: Cell<Duration>,
     /// The open sessions that have no request in flight.
@@ -40,14 +45,17 @@ struct Shared {
 
 #[derive(Clone, Copy)]
 struct Session {
+    /// The ID of the session, which is the log index of the entry that opened it.
     id: u64,
-    /// The serial number of its last request.
+    /// The serial number of the session's last request.
     serial: u64,
 }
 
 /// The outcome of a request that a server has carried out.
 pub(super) struct Done {
+    /// The log index at which the commands were applied, or at which the query was answered.
     pub(super) index: Index,
+    /// An encoded `Outcome::Done`.
     outcome: Bytes,
 }
 
@@ -56,13 +64,17 @@ jangada_engine::impl_debug!(SessionClient);
 impl SessionClient {
     /// Returns a client of the state machine with this name.
     pub fn new(servers: StateMachineClient, machine: &'static str) -> Self {
-        let timeout = Cell::new(DEFAULT_TIMEOUT);
-        let idle = RefCell::default();
-        let reader = Reader::new(servers.clone());
-        Self { shared: Rc::new(Shared { servers, reader, machine, timeout, idle }), pinned: None }
+        let shared = Shared {
+            reader: Reader::new(servers.clone()),
+            servers,
+            machine,
+            timeout: Cell::new(DEFAULT_TIMEOUT),
+            idle: RefCell::default(),
+        };
+        Self { shared: Rc::new(shared), pinned: None }
     }
 
-    /// Returns a clone that asks only this server, and only once.
+    /// Returns a clone that sends each request only to `server`, and does not retry it.
     pub fn at(&self, server: ServerId) -> Self {
         Self { pinned: Some(server), ..self.clone() }
     }
@@ -72,24 +84,27 @@ impl SessionClient {
         self.shared.timeout.set(timeout);
     }
 
-    /// Sends one request in eight twice from now on, as a network might.
+    /// Makes the client send one in eight requests twice, to simulate a network that duplicates
+    /// messages.
     pub fn duplicate_requests(&self) {
         self.shared.servers.duplicate_requests();
     }
 
-    /// Returns the reply to a command, and the index at which it was applied.
+    /// Proposes a command. Returns its reply, and the log index at which it was applied.
     pub async fn propose(&self, command: Bytes) -> Result<Response, Error> {
         check_size(&command)?;
         self.request([&command[..]].into_iter(), self.shared.timeout.get()).await?.only_result()
     }
 
-    /// Returns the answer to a query, and an index up to which the state was applied, at least.
+    /// Runs a query. Returns its answer and a log index: the state that gave the answer had applied
+    /// at least the entries up to that index.
     pub async fn query(&self, query: Bytes, consistency: Consistency) -> Result<Response, Error> {
         check_size(&query)?;
         self.read(Some(&query), consistency, None, self.shared.timeout.get()).await?.only_result()
     }
 
-    /// Commits one entry that has no command, and returns its index.
+    /// Checks that the cluster accepts writes, by committing an entry that only opens a session.
+    /// Returns the index of that entry.
     pub async fn check_writable(&self) -> Result<Index, Error> {
         let session = self.open(self.shared.timeout.get()).await?;
 
@@ -101,7 +116,8 @@ impl SessionClient {
         Ok(Index(session.id))
     }
 
-    /// Makes a read that has no query, and returns its index.
+    /// Checks that the cluster serves reads, by sending a read without a query. Returns the log
+    /// index at which it was answered.
     pub async fn check_readable(&self, consistency: Consistency) -> Result<Index, Error> {
         Ok(self.read(None, consistency, None, self.shared.timeout.get()).await?.index)
     }
@@ -114,15 +130,15 @@ impl SessionClient {
         timeout: Duration,
     ) -> Result<Done, Error> {
         let began = Instant::now();
-        let mut left = timeout;
+        let mut time_left = timeout;
         loop {
             // Take an idle session, or open a new one.
             let idle = self.shared.idle.borrow_mut().pop();
             let Session { id, serial } = match idle {
                 Some(session) => session,
                 None => {
-                    let opened = self.open(left).await?;
-                    left = timeout.saturating_sub(began.elapsed());
+                    let opened = self.open(time_left).await?;
+                    time_left = timeout.saturating_sub(began.elapsed());
                     opened
                 }
             };
@@ -132,35 +148,38 @@ impl SessionClient {
             let session = Session { id, serial: serial + 1 };
             let entry = wire::request(id, session.serial, commands.clone().map(Item::Value));
             let (answered, maybe_applied) =
-                self.shared.servers.repeat(Request::Write(entry), self.pinned, left).await;
+                self.shared.servers.repeat(Request::Write(entry), self.pinned, time_left).await;
             let outcome = answered.as_ref().map(|response| Outcome::parse(&response.answer));
             if outcome != Ok(Some(Outcome::Expired)) {
-                // The session can be used again: if this request is still on its way, the servers
-                // reject it once they have seen the next serial number.
+                // Reuse the session, even if the request got no response. Should the request arrive
+                // late, after the session's next request, the servers reject it for its old serial
+                // number.
                 self.shared.idle.borrow_mut().push(session);
             }
 
-            // After an expired session, try again in another one, but only if no attempt can have
-            // been applied.
-            return match outcome {
+            match outcome {
                 Ok(Some(Outcome::Done { index, .. })) => {
-                    answered.map(|it| Done { index, outcome: it.answer }).map_err(Error::NotDone)
+                    let response = answered.map_err(Error::NotDone)?;
+                    return Ok(Done { index, outcome: response.answer });
                 }
-                _ if maybe_applied => Err(Error::Unknown),
+                // An attempt got no response, and may have been applied. A retry in another session
+                // could apply the commands twice.
+                _ if maybe_applied => return Err(Error::Unknown),
+                // The session has expired and nothing was applied, so retry in another session.
                 Ok(Some(Outcome::Expired)) => {
-                    left = timeout.saturating_sub(began.elapsed());
-                    if !left.is_zero() {
-                        continue;
+                    time_left = timeout.saturating_sub(began.elapsed());
+                    if time_left.is_zero() {
+                        return Err(Error::NotDone(jangada_engine::NotDone::Timeout(timeout)));
                     }
-                    Err(Error::NotDone(jangada_engine::NotDone::Timeout(timeout)))
                 }
-                Ok(other) => Err(self.refusal(other)),
-                Err(reason) => Err(Error::NotDone(*reason)),
-            };
+                Ok(other) => return Err(self.refusal(other)),
+                Err(reason) => return Err(Error::NotDone(*reason)),
+            }
         }
     }
 
-    /// Sends a query, to the `chosen` server if there is one.
+    /// Sends a query, to the `chosen` server if there is one. If `query` is `None`, the outcome has
+    /// only an index and no answer.
     pub(super) async fn read(
         &self,
         query: Option<&[u8]>,
@@ -195,7 +214,8 @@ impl SessionClient {
     /// Opens a session. A retry may open a second one, which is harmless: an unused session
     /// expires.
     async fn open(&self, timeout: Duration) -> Result<Session, Error> {
-        // Boxed, because it is rare, and would double the size of every request's future.
+        // Box this future. It is rarely needed, and would otherwise double the size of the future
+        // of `request`.
         let opened = Box::pin(self.call(Request::Write(wire::open(self.shared.machine)), timeout));
         Ok(Session { id: opened.await?.index.0, serial: 0 })
     }
@@ -214,6 +234,8 @@ impl SessionClient {
         }
     }
 
+    /// Returns the error for an outcome other than `Done`. `None` stands for a response that is no
+    /// outcome at all, and so must come from another kind of state machine.
     fn refusal(&self, outcome: Option<Outcome<'_>>) -> Error {
         match outcome {
             None | Some(Outcome::WrongMachine) => {
@@ -232,7 +254,7 @@ impl Done {
         }
     }
 
-    /// Returns the replies, or the answer.
+    /// Returns a result for each command that was applied, or the single result of a query.
     pub(super) fn results(&self) -> impl Iterator<Item = Result<Response, Error>> {
         self.items().map(|result| match result {
             Item::Value(value) => {
@@ -250,8 +272,10 @@ impl Done {
 
     /// Returns the result of a request with one command or query.
     pub(super) fn only_result(self) -> Result<Response, Error> {
-        // A failed query has the item `Unwritable`, then a message, and then an optional item that
-        // tells the kind of failure. See `put_failure` in `instance/queries.rs`.
+        // The outcome of a failed query has the item `Unwritable`, then the error message, and then
+        // an optional third item. The third item is only a code for the kind of failure, so its
+        // variant does not have its usual meaning. `put_failure` in `instance/queries.rs` writes
+        // these items.
         let mut items = self.items();
         if let (Some(Item::Unwritable), Some(Item::Value(text))) = (items.next(), items.next()) {
             let text = String::from_utf8_lossy(text).into_owned();

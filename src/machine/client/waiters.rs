@@ -1,9 +1,12 @@
 //! Serves the calls of `wait_for` and of watches. Such a call, a *waiter*, wants an answer from a
 //! newer state than the one that it has seen, and has no time limit.
 //!
-//! A waiter that has seen the latest known entry is *parked*. All parked waiters share one long
-//! poll, which returns when a further entry has been applied. They then become *due*, and the due
-//! waiters that have the same question share one read.
+//! A waiter goes through up to two stages:
+//!
+//! 1. It is *parked* if it has already seen the latest entry that the client knows of. All parked
+//!    waiters share one long poll: a request that the server holds until it applies another entry.
+//! 2. It is *due* once there is a newer entry, and then gets its answer from a linearizable read.
+//!    Due waiters that ask the same `Question` share one read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -58,20 +61,26 @@ pub(super) struct Waiters {
     /// Whether the client's server or sandbox has stopped.
     has_ended: Box<dyn Fn() -> bool>,
     /// The last entry that is known to be committed.
-    known: Cell<Index>,
-    /// The calls that have already seen the state as of `known`.
+    known_commit: Cell<Index>,
+    /// The calls that have already seen the state as of `known_commit`.
     parked: RefCell<Vec<(Question, Call)>>,
     /// Whether a task runs the long poll for the parked calls.
     is_polling: Cell<bool>,
-    /// The calls that wait for the next read of their question. Each key has a task that runs
-    /// `read`.
+    /// The calls that wait for the next read of their question. For each question in this map, one
+    /// task is running `Self::read`.
     due: RefCell<BTreeMap<Question, Vec<Call>>>,
 }
 
 impl Waiters {
     pub(super) fn new(client: SessionClient, has_ended: Box<dyn Fn() -> bool>) -> Rc<Self> {
-        let (known, parked, is_polling, due) = Default::default();
-        Rc::new(Self { client, has_ended, known, parked, is_polling, due })
+        Rc::new(Self {
+            client,
+            has_ended,
+            known_commit: Cell::default(),
+            parked: RefCell::default(),
+            is_polling: Cell::new(false),
+            due: RefCell::default(),
+        })
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -88,21 +97,25 @@ impl Waiters {
         seen: Option<Index>,
     ) {
         let question = Question { topic, server, value: Bytes::copy_from_slice(&call.value) };
-        let Some(seen) = seen.filter(|seen| *seen >= self.known.get()) else {
-            return self.make_due(question, call);
-        };
-        self.learn(seen);
-        self.parked.borrow_mut().push((question, call));
-        if !self.is_polling.replace(true) {
-            spawn_local(self.clone().poll());
+        match seen {
+            // The caller has seen all entries that are known so far, so it must wait for another.
+            Some(seen) if seen >= self.known_commit.get() => {
+                self.note_committed(seen);
+                self.parked.borrow_mut().push((question, call));
+                if !self.is_polling.get() {
+                    self.is_polling.set(true);
+                    spawn_local(self.clone().poll());
+                }
+            }
+            _ => self.make_due(question, call),
         }
     }
 
-    /// Records that the entry at `index` is committed. If that is news, the parked calls become
-    /// due.
-    fn learn(self: &Rc<Self>, index: Index) {
-        if index > self.known.get() {
-            self.known.set(index);
+    /// Records that the entry at `index` is committed. If it is later than all entries known so
+    /// far, the parked calls become due.
+    fn note_committed(self: &Rc<Self>, index: Index) {
+        if index > self.known_commit.get() {
+            self.known_commit.set(index);
             self.release();
         }
     }
@@ -118,31 +131,37 @@ impl Waiters {
     fn make_due(self: &Rc<Self>, question: Question, call: Call) {
         match self.due.borrow_mut().entry(question) {
             Entry::Occupied(mut calls) => calls.get_mut().push(call),
-            Entry::Vacant(place) => {
-                spawn_local(self.clone().read(place.key().clone()));
-                place.insert(vec![call]);
+            Entry::Vacant(vacant) => {
+                spawn_local(self.clone().read(vacant.key().clone()));
+                vacant.insert(vec![call]);
             }
         }
     }
 
-    /// Polls for as long as a call is parked. The poll is linearizable, so that a partitioned
-    /// server refuses it. It goes to the leader, if that is known, because the leader learns of a
-    /// commit first.
+    /// Repeats the long poll for as long as any call is parked.
+    ///
+    /// The poll is a linearizable read, so that a server that is cut off from the cluster refuses
+    /// it instead of reporting that nothing has changed. It goes to the leader, if the client knows
+    /// the leader, because the leader learns of a commit first.
     async fn poll(self: Rc<Self>) {
         loop {
             self.parked.borrow_mut().retain(|(_, call)| !call.result.is_closed());
             if self.parked.borrow().is_empty() {
-                return self.is_polling.set(false);
+                self.is_polling.set(false);
+                return;
             }
-            let poll = StateMachineActor::poll_after(self.known.get());
+
+            let poll = StateMachineActor::poll_after(self.known_commit.get());
             match self.client.reader().read(poll, Linearizable, None, POLL_TIMEOUT).await {
-                // Release the calls, so that their own reads report the error to them.
+                // If the server has stopped or the error is permanent, make the parked calls due.
+                // Their reads then fail in the same way, and report the error to the callers.
                 _ if self.has_ended() => self.release(),
                 Err(reason) if is_final(reason) => self.release(),
                 Err(_) => sleep(RETRY_DELAY).await,
                 Ok(Response { index, answer }) => {
-                    self.learn(index);
-                    // Only a server without long polls sends a non-empty answer.
+                    self.note_committed(index);
+                    // A non-empty answer comes from an old server that does not support long polls,
+                    // and responds at once. Pause, to avoid polling it in a busy loop.
                     if !answer.is_empty() {
                         sleep(SHORT_POLL_INTERVAL).await;
                     }
@@ -156,11 +175,15 @@ impl Waiters {
     async fn read(self: Rc<Self>, question: Question) {
         let mut calls = Vec::new();
         loop {
+            // Collect the calls that have become due, and drop those whose callers have given up.
             calls.append(self.due.borrow_mut().entry(question.clone()).or_default());
             calls.retain(|call| !call.result.is_closed());
             let Some(timeout) = calls.iter().map(|call| call.timeout).max() else {
-                return drop(self.due.borrow_mut().remove(&question));
+                // No call is left. Remove the question, so that its next call starts a new task.
+                self.due.borrow_mut().remove(&question);
+                return;
             };
+
             let answered = if self.has_ended() {
                 Err(Error::Stopped)
             } else {
@@ -185,18 +208,22 @@ impl Waiters {
             return done.and_then(Done::only_result);
         }
 
+        // The question is a watch's request for a page of the history. Ask one server first.
         let reader = self.client.reader();
-        let page = |it| self.client.done(it)?.only_result();
-        let first = reader.read(value.clone(), Linearizable, *server, timeout).await;
-        let first = page(first.map_err(Error::NotDone)?);
-        if lack(&first) == Lack::Nothing {
-            return first;
+        let page_in = |response| self.client.done(response)?.only_result();
+        let answered = reader.read(value.clone(), Linearizable, *server, timeout).await;
+        let first_page = page_in(answered.map_err(Error::NotDone)?);
+        if lack(&first_page) == Lack::Nothing {
+            return first_page;
         }
-        // Each server has its own history, and that of a restarted server is short. Ask the others,
-        // and return the response that lacks the least.
-        let is_wanted = |it: &Response| lack(&page(it.clone())) == Lack::Nothing;
-        let others = reader.ask_all(value.clone(), SEARCH_TIMEOUT, is_wanted).await;
-        others.into_iter().map(page).fold(first, |best, it| std::cmp::min_by_key(best, it, lack))
+
+        // That server lacks the requested changes. Each server keeps its own history, which is
+        // short after a restart, so another server may still have them. Ask all servers, and return
+        // the page that lacks the least.
+        let is_wanted = |response: &Response| lack(&page_in(response.clone())) == Lack::Nothing;
+        let responses = reader.ask_all(value.clone(), SEARCH_TIMEOUT, is_wanted).await;
+        let pages = responses.into_iter().map(page_in);
+        pages.fold(first_page, |best, page| std::cmp::min_by_key(best, page, lack))
     }
 }
 
@@ -206,9 +233,11 @@ enum Lack {
     Nothing,
     /// The server lacks the changes before this index.
     Before(u64),
+    /// The server has returned an error, or something that is not a page.
     Everything,
 }
 
+/// Returns how much of the requested history is missing from a server's response.
 fn lack(page: &Result<Response, Error>) -> Lack {
     match page.as_ref().map(|it| decode(&it.answer)) {
         Ok(Ok(Page::Pieces { .. })) => Lack::Nothing,

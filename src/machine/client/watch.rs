@@ -1,8 +1,8 @@
 //! A [`Watch`] delivers the changes of a state machine in the order of the log. It fetches them a
 //! page at a time from the history that each server keeps, and decodes them into [`Change`]s.
 //!
-//! A page consists of *pieces*. A wake or a raise of the version is one piece; a command is two,
-//! the command and its reply.
+//! A page consists of *pieces*. A call of the state machine's `wake` is one piece, and so is a
+//! raise of its version. An applied command is two pieces: the command, and then its reply.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -65,6 +65,7 @@ pub enum ChangeKind<C, R> {
 }
 
 pub(super) type ChangeOf<M> = Change<<M as AnyMachine>::Command, <M as AnyMachine>::Reply>;
+/// The future of a request for a page.
 type Fetch = Pin<Box<dyn Future<Output = Result<Response, Error>> + Send + Sync>>;
 
 /// The changes of a state machine, each once and in the order of the log. Created by
@@ -74,10 +75,11 @@ type Fetch = Pin<Box<dyn Future<Output = Result<Response, Error>> + Send + Sync>
 #[must_use = "a watch does nothing until it is asked for a change"]
 pub struct Watch<M: AnyMachine> {
     pub(super) client: Client<M>,
-    /// The first piece that has not been fetched.
+    /// The position of the first piece that has not been fetched.
     next: Cursor,
-    /// The index of the state that the last page came from. The next fetch waits for a newer state.
-    /// It is `None` if the server has further pieces already.
+    /// The log index at which the last page was read: the next fetch waits for a later entry. It is
+    /// `None` if the next fetch need not wait, because it is the first or because the server has
+    /// further pieces already.
     seen: Option<Index>,
     /// The request for the next page, while it is in flight.
     fetch: Option<Fetch>,
@@ -85,14 +87,22 @@ pub struct Watch<M: AnyMachine> {
     pieces: VecDeque<Piece>,
     /// The command whose reply is the next piece, and the command's position in its entry.
     command: (Bytes, usize),
+    /// Whether the stream or the iterator has returned its final error.
     pub(super) has_ended: bool,
 }
 
 impl<M: AnyMachine> Watch<M> {
     pub(super) fn new(client: Client<M>, from: u64) -> Self {
-        let (seen, fetch, pieces, command, has_ended) = Default::default();
-        let next = Cursor { index: from.max(1), piece: 0 };
-        Self { client, next, seen, fetch, pieces, command, has_ended }
+        Self {
+            client,
+            // Log indexes begin at 1.
+            next: Cursor { index: from.max(1), piece: 0 },
+            seen: None,
+            fetch: None,
+            pieces: VecDeque::new(),
+            command: (Bytes::new(), 0),
+            has_ended: false,
+        }
     }
 
     /// Returns the next change. This method waits indefinitely, even while the cluster has no
@@ -110,11 +120,15 @@ impl<M: AnyMachine> Watch<M> {
 
     fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<ChangeOf<M>, Error>> {
         loop {
+            // Deliver the next change from the pieces that were already fetched.
             while let Some(piece) = self.pieces.pop_front() {
                 if let Some(change) = self.change(piece).transpose() {
                     return Poll::Ready(change);
                 }
             }
+
+            // Fetch another page. The request is stored in the watch, so that it continues even if
+            // the caller drops the future of `recv`.
             let fetch = self.fetch.get_or_insert_with(|| {
                 let client = self.client.clone();
                 let query = history::page_from(M::NAME, self.next);
@@ -133,11 +147,14 @@ impl<M: AnyMachine> Watch<M> {
             Page::Pieces { pieces, is_complete } => (pieces, is_complete),
             Page::Behind { oldest } => return Err(Error::Behind { next: self.next.index, oldest }),
         };
-        let after = match pieces.last() {
+
+        // If the server has cut the page short, continue after the page's last piece. Otherwise the
+        // page covers all entries up to `index`, so continue at the next entry.
+        let after_page = match pieces.last() {
             Some(Piece { at, .. }) if !is_complete => Cursor { piece: at.piece + 1, ..*at },
             _ => Cursor { index: index.0 + 1, piece: 0 },
         };
-        self.next = self.next.max(after);
+        self.next = self.next.max(after_page);
         self.seen = is_complete.then_some(*index);
         self.pieces = pieces.into();
         Ok(())
@@ -159,19 +176,22 @@ impl<M: AnyMachine> Watch<M> {
                 let lost =
                     |why| Error::ResultLost(format!("command {place} of entry {index}: {why}"));
                 let unreadable = |why| lost(format!("this binary cannot decode it: {why}"));
-                let unwritten =
+                let missing_reply =
                     || lost("its reply is too large, or cannot be serialized".to_owned());
                 let command = decode(&command).map_err(unreadable)?;
-                let reply = decode(&reply.ok_or_else(unwritten)?).map_err(unreadable)?;
+                let reply = decode(&reply.ok_or_else(missing_reply)?).map_err(unreadable)?;
                 ChangeKind::Command { command, reply, place }
             }
         };
+
+        // A time of 0 means that the log has no times.
         let time = (time > 0).then(|| Duration::from_millis(time));
         Ok(Some(Change { index, is_last_of_entry, time, kind }))
     }
 }
 
-/// Whether a stream or an iterator ends after this item, because the error would recur.
+/// Returns whether a watch's stream or iterator ends after `received`. It ends after any error but
+/// `ResultLost`, because the next call would fail in the same way.
 pub(super) fn is_last<T>(received: &Result<T, Error>) -> bool {
     !matches!(received, Ok(_) | Err(Error::ResultLost(_)))
 }

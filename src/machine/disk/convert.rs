@@ -1,5 +1,9 @@
-//! These functions convert between a [`DiskMachine`] that no server runs and the contents of a
-//! backup, so that a state machine can offer its own file format.
+//! Converts a [`DiskMachine`] to a backup and back, outside any server. This lets a state machine
+//! offer its own file format, such as a plain database file, as an alternative to a backup.
+//!
+//! The state in a backup is a stream of length-prefixed *frames*: a head with jangada's metadata,
+//! and then one frame for each record. The stream is cut into *parts*, and a frame may span several
+//! parts.
 
 use bytes::Bytes;
 
@@ -23,8 +27,10 @@ pub fn to_backup<D: DiskMachine>(
     let setting = Setting { version, edition: D::EDITION, ..Setting::default() };
     let is_on_disk = true;
     let description = Description::of::<OnDisk<D>>(is_on_disk, setting, &Examples::default());
+    // The state comes from no cluster, so there are no sessions and no replies to hash.
     let head = Head { machine: D::NAME.to_owned(), replies: 0, sessions: Vec::new() };
 
+    // Encode each record with the fields that `version` stores.
     let frames = state.export()?.map(move |record| {
         let record = record.map_err(|error| with_causes(&*error))?;
         as_of(version, || value::encode(&record))
@@ -55,6 +61,9 @@ pub fn from_backup<D: DiskMachine>(
                 Some(version) => state.import(as_of(version, || value::decode(&frame))?)?,
             }
         }
+
+        // Commit from time to time, because the database may keep its open transaction in memory.
+        // The checkpoint is empty, because the state belongs to no log.
         if uncommitted_bytes >= IMPORT_COMMIT_BYTES {
             uncommitted_bytes = 0;
             state.commit(&[])?;

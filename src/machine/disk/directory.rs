@@ -1,7 +1,12 @@
 //! Each state machine on disk has a directory. Beside the state machine's own files, it holds
-//! markers that tell after a crash whether those files are a complete state.
+//! markers that tell after a crash whether those files are a complete state. An incomplete state is
+//! discarded at the next start, and built again from the snapshot and the log.
 //!
-//! | in it | what |
+//! A node that starts with a new binary also *rebuilds* a small state that is complete. It sets the
+//! old state aside, replays the log into an empty `state/`, and compares the two. That verifies
+//! that the new code gives the same results.
+//!
+//! | name | contents |
 //! |---|---|
 //! | `lock` | locked while the state machine is open |
 //! | `state/` | the state machine's own files |
@@ -10,7 +15,7 @@
 //! | `previous/` | the old state, while a new binary builds `state/` again from the log |
 //! | `obsolete/` | the old state, while it is removed |
 //! | `diverged` | an empty file; with it, `state/` differs from that of the other servers |
-//! | `kept/`, `kept-latest/` | the first and the latest state that was replaced without being equal |
+//! | `kept/`, `kept-latest/` | the first and the latest replaced state that was kept for inspection |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -25,27 +30,36 @@ const OBSOLETE: &str = "obsolete";
 const DIVERGED: &str = "diverged";
 const KEPT: [&str; 2] = ["kept", "kept-latest"];
 
-/// A larger state is not rebuilt for a new binary, because each upgrade would take too long.
+/// The maximum size of a state that is rebuilt for a new binary. With a larger state, each upgrade
+/// would take too long.
 const MAX_REBUILT_BYTES: u64 = 256 << 20;
 
 /// The directory of a state machine, exclusively locked.
 pub(super) struct Directory {
     path: PathBuf,
+    /// Whether `state/` is marked as a complete state.
     is_complete: bool,
     /// Whether commits leave the state marked as incomplete, so that the next start discards it.
     is_provisional: bool,
+    /// Whether the state was found to differ from the states of the other servers.
     is_diverged: bool,
-    /// `Some` while an old state is set aside in `previous/`. The value tells whether that state
-    /// can be compared with its replacement.
-    previous: Option<bool>,
+    /// `Some` while an old state is set aside in `previous/`.
+    previous: Option<PreviousState>,
     lock: Arc<File>,
+}
+
+/// An old state that is set aside during a rebuild.
+struct PreviousState {
+    /// Whether its records could be read, so that the rebuilt state can be compared with it.
+    is_comparable: bool,
 }
 
 impl Directory {
     /// Creates the directory if needed, locks it, and recovers from an interrupted run.
     ///
-    /// Taking the lock waits for a state machine that was still blocked when its node stopped.
-    /// Otherwise that state machine could commit after the new one has read its checkpoint.
+    /// If a node has stopped while its state machine was blocked in a call, that old state machine
+    /// still holds the lock, and this function waits for it. Otherwise the old state machine could
+    /// commit after the new one has read its checkpoint.
     pub(super) fn lock(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
         let lock = File::create(path.join(LOCK))?;
@@ -60,13 +74,16 @@ impl Directory {
             lock: Arc::new(lock),
         };
 
-        // Finish an interrupted removal, move a diverged state away, and undo an interrupted
-        // rebuild.
-        removed(fs::remove_dir_all(path.join(OBSOLETE)))?;
+        // Finish an interrupted removal.
+        ignore_missing(fs::remove_dir_all(path.join(OBSOLETE)))?;
+
+        // Move a diverged state out of the way, so that a new one is built.
         if path.join(DIVERGED).try_exists()? {
             directory.keep_state()?;
             fs::remove_file(path.join(DIVERGED))?;
         }
+
+        // Undo an interrupted rebuild, by moving the old state back.
         if path.join(PREVIOUS).try_exists()? {
             directory.replace_state(&path.join(PREVIOUS))?;
             directory.mark_complete()?;
@@ -79,37 +96,40 @@ impl Directory {
         self.lock.clone()
     }
 
-    /// Whether there is a state, and it is small enough to be built again.
+    /// Returns whether there is a complete state that is small enough to be rebuilt.
     pub(super) fn can_rebuild(&self) -> io::Result<bool> {
-        // A symlink may point to another disk, and the rebuilt state would not end up on that disk.
+        // Do not rebuild if `state/` is a symlink. The link may point to another disk, whereas the
+        // rebuilt state would be created in this directory.
         Ok(self.is_complete
             && !self.state().is_symlink()
             && bytes_in(&self.state())? <= MAX_REBUILT_BYTES)
     }
 
     /// Moves the state to `previous/`. Unless [`drop_previous`](Self::drop_previous) is called, the
-    /// next start moves it back.
+    /// next start moves it back. `is_comparable` says whether the rebuilt state can be compared
+    /// with this state.
     pub(super) fn set_aside(&mut self, is_comparable: bool) -> io::Result<()> {
         fs::rename(self.state(), self.path.join(PREVIOUS))?;
-        self.previous = Some(is_comparable);
+        self.previous = Some(PreviousState { is_comparable });
         self.mark_incomplete()
     }
 
-    /// Removes the state that was set aside, or keeps it if it could not be compared. It is renamed
-    /// before the removal, so that the next start cannot restore a partly removed state.
+    /// Ends a rebuild, by removing the old state in `previous/`. If the old state could not be
+    /// compared with the rebuilt state, it is kept for an operator to inspect instead.
     pub(super) fn drop_previous(&mut self) -> io::Result<()> {
-        match self.previous.take() {
-            Some(true) => {
-                fs::rename(self.path.join(PREVIOUS), self.path.join(OBSOLETE))?;
-                File::open(&self.path)?.sync_all()?;
-                fs::remove_dir_all(self.path.join(OBSOLETE))
-            }
-            Some(false) => self.keep(&self.path.join(PREVIOUS)),
-            None => Ok(()),
+        let Some(previous) = self.previous.take() else { return Ok(()) };
+        if !previous.is_comparable {
+            return self.keep(&self.path.join(PREVIOUS));
         }
+
+        // Rename the old state before removing it. Otherwise a crash could leave a partly removed
+        // `previous/`, which the next start would move back.
+        fs::rename(self.path.join(PREVIOUS), self.path.join(OBSOLETE))?;
+        File::open(&self.path)?.sync_all()?;
+        fs::remove_dir_all(self.path.join(OBSOLETE))
     }
 
-    /// Moves the state to where an operator can inspect it.
+    /// Moves `state/` to `kept/` or `kept-latest/`, where an operator can inspect it.
     pub(super) fn keep_state(&mut self) -> io::Result<()> {
         if self.state().try_exists()? {
             self.keep(&self.state())?;
@@ -122,7 +142,7 @@ impl Directory {
     fn keep(&self, state: &Path) -> io::Result<()> {
         let [first, latest] = KEPT.map(|name| self.path.join(name));
         let kept = if first.try_exists()? { latest } else { first };
-        removed(fs::remove_dir_all(&kept))?;
+        ignore_missing(fs::remove_dir_all(&kept))?;
         fs::rename(state, &kept)?;
         // No finding: the log has everything, and the old database is kept.
         log::warn!(
@@ -133,7 +153,8 @@ impl Directory {
         File::open(&self.path)?.sync_all()
     }
 
-    /// Makes the next start [keep](Self::keep_state) the state, and build another.
+    /// Records that the state differs from the states of the other servers. The next start then
+    /// [moves it away](Self::keep_state), and builds a new one.
     pub(super) fn mark_diverged(&mut self) -> io::Result<()> {
         self.is_diverged = true;
         File::create(self.path.join(DIVERGED))?;
@@ -149,13 +170,14 @@ impl Directory {
         self.path.join(STATE)
     }
 
-    /// Whether the machine has committed a whole state.
+    /// Returns whether the machine has committed a whole state.
     pub(super) fn is_complete(&self) -> bool {
         self.is_complete
     }
 
-    /// Records that the state machine has committed a whole state. The marker needs no fsync: if a
-    /// crash loses it, the state is merely rebuilt.
+    /// Records that the state machine has committed a whole state, unless the state is provisional
+    /// or has diverged. The marker needs no fsync: if a crash loses it, the state is merely
+    /// rebuilt.
     pub(super) fn mark_complete(&mut self) -> io::Result<()> {
         if !self.is_provisional && !self.is_diverged && !self.is_complete {
             self.is_complete = true;
@@ -164,9 +186,11 @@ impl Directory {
         Ok(())
     }
 
+    /// Durably removes the marker `complete`, so that the next start discards the state.
     fn mark_incomplete(&mut self) -> io::Result<()> {
         self.is_complete = false;
-        if removed(fs::remove_file(self.path.join(COMPLETE)))? {
+        let had_marker = ignore_missing(fs::remove_file(self.path.join(COMPLETE)))?;
+        if had_marker {
             File::open(&self.path)?.sync_all()?;
         }
         Ok(())
@@ -178,10 +202,10 @@ impl Directory {
         if is_provisional { self.mark_incomplete() } else { Ok(()) }
     }
 
-    /// Leaves an empty directory for the machine's files.
+    /// Replaces `state/` with an empty directory.
     pub(super) fn clear(&mut self) -> io::Result<()> {
         self.mark_incomplete()?;
-        removed(fs::remove_dir_all(self.state()))?;
+        ignore_missing(fs::remove_dir_all(self.state()))?;
         fs::create_dir(self.state())
     }
 
@@ -195,18 +219,21 @@ impl Directory {
 
 /// Returns the size of a file, or the total size of all files below a directory.
 fn bytes_in(path: &Path) -> io::Result<u64> {
-    match fs::symlink_metadata(path)? {
-        it if it.is_dir() => fs::read_dir(path)?.map(|entry| bytes_in(&entry?.path())).sum(),
-        it => Ok(it.len()),
+    let metadata = fs::symlink_metadata(path)?;
+    if metadata.is_dir() {
+        fs::read_dir(path)?.map(|entry| bytes_in(&entry?.path())).sum()
+    } else {
+        Ok(metadata.len())
     }
 }
 
 /// Treats the removal of a missing file as a success. Returns whether there was something to
 /// remove.
-fn removed(outcome: io::Result<()>) -> io::Result<bool> {
-    match outcome {
+fn ignore_missing(removal: io::Result<()>) -> io::Result<bool> {
+    match removal {
+        Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        outcome => outcome.map(|()| true),
+        Err(error) => Err(error),
     }
 }
 

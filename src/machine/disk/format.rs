@@ -1,5 +1,6 @@
 //! Beside a `DiskMachine`'s own data, jangada stores its sessions and its position in the log. This
-//! module encodes them for checkpoints and snapshots:
+//! module encodes them for snapshots, and for the *checkpoint*: the bytes that the state machine
+//! stores atomically with each commit, and from which it resumes after a restart.
 //!
 //! ```text
 //! checkpoint = magic, format, head, cluster, index, fingerprint, setting?, offset?, edition?
@@ -7,12 +8,14 @@
 //! magic      = "jangada disk machine\n"
 //! ```
 //!
-//! The oldest format that can represent the state is written:
+//! So that older releases can read as much as possible, the oldest format that can represent the
+//! state is written:
 //!
 //! - Format 1 has none of the optional fields. It is used while the `Setting` has its default
 //!   value.
 //! - Format 2 adds the setting: the active version, the time and the alarm.
-//! - Format 3 adds the offset of `Context::index`, and is used only after a restore or a salvage.
+//! - Format 3 adds the offset that `Context::index` adds to the log index. It is used only after a
+//!   backup was restored or the cluster was salvaged.
 //! - Format 4 adds the edition, and is used once that is above 1.
 //!
 //! Everything after the format is encoded by postcard. [`stream`](super::stream) describes the
@@ -31,6 +34,7 @@ const MAGIC: &[u8] = b"jangada disk machine\n";
 /// The part of the replicated state that jangada maintains, not the application.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Head {
+    /// The name of the state machine.
     pub(super) machine: String,
     /// A hash of all replies so far.
     pub(super) replies: u64,
@@ -42,16 +46,21 @@ pub(super) struct Head {
 pub(super) struct SavedCheckpoint {
     pub(super) head: Head,
     pub(super) cluster: Uuid,
+    /// The index of the last applied entry.
     pub(super) index: u64,
+    /// A hash of that entry, to check that the state belongs to the server's log. It is `None` if
+    /// the state came from a snapshot.
     pub(super) fingerprint: Option<u64>,
 }
 
+/// Encodes a `Head` or a `SavedCheckpoint`, preceded by the magic and the format number, and
+/// followed by the setting.
 pub(super) fn encode(saved: &impl Serialize, setting: Setting) -> Vec<u8> {
     encode_head(MAGIC, saved, setting)
 }
 
 /// Checks the magic and the format number. Returns the format number and the bytes after it. `what`
-/// names the bytes in an error message.
+/// is the subject of any error message, such as "the snapshot".
 pub(super) fn check_beginning<'a>(what: &str, bytes: &'a [u8]) -> Result<(u8, &'a [u8]), String> {
     match bytes.strip_prefix(MAGIC) {
         Some([format @ 1..=FORMAT, rest @ ..]) => Ok((*format, rest)),
@@ -62,7 +71,8 @@ pub(super) fn check_beginning<'a>(what: &str, bytes: &'a [u8]) -> Result<(u8, &'
     }
 }
 
-/// Decodes what `encode` has written. `what` names the bytes in an error message.
+/// Decodes what `encode` has written. `what` is the subject of any error message, such as "the
+/// snapshot".
 pub(super) fn decode<T: DeserializeOwned>(
     what: &str,
     bytes: &[u8],

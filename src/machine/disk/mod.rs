@@ -1,6 +1,9 @@
 //! Runs a [`DiskMachine`]. Such a state machine has its own thread, and commits the last applied
 //! index and the clients' sessions together with its data, so that each command takes effect once
 //! even across a crash.
+//!
+//! This file adapts a `DiskMachine` to `AnyMachine`, the trait that the rest of the crate is
+//! generic over. `open.rs` drives the state machine for a server.
 
 pub(crate) mod convert;
 mod directory;
@@ -119,29 +122,32 @@ impl<D: DiskMachine> fmt::Debug for OnDisk<D> {
 impl<D: DiskMachine> Handling<D> {
     /// Returns the functions with which a simulation creates, reads and copies a state on disk.
     pub(crate) fn on_disk() -> Self {
-        Self {
-            open: open::<D>,
-            stored: commit_and_encode::<D>,
-            restored: |state, version| {
-                let (mut restored, directory) = open::<D>()?;
-                state.commit(&[])?;
-                for (_, record) in hash_and_encode(state.export()?, version)? {
-                    restored.import(as_of(version, || decode(&record))?)?;
-                }
-                restored.commit(&[])?;
-                Ok((restored, directory))
-            },
-        }
+        Self { open: open::<D>, stored: commit_and_encode::<D>, restored: copy_through_export::<D> }
     }
 }
 
-/// Opens an empty state in a new temporary directory.
+/// Opens an empty state in a new temporary directory. Returns the state and the directory.
 fn open<D: DiskMachine>() -> DiskResult<Housed<D>> {
     let directory = tempfile::tempdir()?;
     Ok((D::open(directory.path())?, Some(directory)))
 }
 
-/// Commits a state, and returns the records by which it is compared with another.
+/// Copies `state` in the way that a snapshot would: exports its records, encodes and decodes them
+/// as `version` stores them, and imports them into a new state in a temporary directory.
+fn copy_through_export<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Housed<D>> {
+    let (mut copy, directory) = open::<D>()?;
+    // An export sees only committed records. The checkpoint is empty, because no server runs this
+    // state.
+    state.commit(&[])?;
+    for (_, record) in hash_and_encode(state.export()?, version)? {
+        copy.import(as_of(version, || decode(&record))?)?;
+    }
+    copy.commit(&[])?;
+    Ok((copy, directory))
+}
+
+/// Commits a state, and returns the hash and the encoding of each of its records, so that a
+/// simulation can compare it with another state.
 fn commit_and_encode<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
     state.commit(&[])?;
     match state.compared_records()? {
@@ -155,6 +161,6 @@ fn hash_and_encode<R: Serialize>(
     records: impl Iterator<Item = DiskResult<R>>,
     version: u32,
 ) -> DiskResult<Stored> {
-    let stored = |record: R| Ok((StateHash::of(&record), encode(&record)?));
-    records.map(|record| record.and_then(|it| as_of(version, || stored(it)))).collect()
+    let to_pair = |record: R| Ok((StateHash::of(&record), encode(&record)?));
+    records.map(|result| result.and_then(|record| as_of(version, || to_pair(record)))).collect()
 }

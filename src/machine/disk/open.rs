@@ -1,9 +1,19 @@
 //! This module opens a [`DiskMachine`] in its directory and drives it for a server. It applies
 //! entries, commits checkpoints, and converts between the state machine's records and snapshots.
 //!
-//! When a node starts with a new binary, a small state is *rebuilt*: the original is hashed and set
-//! aside, the log is replayed into an empty directory, and the result must have the same hash. A
-//! *scan* is the computation of such a hash over all records.
+//! The state machine stores a *checkpoint* with each commit. It holds the index of the last applied
+//! entry, the client sessions, and the `Setting` (the active version, the time and the alarm). A
+//! *scan* computes one hash over all records. In this file, an *import* restores a Raft snapshot;
+//! backups are handled by the wrapper `Portable`.
+//!
+//! When a node starts with a new binary, it *rebuilds* a small state, to verify that the new code
+//! produces the same records:
+//!
+//! 1. `open` scans the original state, sets it aside, and opens an empty state.
+//! 2. The server replays its snapshot and its log into the empty state.
+//! 3. When the replay reaches the original's checkpoint, `compare_rebuild` scans the new state. The
+//!    two hashes must be equal.
+//! 4. A later `commit` removes the original.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -32,32 +42,35 @@ use crate::value;
 
 /// An import commits after this many bytes, because a transaction may be kept in memory.
 pub(super) const IMPORT_COMMIT_BYTES: usize = 16 << 20;
-/// The name prefix of a temporary directory. The rest of the name is random, so it must not appear
-/// in error messages, which end up in traces.
+/// The name prefix of the temporary directory that a state machine gets in a sandbox.
 const TEMPORARY: &str = "jangada-machine-";
-/// What to do about a state that is corrupted or refused.
+/// The advice that is appended to the error if a stored state is corrupted or refused.
 const ADVICE: &str =
     "If you remove that directory, the node rebuilds the state from its snapshot and log";
 
+/// Opens a `DiskMachine` for a server, on the state machine's own thread.
 pub(super) struct Opener<D: DiskMachine>(pub(super) MachineFactory<OnDisk<D>>);
 
 /// An open `DiskMachine`, with all that its server needs to drive it.
+///
+/// The first three fields must be dropped in this order: the scan reads the state in `instance`,
+/// and the state uses the directory.
 struct Open<D: DiskMachine> {
-    /// The scan in progress. The fields are dropped in this order because the scan reads the state,
-    /// which uses the directory.
+    /// The scan in progress, or the error with which it has failed to begin.
     scan: RefCell<Option<DiskResult<Scan>>>,
     instance: Instance<OnDisk<D>>,
     directory: Directory,
     cluster: Uuid,
     /// A hash of all replies so far.
     replies: u64,
+    /// The checkpoint that the state was opened with, or that the server has committed last.
     checkpoint: Checkpoint,
     /// The snapshot import in progress.
     import: Option<Import>,
     /// The last entry that was applied or restored.
-    at: Index,
-    /// The checkpoint of the state that was set aside, and the hash of its records, until the
-    /// rebuilt state has been compared with it.
+    last_applied: Index,
+    /// During a rebuild: the index of the original state's checkpoint, and the hash of its records.
+    /// It is cleared once the rebuilt state has been found equal.
     original: Option<(Index, u64)>,
 }
 
@@ -81,8 +94,9 @@ impl<D: DiskMachine> MachineOpener for Opener<D> {
     }
 }
 
-/// Names a directory in an error.
-fn place(path: &Path) -> String {
+/// Returns the name of a directory for an error message. The random name of a temporary directory
+/// is left out, because error messages end up in traces, which must be the same in every run.
+fn directory_name(path: &Path) -> String {
     if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(TEMPORARY)) {
         "its temporary directory".to_owned()
     } else {
@@ -97,15 +111,22 @@ fn failed<'a, D: DiskMachine, E: Into<Box<dyn Error + Send + Sync>>>(
     path: &'a Path,
 ) -> impl FnOnce(E) -> String {
     move |error| {
-        format!("`{}` cannot {what} in {}: {}", D::NAME, place(path), with_causes(&*error.into()))
+        format!(
+            "`{}` cannot {what} in {}: {}",
+            D::NAME,
+            directory_name(path),
+            with_causes(&*error.into())
+        )
     }
 }
 
 /// Converts the result of `catch_panics`, where `None` means a panic, into an ordinary result.
-fn or_panic<T>(result: Option<DiskResult<T>>) -> DiskResult<T> {
+fn panic_as_error<T>(result: Option<DiskResult<T>>) -> DiskResult<T> {
     result.unwrap_or_else(|| Err("it panics".into()))
 }
 
+/// Opens the application's state in `directory`, and lets it draw its secret if the node has a
+/// source of randomness.
 fn open_state<D: DiskMachine>(
     factory: &MachineFactory<OnDisk<D>>,
     directory: &Path,
@@ -117,7 +138,8 @@ fn open_state<D: DiskMachine>(
     Ok(state)
 }
 
-/// Returns the checkpoint of a committed state, and the hash of its records.
+/// Opens the committed state in `directory`. Returns the index of its checkpoint, and the hash of
+/// its records.
 fn scan_stored<D: DiskMachine>(
     directory: &Path,
     cluster: Uuid,
@@ -140,15 +162,18 @@ impl<D: DiskMachine> Open<D> {
         factory: MachineFactory<OnDisk<D>>,
     ) -> Result<Self, String> {
         let path = &directory.path().to_owned();
-        let advised = |it| format!("{it}. {ADVICE}");
+        let with_advice = |error| format!("{error}. {ADVICE}");
 
         // Discard a state that was never committed as a whole.
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
         }
-        let state = open_state(&factory, &directory.state());
-        let state = state.map_err(failed::<D, _>("open its state", path));
-        let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
+
+        // Open the state. The advice to remove the directory helps only if a stored state has
+        // failed to open, and not an empty one.
+        let opened = open_state(&factory, &directory.state())
+            .map_err(failed::<D, _>("open its state", path));
+        let state = if directory.is_complete() { opened.map_err(with_advice)? } else { opened? };
 
         let mut open = Self {
             scan: RefCell::default(),
@@ -158,35 +183,41 @@ impl<D: DiskMachine> Open<D> {
             replies: 0,
             checkpoint: Checkpoint::default(),
             import: None,
-            at: Index(0),
+            last_applied: Index(0),
             original: None,
         };
 
         // Resume from the checkpoint.
         if open.directory.is_complete() {
             let saved = open.instance.state.checkpoint();
-            match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(advised)? {
-                Some(saved) => open.resume(&saved).map_err(advised)?,
-                // A complete state has a checkpoint, so the machine has lost some or all of its
-                // files, or a new binary looks for them elsewhere.
+            match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(with_advice)? {
+                Some(saved) => open.resume(&saved).map_err(with_advice)?,
+                // A complete state always has a checkpoint. So the machine has lost some or all of
+                // its files, or a new binary looks for them elsewhere. Keep what is left for an
+                // operator to inspect, and start again with an empty state.
                 None => return open.reopened(Directory::keep_state),
             }
         }
         Ok(open)
     }
 
-    /// Closes the state, lets `empty` remove it from the directory, and opens an empty one.
-    fn reopened(self, empty: fn(&mut Directory) -> std::io::Result<()>) -> Result<Self, String> {
+    /// Closes the state, calls `remove_state` to delete its files or move them away, and opens an
+    /// empty state.
+    fn reopened(
+        self,
+        remove_state: fn(&mut Directory) -> std::io::Result<()>,
+    ) -> Result<Self, String> {
         let Self { scan, instance, mut directory, cluster, original, .. } = self;
         let factory = instance.factory.clone();
         drop((scan, instance));
-        empty(&mut directory).map_err(failed::<D, _>("clear its state", directory.path()))?;
+        remove_state(&mut directory)
+            .map_err(failed::<D, _>("clear its state", directory.path()))?;
         Ok(Self { original, ..Self::load(directory, cluster, factory)? })
     }
 
     /// Restores the sessions and the position in the log from a stored checkpoint.
     fn resume(&mut self, checkpoint: &[u8]) -> Result<(), String> {
-        let what = &format!("the state in {}", place(self.directory.path()));
+        let what = &format!("the state in {}", directory_name(self.directory.path()));
         let (SavedCheckpoint { head, cluster, index, fingerprint }, setting) =
             format::decode(what, checkpoint)?;
         self.adopt(what, (head, setting))?;
@@ -195,20 +226,23 @@ impl<D: DiskMachine> Open<D> {
             return Err(format!("{what} belongs to the cluster {cluster}, not to {own}"));
         }
         self.checkpoint = Checkpoint { index: Index(index), fingerprint };
-        self.at = Index(index);
+        self.last_applied = Index(index);
         self.instance.history.begin_after(Index(index));
         self.observe();
         Ok(())
     }
 
+    /// Returns the metadata with which a checkpoint or a snapshot begins.
     fn head(&self) -> Head {
-        let machine = D::NAME.to_owned();
-        let sessions = self.instance.sessions.save_all();
-        Head { machine, replies: self.replies, sessions }
+        Head {
+            machine: D::NAME.to_owned(),
+            replies: self.replies,
+            sessions: self.instance.sessions.save_all(),
+        }
     }
 
     /// Takes over the sessions, the hash of the replies and the setting from a checkpoint or a
-    /// snapshot.
+    /// snapshot. `what` names that source in an error message.
     fn adopt(&mut self, what: &str, (head, setting): (Head, Setting)) -> Result<(), String> {
         if head.machine != D::NAME {
             let found = head.machine.escape_debug();
@@ -221,22 +255,28 @@ impl<D: DiskMachine> Open<D> {
         self.instance.resume(setting, head.sessions)
     }
 
+    /// Shows the state to the observer that a simulation may have installed.
     fn observe(&self) {
         self.instance.factory.observe(&self.instance.state);
     }
 
     /// Commits the state, together with this checkpoint and the current sessions.
     fn save(&mut self, Checkpoint { index, fingerprint }: Checkpoint) -> Result<(), String> {
-        let head = self.head();
-        let cluster = self.cluster;
-        let index = index.0;
-        let saved = SavedCheckpoint { head, cluster, index, fingerprint };
-        let saved = format::encode(&saved, self.instance.setting());
+        let saved = SavedCheckpoint {
+            head: self.head(),
+            cluster: self.cluster,
+            index: index.0,
+            fingerprint,
+        };
+        let encoded = format::encode(&saved, self.instance.setting());
+
+        // Announce the commit, so that the server does not mistake it for a stalled state machine.
         self.instance.factory.controls.set_committing(true);
-        let committed = self.instance.state.commit(&saved);
+        let committed = self.instance.state.commit(&encoded);
         self.instance.factory.controls.set_committing(false);
-        committed.map_err(failed::<D, _>("commit", self.directory.path())).map_err(|it| {
-            format!("{it}. Fix the cause and restart the node, which applies the commands again")
+
+        committed.map_err(failed::<D, _>("commit", self.directory.path())).map_err(|error| {
+            format!("{error}. Fix the cause and restart the node, which applies the commands again")
         })
     }
 }
@@ -253,12 +293,12 @@ impl<D: DiskMachine> Replaceable for Open<D> {
             Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
 
         // For a rebuild, hash the original state and set it aside.
-        let unmovable = || failed::<D, _>("set its state aside", path);
+        let cannot_set_aside = || failed::<D, _>("set its state aside", path);
         let mut original = None;
-        if factory.rebuilds && directory.can_rebuild().map_err(unmovable())? {
+        if factory.rebuilds && directory.can_rebuild().map_err(cannot_set_aside())? {
             let scan = || scan_stored(&directory.state(), cluster, &factory);
             let (scanned, _) = catch_panics(true, scan);
-            match or_panic(scanned) {
+            match panic_as_error(scanned) {
                 Ok(scanned) => original = Some(scanned),
                 // No finding: the other nodes still verify this one.
                 Err(error) => log::warn!(
@@ -266,7 +306,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
                     failed::<D, _>("read the previous binary's state", path)(error)
                 ),
             }
-            directory.set_aside(original.is_some()).map_err(unmovable())?;
+            directory.set_aside(original.is_some()).map_err(cannot_set_aside())?;
         }
         Ok(Self { original, ..Self::load(directory, cluster, factory)? })
     }
@@ -284,14 +324,17 @@ impl<D: DiskMachine> Replaceable for Open<D> {
         marked.map_err(failed::<D, _>("commit", self.directory.path()))
     }
 
-    /// Closes both machines, moves the other's files into this one's directory, and opens them.
+    /// Closes both states, moves the files of `other` into the directory of `self`, and opens them
+    /// there.
     fn with_state_of(mut self, other: Self) -> Result<Self, String> {
-        let theirs = other.directory.state();
-        let own = self.directory.state();
+        let source = other.directory.state();
+        let destination = self.directory.state();
         drop((self.scan.take(), other, self.instance.state));
-        let moved = self.directory.replace_state(&theirs);
+
+        let moved = self.directory.replace_state(&source);
         moved.map_err(failed::<D, _>("replace its state", self.directory.path()))?;
-        let state = open_state(&self.instance.factory, &own);
+
+        let state = open_state(&self.instance.factory, &destination);
         self.instance.state =
             state.map_err(failed::<D, _>("open its state", self.directory.path()))?;
         Ok(self)
@@ -312,7 +355,10 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
                     + &self.instance.explain(entry, false)
             }
         })?;
-        self.at = index;
+        self.last_applied = index;
+
+        // Add this entry to the hash of all replies. The checksum of the sessions covers their
+        // latest replies.
         let hash = self.instance.setting().mix_into(self.instance.sessions.checksum());
         self.replies = checksum::mix(self.replies, hash);
         Ok(Bytes::copy_from_slice(self.instance.outcome()))
@@ -328,14 +374,18 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn compare_rebuild(&mut self, applied: Index) -> Result<Rebuild, String> {
-        let (index, expected) = match self.original {
-            Some((index, _)) if applied < index => return Ok(Rebuild::Awaits(index)),
-            Some(original @ (index, _)) if self.at <= index => original,
-            // A later snapshot has superseded the original, as it would without a new binary.
-            _ => return Ok(Rebuild::Done),
-        };
+        let Some((index, expected)) = self.original else { return Ok(Rebuild::Done) };
+        if applied < index {
+            return Ok(Rebuild::Awaits(index));
+        }
+        if self.last_applied > index {
+            // A snapshot has taken the state past the original's checkpoint, so the two cannot be
+            // compared. That snapshot would have replaced the original even without a new binary.
+            return Ok(Rebuild::Done);
+        }
 
-        // The replay has reached the original's checkpoint, so both must have the same records.
+        // The replay has reached the original's checkpoint, so both states must have the same
+        // records. Commit first, because a scan sees only committed records.
         self.save(Checkpoint { index, fingerprint: None })?;
         let Instance { state, factory, .. } = &self.instance;
         let scan = || Scan::begin(state, self.instance.setting().version)?.finish();
@@ -351,16 +401,20 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         self.scan.take();
         let begin = || Scan::begin(&self.instance.state, self.instance.setting().version);
         let (scan, _) = catch_panics(false, begin);
-        self.scan.replace(Some(or_panic(scan)));
+        self.scan.replace(Some(panic_as_error(scan)));
         Ok(())
     }
 
+    /// Hashes some more records. Returns `None` if there is no scan, `Some(Ok(None))` while records
+    /// remain, and `Some(Ok(Some(hash)))` at the end.
     fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
         let step = self.scan.take()?.and_then(|mut scan| {
             let (stepped, _) = catch_panics(false, || scan.step());
-            let hash = or_panic(stepped)?;
-            // Put an unfinished scan back for the next step.
-            self.scan.replace(hash.is_none().then_some(Ok(scan)));
+            let hash = panic_as_error(stepped)?;
+            if hash.is_none() {
+                // Put the unfinished scan back for the next step.
+                self.scan.replace(Some(Ok(scan)));
+            }
             Ok(hash)
         });
         Some(step.map_err(failed::<D, _>("export a record", self.directory.path())))
@@ -378,30 +432,36 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
-        let rest = self.instance.detach_query(query);
+        let complete_query = self.instance.detach_query(query);
         let lock = self.directory.share_lock();
         Ok(Box::new(move || {
             // The directory stays locked until the query has finished.
             let _lock = lock;
-            rest()
+            complete_query()
         }))
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
+        // A commit ends the import of a snapshot, which must then have arrived in full.
         let import = self.import.take();
-        if import.as_ref().is_some_and(|import| !import.has_head || !import.frames.is_empty()) {
+        let is_truncated =
+            import.as_ref().is_some_and(|import| !import.has_head || !import.frames.is_empty());
+        if is_truncated {
             return Err(format!("the snapshot of `{}` ends in the middle of a record", D::NAME));
         }
+
         self.save(checkpoint)?;
         self.checkpoint = checkpoint;
         if import.is_some() {
-            self.at = checkpoint.index;
+            self.last_applied = checkpoint.index;
             self.instance.history.begin_after(checkpoint.index);
             self.observe();
         }
+
         let mut marked = self.directory.mark_complete();
-        // A checkpoint with a fingerprint covers log entries, and those are committed only after
-        // the replay has been verified. The state that was set aside is then no longer needed.
+        // Remove the original state of a rebuild once it is no longer needed. A checkpoint has a
+        // fingerprint only if it comes from applying log entries, as opposed to restoring a
+        // snapshot, and the server commits such a checkpoint only after it has verified the replay.
         if checkpoint.fingerprint.is_some() {
             marked = marked.and_then(|()| self.directory.drop_previous());
         }
@@ -413,17 +473,20 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         let setting = self.instance.setting();
         let records = self.instance.state.export();
         let records = records.map_err(failed::<D, _>("begin an export", &path))?;
+
+        // Some types can be analyzed for compatibility only with the help of real values. The
+        // collector picks such examples from the records as they pass.
         let examples = &self.instance.factory.controls.examples;
         let mut collector = examples.in_states::<OnDisk<D>>(setting.version);
         let frames = records.map(move |record| {
             let record = record.map_err(failed::<D, _>("export a record", &path))?;
             // Check now that the record can be read back, because the log is dropped once the
             // snapshot is stored.
-            let readable = as_of(setting.version, || value::encode_checked(&record));
-            if let Ok(bytes) = &readable {
+            let encoded = as_of(setting.version, || value::encode_checked(&record));
+            if let Ok(bytes) = &encoded {
                 collector.look_at(bytes);
             }
-            readable.map_err(failed::<D, _>("write a record and read it back", &path))
+            encoded.map_err(failed::<D, _>("write a record and read it back", &path))
         });
         Ok(Box::new(Chunks::new(&format::encode(&self.head(), setting), frames)?))
     }
@@ -442,10 +505,13 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
         let what = "the snapshot";
         if self.import.is_none() {
-            // Check the magic first: another machine's snapshot would look like the beginning of a
-            // huge frame.
+            // This is the first chunk. Check its magic bytes before splitting it into frames: the
+            // first bytes of another kind of snapshot would be misread as the length of a huge
+            // frame.
             format::check_beginning(what, chunk.get(LENGTH_BYTES..).unwrap_or_default())?;
         }
+
+        // Process the frames that this chunk completes: first the head, and then one record each.
         let mut import = self.import.take().unwrap_or_default();
         import.frames.feed(chunk);
         for frame in &mut import.frames {
@@ -459,6 +525,9 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
                 .map_err(failed::<D, _>("read a record that another version has exported", path))?;
             self.instance.state.import(record).map_err(failed::<D, _>("import a record", path))?;
         }
+
+        // Commit from time to time, to limit the size of the transaction. The directory is not
+        // marked as complete yet, so a restart discards the partial state.
         import.uncommitted_bytes += chunk.len();
         if import.uncommitted_bytes >= IMPORT_COMMIT_BYTES {
             import.uncommitted_bytes = 0;

@@ -1,6 +1,7 @@
 //! The snapshot of a state machine on disk is a stream of frames, which this module cuts into
 //! chunks and joins again. A frame is a four-byte little-endian length, followed by that many
-//! bytes. Neither end holds more than a chunk and a frame.
+//! bytes. The first frame is a header, and each further frame is one record. Neither the writer nor
+//! the reader keeps more than one chunk and one frame in memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jangada_files::internal::checksum;
@@ -8,15 +9,18 @@ use jangada_storage::MAX_CHUNK_BYTES;
 
 /// A chunk has at least this many bytes, and about twice as many on average.
 const MIN_CHUNK_BYTES: usize = MAX_CHUNK_BYTES / 4;
+/// The size of a frame's length prefix.
 pub(super) const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// Cuts frames into chunks, by content-defined chunking: a frame's checksum decides whether a chunk
-/// ends after it. So a change leaves most other chunks as they were, and those are neither stored
-/// nor sent again.
+/// ends after it. So changing one record leaves most chunks the same as in the previous snapshot,
+/// and unchanged chunks are neither stored nor sent again.
 pub(super) struct Chunks<F> {
     frames: F,
+    /// The bytes of the frames that were read, but not yet returned in a chunk.
     pending: BytesMut,
-    /// Whether a chunk ends after the pending bytes.
+    /// Whether a chunk boundary follows the pending bytes. No frame is added until they have all
+    /// been returned.
     is_cut: bool,
 }
 
@@ -29,6 +33,7 @@ impl<F: Iterator<Item = Result<Vec<u8>, String>>> Chunks<F> {
         Ok(chunks)
     }
 
+    /// Appends `frame` to the pending bytes, preceded by its length.
     fn add(&mut self, frame: &[u8]) -> Result<(), String> {
         let length = u32::try_from(frame.len());
         self.pending.put_u32_le(length.map_err(|_| "a record has 4 GiB or more")?);
@@ -36,7 +41,9 @@ impl<F: Iterator<Item = Result<Vec<u8>, String>>> Chunks<F> {
         Ok(())
     }
 
+    /// Returns the next chunk, or `None` at the end of the stream.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, String> {
+        // Add frames until there is a boundary, a chunk is full, or the frames run out.
         while !self.is_cut
             && self.pending.len() < MAX_CHUNK_BYTES
             && let Some(frame) = self.frames.next().transpose()?
@@ -44,15 +51,19 @@ impl<F: Iterator<Item = Result<Vec<u8>, String>>> Chunks<F> {
             self.add(&frame)?;
 
             // Cut with a probability of the frame's size divided by `MIN_CHUNK_BYTES`, so that the
-            // average chunk size does not depend on the size of the frames.
-            let draw = (checksum::of(&frame) % MIN_CHUNK_BYTES as u64) as usize;
-            self.is_cut =
-                self.pending.len() >= MIN_CHUNK_BYTES && draw < LENGTH_BYTES + frame.len();
+            // average chunk size does not depend on the size of the frames. The frame's checksum
+            // serves as the random number.
+            let random = (checksum::of(&frame) % MIN_CHUNK_BYTES as u64) as usize;
+            let is_boundary = random < LENGTH_BYTES + frame.len();
+            self.is_cut = self.pending.len() >= MIN_CHUNK_BYTES && is_boundary;
         }
 
-        // If the pending bytes exceed one chunk, the cut still applies after their remainder.
+        // Return at most one chunk's worth of bytes. If some are left over, `is_cut` keeps its
+        // value, so that a boundary still comes after the leftover bytes.
         let chunk = self.pending.split_to(self.pending.len().min(MAX_CHUNK_BYTES)).freeze();
-        self.is_cut &= !self.pending.is_empty();
+        if self.pending.is_empty() {
+            self.is_cut = false;
+        }
         Ok((!chunk.is_empty()).then_some(chunk))
     }
 }
@@ -74,7 +85,8 @@ impl Frames {
         self.0.put_slice(chunk);
     }
 
-    /// Whether no bytes are buffered, so that the stream does not end in the middle of a frame.
+    /// Returns whether no bytes are buffered. If bytes remain at the end of the stream, its last
+    /// frame is incomplete.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -2,9 +2,9 @@
 //! watches. The history is not part of the replicated state, and starts empty when the state is
 //! restored.
 //!
-//! Applying an entry only copies its bytes and its outcome. They are parsed only when a client asks
-//! for them, and are then split into *pieces*: a wake, a raise of the version, a command or a
-//! reply.
+//! To keep applying cheap, the history only copies the bytes of an entry and of its outcome (its
+//! encoded result). They are parsed when a client asks for them, and are then split into *pieces*.
+//! A piece is a call of the state machine's `wake`, a raise of its version, a command or a reply.
 //!
 //! A client fetches the pieces a page at a time. Its query is the prefix `PAGE` followed by a
 //! [`Request`], and the outcome has a [`Page`] as its only item.
@@ -34,17 +34,20 @@ pub(crate) struct Cursor {
     pub(crate) piece: u64,
 }
 
+/// A client's request for the page that begins at `from`.
 #[derive(Serialize, Deserialize)]
 struct Request<'a> {
+    /// The name of the client's state machine.
     machine: &'a str,
     from: Cursor,
 }
 
+/// A server's answer to a `Request`.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Page {
     /// The pieces from the cursor on. `is_complete` is true if the server has no further pieces.
     Pieces { pieces: Vec<Piece>, is_complete: bool },
-    /// The history begins after the cursor, at this entry.
+    /// The server no longer has the pieces at the cursor: its history begins at the entry `oldest`.
     Behind { oldest: u64 },
 }
 
@@ -63,6 +66,7 @@ pub(crate) enum Content {
     Wake,
     Raise(u32),
     Command {
+        /// The position of the command in its entry, from 0.
         place: usize,
         command: Bytes,
     },
@@ -70,8 +74,10 @@ pub(crate) enum Content {
     Reply(Option<Bytes>),
 }
 
+/// The latest changes of one server. They are kept in two halves: new changes go into `newer`, and
+/// when that is full, `older` is dropped and `newer` takes its place.
 pub(crate) struct History {
-    /// The index from which on the history is complete.
+    /// The first log index that the history covers. No later change is missing.
     oldest: u64,
     older: Half,
     newer: Half,
@@ -82,9 +88,11 @@ pub(crate) struct History {
 #[derive(Default)]
 struct Half {
     records: Vec<Record>,
+    /// The entries and outcomes that the `Event::Request` records point into.
     bytes: Vec<u8>,
 }
 
+/// One event of a log entry. An entry can have several, such as a wake and then a request.
 struct Record {
     index: u64,
     time: u64,
@@ -94,12 +102,17 @@ struct Record {
 enum Event {
     Wake,
     Raise(u32),
-    /// Offsets into the `bytes` of the half: the start of the entry, the start of its outcome, and
-    /// the end of the outcome.
-    Request([u32; 3]),
+    /// An entry with commands. The fields are offsets into the `bytes` of the half, where the
+    /// outcome directly follows the entry.
+    Request {
+        entry_start: u32,
+        outcome_start: u32,
+        outcome_end: u32,
+    },
 }
 
-/// Returns the query for a page.
+/// Returns the query with which a client of the state machine `machine` asks for the page at
+/// `from`.
 pub(crate) fn page_from(machine: &str, from: Cursor) -> Bytes {
     let mut bytes = PAGE.to_vec();
     let request = Request { machine, from };
@@ -132,18 +145,19 @@ impl History {
     #[inline]
     pub(crate) fn note_request(&mut self, index: Index, time: u64, entry: &[u8], outcome: &[u8]) {
         let Half { records, bytes } = self.half_for(index);
-        let start = bytes.len();
-        let middle = bytes.len() + entry.len();
+        let entry_start = bytes.len() as u32;
         bytes.extend_from_slice(entry);
+        let outcome_start = bytes.len() as u32;
         bytes.extend_from_slice(outcome);
-        let event = Event::Request([start as u32, middle as u32, bytes.len() as u32]);
+        let event = Event::Request { entry_start, outcome_start, outcome_end: bytes.len() as u32 };
         records.push(Record { index: index.0, time, event });
     }
 
     /// Returns the half in which to record an event of this entry, after making room if necessary.
     #[inline]
     fn half_for(&mut self, index: Index) -> &mut Half {
-        if self.newer.bytes.len() + size_of_val(&self.newer.records[..]) >= HALF_BYTES {
+        let used_bytes = self.newer.bytes.len() + size_of_val(&self.newer.records[..]);
+        if used_bytes >= HALF_BYTES {
             self.forget_older_half(index);
         }
         &mut self.newer
@@ -157,13 +171,17 @@ impl History {
         if self.newer.records.last().is_some_and(|last| last.index == index.0) {
             return;
         }
-        self.oldest = self.older.records.last().map_or(self.oldest, |last| last.index + 1);
+
+        if let Some(last_dropped) = self.older.records.last() {
+            self.oldest = last_dropped.index + 1;
+        }
         self.older.records.clear();
         self.older.bytes.clear();
         std::mem::swap(&mut self.older, &mut self.newer);
     }
 
     /// Answers a query for a page, by appending to `outcome`. Any other query gets `NotUnderstood`.
+    /// `own_name` is the name of this server's state machine.
     pub(crate) fn answer(&self, own_name: &str, query: &[u8], outcome: &mut Vec<u8>) {
         match query.strip_prefix(&PAGE).map(postcard::from_bytes) {
             Some(Ok(Request { machine, from })) if machine == own_name => {
@@ -177,14 +195,17 @@ impl History {
         }
     }
 
+    /// Returns the page that begins at `from`.
     fn page(&self, from: Cursor) -> Page {
         if from.index < self.oldest {
             return Page::Behind { oldest: self.oldest };
         }
         let mut pieces = Vec::new();
         let mut bytes = 0;
-        let all = [&self.older, &self.newer].into_iter().flat_map(|it| it.pieces(from.index));
-        for piece in all.skip_while(|piece| piece.at < from) {
+        let available =
+            [&self.older, &self.newer].into_iter().flat_map(|half| half.pieces(from.index));
+        // The cursor may point into the middle of an entry, if the previous page ended there.
+        for piece in available.skip_while(|piece| piece.at < from) {
             if bytes >= FULL_PAGE_BYTES {
                 return Page::Pieces { pieces, is_complete: false };
             }
@@ -196,12 +217,16 @@ impl History {
 }
 
 impl Half {
-    /// Returns the pieces of the entries from this one on.
+    /// Returns the pieces of the entries whose index is at least `from`.
     fn pieces(&self, from: u64) -> impl Iterator<Item = Piece> {
-        let records = &self.records[self.records.partition_point(|it| it.index < from)..];
-        records.chunk_by(|one, other| one.index == other.index).flat_map(|records| {
+        let first = self.records.partition_point(|record| record.index < from);
+        let entries = self.records[first..].chunk_by(|left, right| left.index == right.index);
+
+        // Number the pieces of each entry from 0, across all of the entry's records.
+        entries.flat_map(|records| {
             let Record { index, time, .. } = records[0];
-            let contents: Vec<_> = records.iter().flat_map(|it| self.contents(&it.event)).collect();
+            let contents: Vec<_> =
+                records.iter().flat_map(|record| self.contents(&record.event)).collect();
             let count = contents.len() as u64;
             (0..).zip(contents).map(move |(piece, content)| Piece {
                 at: Cursor { index, piece },
@@ -212,14 +237,16 @@ impl Half {
         })
     }
 
+    /// Returns the contents of the pieces that an event consists of.
     fn contents(&self, event: &Event) -> Vec<Content> {
-        let [start, middle, end] = match *event {
+        let (entry, outcome) = match *event {
             Event::Wake => return vec![Content::Wake],
             Event::Raise(version) => return vec![Content::Raise(version)],
-            Event::Request(bounds) => bounds.map(|it| it as usize),
+            Event::Request { entry_start, outcome_start, outcome_end } => (
+                &self.bytes[entry_start as usize..outcome_start as usize],
+                &self.bytes[outcome_start as usize..outcome_end as usize],
+            ),
         };
-        let entry = &self.bytes[start..middle];
-        let outcome = &self.bytes[middle..end];
         match (Message::parse(entry), Outcome::parse(outcome)) {
             (Some(Message::Request { commands, .. }), Some(Outcome::Done { results, .. })) => {
                 executed(commands, results).collect()
@@ -229,18 +256,22 @@ impl Half {
     }
 }
 
-/// Returns the commands that have reached the state machine, each followed by its reply. This omits
-/// commands that the leader blanked out or that were skipped, whose result is `Unreadable`, and
-/// commands that were deferred to the next entry, which have no result.
+/// Returns the commands that have reached the state machine, each followed by its reply. This
+/// omits:
+///
+/// - Commands whose result is `Unreadable`. The leader has blanked them out because some server
+///   could not decode them, or an operator has had them skipped.
+/// - Commands without a result. The outcome was full, so the client proposes them in another entry.
 fn executed<'a>(commands: Items<'a>, results: Items<'a>) -> impl Iterator<Item = Content> {
-    let value = |item| match item {
+    let bytes_of = |item| match item {
         Item::Value(value) => Some(Bytes::copy_from_slice(value)),
         _ => None,
     };
     let pairs = commands.zip(results).enumerate();
     let pairs = pairs.filter(|(_, (_, reply))| *reply != Item::Unreadable);
     let pieces = pairs.filter_map(move |(place, (command, reply))| {
-        Some([Content::Command { place, command: value(command)? }, Content::Reply(value(reply))])
+        let command = bytes_of(command)?;
+        Some([Content::Command { place, command }, Content::Reply(bytes_of(reply))])
     });
     pieces.flatten()
 }

@@ -1,12 +1,17 @@
 //! An [`Instance`] is one server's copy of a state machine, in memory or on disk. It decodes
 //! entries and queries, filters out repeated requests, calls the application's code, and encodes
 //! the results.
-//! The encoded result of an entry is its *outcome*. One entry can cause several *calls* into the
-//! application's code: one of `wake`, and then one for each command or migration.
 //!
+//! - The *outcome* of an entry is its encoded result.
+//! - One entry can cause several *calls* into the application's code: first `wake`, if the alarm is
+//!   due, and then one call for each command or migration. An operator can list a call that fails
+//!   as a `Skip`, so that the server leaves it out.
+//! - The *setting* is the replicated data that jangada keeps beside the application's state, such
+//!   as the active version, the time and the alarm.
 //!
-//! A leader blanks out the commands that it cannot read before it logs them. A server that cannot
-//! read a committed command stops, because refusing it would make its state diverge.
+//! Before a leader logs an entry, it replaces the commands that it cannot decode by a placeholder,
+//! which all servers refuse. So a server that cannot decode a committed command stops: other
+//! servers apply that command, and refusing it would make this server's state diverge.
 
 pub(crate) mod history;
 mod queries;
@@ -32,6 +37,10 @@ use crate::wire::{self, Item, Items, Message, Outcome};
 /// the client proposes them again. Even if its last reply has the maximum size, the outcome fits
 /// into a message.
 pub(crate) const FULL_OUTCOME_BYTES: usize = 1 << 20;
+/// The position of the call of `wake` among the calls that an entry causes.
+const WAKE_PLACE: usize = 0;
+/// The position of the migration among the calls of an entry that raises the version.
+const MIGRATION_PLACE: usize = 1;
 
 /// A state with its sessions, its version and its time.
 pub(crate) struct Instance<M: AnyMachine> {
@@ -42,11 +51,13 @@ pub(crate) struct Instance<M: AnyMachine> {
     context: Context<M>,
     /// The outcome of the last entry.
     outcome: Vec<u8>,
+    /// The session and the serial number of the last entry, if it was a new request.
     last_executed: Option<(u64, u64)>,
     /// How many calls into the application's code the last entry has made.
     calls: u64,
-    /// The position of the latest call in its entry, as in a `Skip`: 0 for `wake`, and from 1 for
-    /// the commands or the migration.
+    /// The position of the latest call in its entry, for error messages: 0 for `wake`, 1 for the
+    /// first command or the migration, 2 for the second command, and so on. A `Skip` counts in the
+    /// same way.
     place: usize,
 }
 
@@ -60,17 +71,17 @@ pub(crate) enum Stop {
 
 impl<M: AnyMachine> Instance<M> {
     pub(crate) fn new(state: M::State, factory: MachineFactory<M>) -> Self {
-        let (sessions, history, outcome, last_executed) = Default::default();
         let context = Context::of(Setting::default());
-        factory.controls.publish(context.setting, true);
+        let has_no_sessions = true;
+        factory.controls.publish(context.setting, has_no_sessions);
         Self {
             state,
-            sessions,
+            sessions: SessionTable::default(),
             factory,
-            history,
+            history: History::default(),
             context,
-            outcome,
-            last_executed,
+            outcome: Vec::new(),
+            last_executed: None,
             calls: 0,
             place: 0,
         }
@@ -115,8 +126,10 @@ impl<M: AnyMachine> Instance<M> {
         self.last_executed = None;
         self.calls = 0;
         self.context.index = index;
+        // Reuse the buffer, but release the excess memory after an unusually large outcome.
         self.outcome.clear();
         self.outcome.shrink_to(2 * FULL_OUTCOME_BYTES);
+
         match catch_unwind(AssertUnwindSafe(|| self.interpret(index, entry))) {
             Ok(done) => done?,
             Err(panic) => panic!("{}{}", panic_text(&*panic), self.explain(entry, true)),
@@ -127,20 +140,23 @@ impl<M: AnyMachine> Instance<M> {
 
     /// Applies one entry, and writes its outcome to `self.outcome`.
     fn interpret(&mut self, index: Index, entry: &[u8]) -> Result<(), Stop> {
-        // Handle what the leader has added to the message: a minimum index, and the time.
+        // Handle the optional prefixes that the leader has put before the client's message: a
+        // minimum for `Context::index`, and the time.
         let mut message = entry;
-        if let Some((least, rest)) = wire::split_index(entry) {
-            self.renumber(least);
+        if let Some((min_index, rest)) = wire::split_index(entry) {
+            self.renumber(min_index);
             message = rest;
         }
         if let Some(time) = wire::time_of(message) {
-            self.advance(time, entry).map_err(Stop::Failed)?;
+            self.advance_clock(time, entry).map_err(Stop::Failed)?;
         }
 
         let outcome = match Message::parse(message) {
             Some(Message::Request { session, serial, commands }) => {
-                // A repeated request is not executed again.
-                if self.sessions.admit(index, session, serial, &mut self.outcome) {
+                // Execute only a new request. For any other, `admit` writes the whole outcome: the
+                // saved outcome of a repeated request, or a refusal.
+                let is_new = self.sessions.admit(index, session, serial, &mut self.outcome);
+                if is_new {
                     self.execute(commands, entry)?;
                     self.sessions.record(session, serial, &self.outcome);
                     self.history.note_request(
@@ -155,27 +171,31 @@ impl<M: AnyMachine> Instance<M> {
             }
             Some(Message::Open { machine, bootstraps_at }) if machine == M::NAME.as_bytes() => {
                 // The cluster's first session sets the initial version and edition.
-                if let Some(version) = bootstraps_at
-                    && self.sessions.is_empty()
-                {
-                    check_version::<M>(version).map_err(Stop::Foreign)?;
-                    self.context.setting.version = self.context.version().max(version);
-                }
                 if self.sessions.is_empty() {
+                    if let Some(version) = bootstraps_at {
+                        check_version::<M>(version).map_err(Stop::Foreign)?;
+                        self.context.setting.version = self.context.version().max(version);
+                    }
                     self.raise_edition(message)?;
                 }
                 self.sessions.open(index);
                 Outcome::done(index)
             }
             Some(Message::Open { .. }) => Outcome::WrongMachine,
+            // A tick has no command. It carries only the time, which was handled above, and perhaps
+            // a new edition.
             Some(Message::Tick) => {
                 self.raise_edition(message)?;
                 Outcome::done(index)
             }
-            Some(Message::Raise(_)) if self.prepare_call_or_skip(1, entry) => {
+            Some(Message::Raise(version)) => {
+                let is_skipped = self.prepare_call_or_skip(MIGRATION_PLACE, entry);
+                if !is_skipped {
+                    return self.raise(version, entry);
+                }
                 Outcome::NotUnderstood
             }
-            Some(Message::Raise(version)) => return self.raise(version, entry),
+            // The audit entry only marks the index at which nodes compare their records.
             None if wire::AUDIT == message => Outcome::done(index),
             None if wire::is_newer(message) => {
                 return Err(unreadable::<M>(index, "its format is that of a later jangada"));
@@ -196,35 +216,46 @@ impl<M: AnyMachine> Instance<M> {
         Ok(())
     }
 
-    /// Makes `Context::index` at least this large, from the current entry on.
+    /// Makes `Context::index` at least `min_index` from the current entry on, by raising the offset
+    /// that it adds to the log index. After a salvage or the restore of a backup, that keeps the
+    /// application from seeing an index of the earlier cluster again.
     #[cold]
-    fn renumber(&mut self, least: u64) {
+    fn renumber(&mut self, min_index: u64) {
         let Context { setting, index, .. } = &mut self.context;
-        setting.offset = setting.offset.max(least.saturating_sub(index.0));
+        setting.offset = setting.offset.max(min_index.saturating_sub(index.0));
         self.factory.controls.note_renumbered(*index);
     }
 
-    /// Records `place` as the position of the next call. Returns `true` if that call must be
-    /// skipped.
+    /// Records `place` as the position of the next call into the application's code. Returns `true`
+    /// if that call is on the server's list of skips, and so must not be made.
     #[inline]
     fn prepare_call_or_skip(&mut self, place: usize, entry: &[u8]) -> bool {
         self.place = place;
+        // The application counts an entry's commands from 0, whereas `place` counts them from 1.
         self.context.place = place.saturating_sub(1);
         self.factory.controls.skips.has(self.context.index, place, entry)
     }
 
-    /// Counts a completed call, and shows the new state to the observer.
+    /// Counts a completed call, and shows the new state to a simulation's observer, if there is
+    /// one.
     fn finish_call(&mut self) {
         self.calls += 1;
         self.factory.observe(&self.state);
     }
 
     /// Advances the clock to the time of an entry, and wakes the state machine if its alarm is due.
-    fn advance(&mut self, time: u64, entry: &[u8]) -> DiskResult {
+    fn advance_clock(&mut self, time: u64, entry: &[u8]) -> DiskResult {
         let Setting { time: now, alarm, .. } = &mut self.context.setting;
         *now = time.max(*now);
-        let is_alarm_due = alarm.take_if(|alarm| *alarm <= *now).is_some();
-        if is_alarm_due && !self.prepare_call_or_skip(0, entry) {
+        let is_alarm_due = alarm.is_some_and(|alarm_time| alarm_time <= *now);
+        if !is_alarm_due {
+            return Ok(());
+        }
+
+        // An alarm fires only once, even if the call of `wake` is skipped.
+        *alarm = None;
+        let is_skipped = self.prepare_call_or_skip(WAKE_PLACE, entry);
+        if !is_skipped {
             M::call_wake(&mut self.state, &mut self.context)?;
             self.history.note_wake(self.context.index, self.context.setting.time);
             self.finish_call();
@@ -236,12 +267,17 @@ impl<M: AnyMachine> Instance<M> {
     fn execute(&mut self, commands: Items<'_>, entry: &[u8]) -> Result<(), Stop> {
         for (place, command) in (1..).zip(commands) {
             let is_skipped = self.prepare_call_or_skip(place, entry);
-            let (false, Item::Value(command)) = (is_skipped, command) else {
-                Item::Unreadable.put(&mut self.outcome);
-                continue;
+            let command = match command {
+                Item::Value(bytes) if !is_skipped => bytes,
+                // The command is skipped, or the leader has replaced it by a placeholder.
+                _ => {
+                    Item::Unreadable.put(&mut self.outcome);
+                    continue;
+                }
             };
-            // A leader could read this command, so the other servers apply it. Refusing it here
-            // would make the states diverge.
+
+            // Stop the server if this binary cannot decode the command. The leader could decode it,
+            // so other servers apply it, and refusing it here would make the states diverge.
             let command =
                 decode(command).map_err(|why| unreadable::<M>(self.context.index, &why))?;
             let reply = M::call_apply(&mut self.state, command, &mut self.context);
@@ -254,10 +290,11 @@ impl<M: AnyMachine> Instance<M> {
         Ok(())
     }
 
-    /// Migrates the state to each version up to this one, and writes the outcome.
+    /// Migrates the state one version at a time, up to `version`, and writes the outcome. If the
+    /// application refuses a migration, the state stays at the last version that it has reached.
     fn raise(&mut self, version: u32, entry: &[u8]) -> Result<(), Stop> {
         check_version::<M>(version).map_err(Stop::Foreign)?;
-        let first = self.context.version();
+        let initial_version = self.context.version();
         while self.context.version() < version {
             let Self { state, context, factory, .. } = self;
             let before = context.setting;
@@ -265,12 +302,16 @@ impl<M: AnyMachine> Instance<M> {
             context.refusal = None;
             let migrated = factory.controls.pause_for(|| M::call_migrate(state, context, factory));
             migrated.map_err(Stop::Failed)?;
+
+            // If the application has called `refuse_migration`, go back to the previous setting.
             if let Some(reason) = context.refusal.take() {
                 context.setting = before;
-                // If the entry has changed nothing, a replay must skip it: an earlier binary lacks
-                // the migration, and a later one may have a migration that succeeds.
-                if before.version == first {
-                    factory.controls.skips.add(&[Skip::new(context.index, 1, entry)]);
+                // If the very first migration was refused, the entry has changed nothing. Record it
+                // as a skip, so that it changes nothing when another binary replays the log either.
+                // An earlier binary would lack the migration, and in a later binary the migration
+                // might succeed.
+                if before.version == initial_version {
+                    factory.controls.skips.add(&[Skip::new(context.index, MIGRATION_PLACE, entry)]);
                 }
                 Outcome::NotUnderstood.put(&mut self.outcome);
                 let text =
@@ -278,6 +319,7 @@ impl<M: AnyMachine> Instance<M> {
                 self.outcome.extend(text.bytes());
                 return Ok(());
             }
+
             self.history.note_raise(context.index, context.setting.time, context.version());
             self.finish_call();
         }
@@ -286,7 +328,8 @@ impl<M: AnyMachine> Instance<M> {
     }
 
     /// Returns the text to append to the message of a panic or an error. It says which call of this
-    /// entry has failed, and what to do.
+    /// entry has failed, and what to do. `is_panic` is `true` if the call has panicked, and `false`
+    /// if it has returned an error.
     #[cold]
     pub(crate) fn explain(&self, entry: &[u8], is_panic: bool) -> String {
         let index = self.context.index;
@@ -298,7 +341,7 @@ impl<M: AnyMachine> Instance<M> {
     }
 }
 
-/// Fails if the cluster is at a version that this binary does not know.
+/// Fails if the cluster's active version, `in_force`, is newer than this binary supports.
 pub fn check_version<M: AnyMachine>(in_force: u32) -> Result<(), String> {
     let name = M::NAME;
     let own = M::VERSION;
@@ -311,7 +354,7 @@ pub fn check_version<M: AnyMachine>(in_force: u32) -> Result<(), String> {
     })
 }
 
-/// Fails if the cluster is at an edition that this binary does not know.
+/// Fails if the cluster's `active` edition is newer than this binary supports.
 fn check_edition<M: AnyMachine>(active: u32) -> Result<(), String> {
     if active <= M::EDITION {
         return Ok(());
@@ -324,6 +367,7 @@ fn check_edition<M: AnyMachine>(active: u32) -> Result<(), String> {
     ))
 }
 
+/// Returns the error that stops a server whose binary cannot decode the entry at `index`.
 #[cold]
 fn unreadable<M: AnyMachine>(index: Index, reason: &str) -> Stop {
     Stop::Foreign(format!(

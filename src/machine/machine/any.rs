@@ -1,5 +1,6 @@
 //! [`AnyMachine`] is what this crate needs from a state machine, whether that is in memory or on
-//! disk.
+//! disk. `memory/mod.rs` implements it for each `Machine`, and `disk/mod.rs` for each `OnDisk<D>`.
+//! Its hidden `call_*` functions give the methods of both traits a common signature.
 
 use std::sync::Arc;
 
@@ -53,7 +54,9 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     #[doc(hidden)]
     fn opener(factory: MachineFactory<Self>) -> Arc<dyn MachineOpener>;
 
-    /// Returns the shape of the stored type: the state, or a record if the state is on disk.
+    /// Returns the shape (the fields and variants) of the stored type: the state, or a record if
+    /// the state is on disk. `examples` are encoded real values, for types that reject made-up
+    /// ones.
     #[doc(hidden)]
     fn stored_shape(examples: &[Vec<u8>]) -> Shape;
 
@@ -61,13 +64,15 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     #[doc(hidden)]
     fn check_stored_type() -> Result<(), String>;
 
-    /// Checks that the migrations can run at all, if the state machine has them as text.
+    /// Checks that the migrations can run at all. This applies only to a state machine whose
+    /// migrations are text, such as SQL scripts.
     #[doc(hidden)]
     fn check_migrations() -> DiskResult {
         Ok(())
     }
 
-    /// Returns a hash of the migration to each version, if the state machine has them as text.
+    /// Returns a hash of the migration to each version, so that a node can detect an edited
+    /// migration. The list is empty unless the migrations are text, such as SQL scripts.
     #[doc(hidden)]
     fn migration_hashes() -> Vec<u64> {
         Vec::new()
@@ -101,7 +106,7 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     ) -> DiskResult;
 }
 
-/// Completes a long query.
+/// The remaining work of a long query: a function that another thread calls to get the answer.
 pub(crate) type Rest<A> = Box<dyn FnOnce() -> DiskResult<A> + Send>;
 
 /// Keeps other crates from implementing [`AnyMachine`].
@@ -115,7 +120,7 @@ pub(crate) type Housed<S> = (S, Option<TempDir>);
 pub type Stored = Vec<(StateHash, Vec<u8>)>;
 
 /// The operations of a simulation that differ between a state in memory and one on disk. The `u32`
-/// is the active version.
+/// argument of the functions is the state machine's active version.
 #[derive(Debug)]
 pub struct Handling<S> {
     /// Creates an empty state.

@@ -16,7 +16,9 @@ use crate::machine::any::AnyMachine;
 /// of that comes from the log, so it is the same on every server and in every replay.
 pub struct Context<M> {
     pub(crate) setting: Setting,
+    /// The log index of the current entry, without the setting's offset.
     pub(crate) index: Index,
+    /// The position of the current command in its entry, from 0.
     pub(crate) place: usize,
     /// Why the current migration was refused, if it was.
     pub(crate) refusal: Option<String>,
@@ -26,16 +28,18 @@ pub struct Context<M> {
 /// The part of the context that lasts from one entry to the next, and is therefore in snapshots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Setting {
-    /// The version in force.
+    /// The active version of the state machine.
     pub(crate) version: u32,
     /// The latest time in the log, in milliseconds since the Unix epoch.
     pub(crate) time: u64,
-    /// When the machine is to be woken.
+    /// When the machine is to be woken, in milliseconds since the Unix epoch.
     pub(crate) alarm: Option<u64>,
-    /// What [`Context::index`] adds to the log index. Only format 3 stores it, after the rest.
+    /// What [`Context::index`] adds to the log index. serde skips it, because older snapshot
+    /// formats lack it. Format 3 and later store it separately, after the fields above.
     #[serde(skip)]
     pub(crate) offset: u64,
-    /// The active [edition](crate::DiskMachine::EDITION). Only format 4 stores it, after the offset.
+    /// The active [edition](crate::DiskMachine::EDITION). serde skips it too: only snapshot format
+    /// 4 stores it, after the offset.
     #[serde(skip, default = "first_edition")]
     pub(crate) edition: u32,
 }
@@ -49,13 +53,15 @@ pub fn active_edition<M>(context: &Context<M>) -> u32 {
     context.setting.edition
 }
 
-/// Returns the number from which [`Context::index`] continues after a restore or a salvage at this
-/// time: the time in milliseconds, multiplied by 1,024.
+/// Returns the number from which [`Context::index`] continues if a backup is restored, or the
+/// cluster is salvaged, at the time `since_epoch`. It is that time in milliseconds, multiplied by
+/// 1,024.
 ///
 /// The result exceeds every index of the earlier cluster, even of its lost entries, provided that
-/// it logged fewer than 1,024 entries per millisecond. It is below 2<sup>53</sup> until the year
-/// 2248.
+/// that cluster logged fewer than 1,024 entries per millisecond. The result stays below
+/// 2<sup>53</sup>, and so fits exactly into an `f64`, until the year 2248.
 pub(crate) fn index_at(since_epoch: Duration) -> u64 {
+    // Cap the time, so that the shift cannot overflow.
     milliseconds(since_epoch).min(1 << 50) << 10
 }
 
@@ -66,8 +72,9 @@ impl Default for Setting {
 }
 
 impl Setting {
-    /// Mixes the setting into the hash of a state. For a machine without versions and alarms, the
-    /// hash stays what release 0.1.0 (2026-12-26) computes.
+    /// Mixes the setting into the hash of a state. Fields are left out while they have their
+    /// default values, so that a machine without versions and alarms gets the same hash as in
+    /// release 0.1.0 (2026-12-26).
     pub(crate) fn mix_into(self, hash: u64) -> u64 {
         let hash = if self.offset == 0 { hash } else { mix(hash, self.offset) };
         let hash = if self.edition == 1 { hash } else { mix(hash, self.edition.into()) };
@@ -92,38 +99,40 @@ impl<M: AnyMachine> Context<M> {
         Self::of(Setting { version, time, edition: M::EDITION, ..Setting::default() })
     }
 
-    /// The active version of the state machine. It is below the binary's own
+    /// Returns the active version of the state machine. It is below the binary's own
     /// [`VERSION`](crate::Machine::VERSION) until the cluster's version is raised, and whenever
     /// entries from before the raise are replayed.
     pub fn version(&self) -> u32 {
         self.setting.version
     }
 
-    /// The number of the entry, which only increases. Commands that were proposed together share
-    /// an entry, so only the index and the [place](Self::place) together identify a command.
+    /// Returns the number of the current entry, which only increases. Commands that were proposed
+    /// together share an entry, so only the index and the [place](Self::place) together identify a
+    /// command.
     ///
     /// This is the entry's index in the log, until a backup is restored or the cluster is salvaged.
-    /// The number then jumps ahead, to about a thousand times the Unix time in milliseconds, so that
-    /// it repeats no number of the earlier cluster. Store it in 64 bits.
+    /// The number then jumps ahead, to about a thousand times the Unix time in milliseconds, so
+    /// that it repeats no number of the earlier cluster. Store it in 64 bits.
     pub fn index(&self) -> u64 {
         self.index.0.saturating_add(self.setting.offset)
     }
 
-    /// Cancels the version change during [`migrate`](crate::Machine::migrate), because the data does
-    /// not allow it. The cluster keeps serving at its previous version, and `raise_version` fails
-    /// with this reason. Outside `migrate`, the call has no effect.
+    /// Cancels the version change during [`migrate`](crate::Machine::migrate), because the data
+    /// does not allow it. The cluster keeps serving at its previous version, and `raise_version`
+    /// fails with this reason. Outside `migrate`, the call has no effect.
     ///
     /// `migrate` must leave the state unchanged, and the decision must depend only on the state.
     pub fn refuse_migration(&mut self, reason: impl fmt::Display) {
         self.refusal = Some(format!("{:.1000}", reason.to_string()));
     }
 
-    /// The position of the command in its log entry, starting at 0.
+    /// Returns the position of the command in its log entry, starting at 0.
     pub fn place(&self) -> usize {
         self.place
     }
 
-    /// The time since the Unix epoch at which the leader logged the entry, to the millisecond.
+    /// Returns the time since the Unix epoch at which the leader logged the entry, to the
+    /// millisecond.
     ///
     /// The time never decreases. If the previous leader's clock was ahead, the time stays constant
     /// until the new leader's clock has caught up. An application that calls this does not compile
@@ -142,12 +151,16 @@ impl<M: AnyMachine> Context<M> {
     pub fn wake_at(&mut self, time: Duration) {
         // The alarm is at least a millisecond ahead, so that a machine that keeps asking to be
         // woken cannot fill the log.
-        let time = milliseconds(time.max(self.time())).max(self.setting.time.saturating_add(1));
-        self.setting.alarm = Some(self.setting.alarm.map_or(time, |earlier| earlier.min(time)));
+        let requested = milliseconds(time.max(self.time()));
+        let alarm = requested.max(self.setting.time.saturating_add(1));
+
+        // If an alarm is already set, the earlier of the two applies.
+        let existing = self.setting.alarm.unwrap_or(u64::MAX);
+        self.setting.alarm = Some(alarm.min(existing));
     }
 
-    /// The time at which the state machine is to be woken, if it has [asked](Self::wake_at) for
-    /// that.
+    /// Returns the time at which the state machine is to be woken, if it has [asked](Self::wake_at)
+    /// for that.
     pub fn alarm(&self) -> Option<Duration> {
         self.setting.alarm.map(Duration::from_millis)
     }

@@ -1,7 +1,12 @@
 //! A state machine may run on another thread than its server, and [`Controls`] is what the two
 //! share. Through it, a leader learns when the state machine's alarm is due, and prepares each
 //! entry before logging it: it adds the time, and blanks out the commands that some server could
-//! not read.
+//! not read. To *blank out* a command is to replace it by a placeholder that every server refuses.
+//!
+//! Two numbers select the rules by which entries are applied. The *version* belongs to the
+//! application's state machine. The *edition* plays the same role for a state machine that comes
+//! with jangada, such as SQLite. A binary supports each up to some maximum, and the log determines
+//! which one is active.
 
 use std::panic::catch_unwind;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,17 +31,20 @@ use crate::wire;
 use crate::wire::{Item, Message, backup};
 
 const NANOS_PER_MILLISECOND: i64 = 1_000_000;
-/// A commit to disk counts as a stall only after this long. After a snapshot, a database may have to
-/// write back everything that changed during the export.
+/// How long a commit to disk may take before the state machine counts as stalled, which makes a
+/// leader transfer its leadership. The limit is generous because, after a snapshot, a database may
+/// have to write back everything that changed during the export.
 const SLOW_COMMIT: Duration = Duration::from_secs(3);
 
-/// The controls of one server's state machine. They outlive each state that is restored into it.
+/// The data that a server shares with its state machine. When the state is replaced, as by
+/// restoring a snapshot, the controls stay the same.
 pub struct Controls {
     /// The newest version that this binary supports.
-    newest: u32,
+    newest_version: u32,
+    /// The newest edition that this binary supports.
     newest_edition: u32,
     uses_time: bool,
-    /// Whether this binary can decode an encoded command.
+    /// Returns whether this binary can decode an encoded command.
     is_readable: fn(&[u8]) -> bool,
     /// The active version. This and the next four fields are as of the last applied entry.
     version: AtomicU32,
@@ -44,27 +52,32 @@ pub struct Controls {
     has_times: AtomicBool,
     /// The time of the alarm in milliseconds since the Unix epoch, or 0 if none is set.
     alarm: AtomicU64,
-    /// Whether no session was ever opened.
+    /// Whether the cluster is new: no client session was ever opened in it.
     is_new: AtomicBool,
     /// The active edition.
     edition: AtomicU32,
     /// The newest edition that all known voters support.
     common_edition: AtomicU32,
-    /// The version of an earlier binary that has run in the cluster, and the shape of its commands.
+    /// The version of an earlier binary that has run in the cluster, and the shape (the fields and
+    /// variants) of its command type.
     earlier: Mutex<Option<(u32, Shape)>>,
     /// Whether a node still runs the earlier binary, even if that has the same version.
-    has_elder: AtomicBool,
+    is_earlier_running: AtomicBool,
     /// Whether the state machine is inside `pause_for`.
     is_pausing: AtomicBool,
     /// When the commit to disk that is in progress began.
     commit_began: Mutex<Option<Instant>>,
-    /// The first entry after a salvage, until `Context::index` has jumped; otherwise 0.
+    /// After a salvage, `Context::index` must jump ahead, so that it does not repeat the indexes of
+    /// lost entries. While that jump is pending, this is the first log index after the salvage.
+    /// Otherwise it is 0.
     renumbers_from: AtomicU64,
     /// Whether some answers fail a round trip through their encoding, so that each must be checked.
     pub(crate) checks_answers: bool,
-    /// The commands that are not applied, because they fail.
+    /// The committed commands, and other calls of the state machine, that this server leaves out
+    /// because they fail.
     pub skips: Skips,
-    /// The example values that are needed to trace the state machine's types.
+    /// Real values from commands and snapshots. They are needed to discover the fields and variants
+    /// of types that reject made-up values.
     pub examples: Examples,
 }
 
@@ -72,7 +85,7 @@ impl Controls {
     pub(crate) fn of<M: AnyMachine>() -> Arc<Self> {
         const { assert!(M::VERSION >= 1, "the `VERSION` of a state machine must be at least 1") };
         Arc::new(Self {
-            newest: M::VERSION,
+            newest_version: M::VERSION,
             newest_edition: M::EDITION,
             uses_time: M::USES_TIME,
             is_readable: |command| {
@@ -85,7 +98,7 @@ impl Controls {
             edition: AtomicU32::new(1),
             common_edition: AtomicU32::new(M::EDITION),
             earlier: Mutex::new(None),
-            has_elder: AtomicBool::new(false),
+            is_earlier_running: AtomicBool::new(false),
             is_pausing: AtomicBool::new(false),
             commit_began: Mutex::new(None),
             renumbers_from: AtomicU64::new(0),
@@ -95,64 +108,74 @@ impl Controls {
         })
     }
 
-    /// The active version, as of the last entry that was applied.
+    /// Returns the active version, as of the last entry that was applied.
     pub fn version(&self) -> u32 {
         self.version.load(Relaxed)
     }
 
-    /// The active version or, if the cluster has had no session yet, the version at which it will
-    /// begin.
+    /// Returns the active version or, if the cluster has had no session yet, the version at which
+    /// it will begin.
     pub fn effective_version(&self) -> u32 {
-        let first = || lock(&self.earlier).as_ref().map_or(self.newest, |(version, _)| *version);
-        if self.is_new.load(Relaxed) { first().max(self.version()) } else { self.version() }
+        if !self.is_new.load(Relaxed) {
+            return self.version();
+        }
+        // A new cluster begins at the version of the first binary that has run in it.
+        let earlier_version = lock(&self.earlier).as_ref().map(|(version, _)| *version);
+        earlier_version.unwrap_or(self.newest_version).max(self.version())
     }
 
-    /// The active edition, unless the cluster has had no session yet.
+    /// Returns the active edition, or `None` if the cluster has had no session yet.
     pub fn active_edition(&self) -> Option<u32> {
         (!self.is_new.load(Relaxed)).then(|| self.edition.load(Relaxed))
     }
 
-    /// Records the newest edition that each of the other voters supports, as far as that is known.
+    /// Records the newest edition that all voters support, at which a new cluster will begin.
+    /// `editions` yields the newest edition of each other voter, as far as that is known.
     pub fn set_editions_of_voters(&self, editions: impl Iterator<Item = u32>) {
         self.common_edition.store(editions.fold(self.newest_edition, u32::min), Relaxed);
     }
 
-    /// Records that a binary of an earlier version has run in the cluster. While that version is
-    /// active, the leader refuses commands that the earlier binary could not read, so that a
-    /// rollback stays possible.
+    /// Records that this binary is the successor of an earlier binary that has run in the cluster.
+    /// `version` and `command` are the earlier binary's version and the shape of its command type.
+    /// While that version is active, the leader refuses commands that the earlier binary could not
+    /// read, so that a rollback stays possible.
     pub fn succeed(&self, version: u32, command: &Shape) {
-        if version <= self.newest {
+        if version <= self.newest_version {
             *lock(&self.earlier) = Some((version, command.clone()));
         }
     }
 
-    /// Sets whether a node still runs the binary that this one [succeeds](Self::succeed). A leader
-    /// then refuses commands that the earlier binary cannot read, even if both have the same
-    /// version.
+    /// Sets whether there is an *elder*: a node that still runs the binary that this one
+    /// [succeeds](Self::succeed). A leader then refuses commands that the earlier binary cannot
+    /// read, even if both have the same version.
     pub fn set_elder(&self, is_running: bool) {
-        self.has_elder.store(is_running, Relaxed);
+        self.is_earlier_running.store(is_running, Relaxed);
     }
 
-    /// Makes this server, as the leader, log a jump of `Context::index`, because a salvage has lost
-    /// the entries after `last`.
+    /// Makes this server, once it leads, log an entry at which `Context::index` jumps ahead. A
+    /// salvage has lost the entries after `last`, and the application must not see their indexes a
+    /// second time.
     pub fn renumber_after(&self, last: Index) {
         self.renumbers_from.store(last.next().0, Relaxed);
     }
 
-    /// Whether that jump has not been applied yet.
+    /// Returns whether `renumber_after` has asked for a jump of `Context::index` that has not been
+    /// applied yet.
     pub fn is_renumbering(&self) -> bool {
         self.renumbers_from.load(Relaxed) > 0
     }
 
-    /// Records that the entry at `index` has made `Context::index` jump. A jump from before the
-    /// salvage does not count.
+    /// Records that the entry at `index` has made `Context::index` jump, which fulfils the request
+    /// of `renumber_after`. An entry from before the salvage does not fulfil it: that is an older
+    /// jump that is being replayed.
     pub(crate) fn note_renumbered(&self, index: Index) {
         if index.0 >= self.renumbers_from.load(Relaxed) {
             self.renumbers_from.store(0, Relaxed);
         }
     }
 
-    /// Publishes the state machine's setting to the server's thread.
+    /// Publishes the state machine's version, edition and alarm to the server's thread. `is_new` is
+    /// `true` if no session was ever opened.
     #[inline]
     pub(crate) fn publish(&self, setting: Setting, is_new: bool) {
         self.version.store(setting.version, Relaxed);
@@ -162,9 +185,11 @@ impl Controls {
         self.is_new.store(is_new, Relaxed);
     }
 
-    /// Runs `work`, which processes the whole state. However long it takes, the state machine does
-    /// not count as stalled.
+    /// Runs `work`, which processes the whole state and so may keep entries from being applied for
+    /// a long time. Meanwhile the state machine does not count as stalled, so a leader does not
+    /// transfer its leadership.
     pub(crate) fn pause_for<T>(&self, work: impl FnOnce() -> T) -> T {
+        /// Restores the flag's previous value when it is dropped, even if `work` panics.
         struct Reset<'a>(&'a AtomicBool, bool);
         impl Drop for Reset<'_> {
             fn drop(&mut self) {
@@ -175,33 +200,44 @@ impl Controls {
         work()
     }
 
-    /// Notes that a commit to disk begins or ends.
+    /// Notes that a commit to disk begins (`true`) or ends (`false`).
     pub(crate) fn set_committing(&self, is_committing: bool) {
         *lock(&self.commit_began) = is_committing.then(Instant::now);
     }
 
     /// Blanks out the parts of an entry that some server may be unable to read, so that all servers
-    /// refuse the same commands, whichever version they run. Returns `None` if the entry can stay
-    /// as it is. An empty result blanks out the whole entry.
-    fn strike_unreadable(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
-        // While a server may run the previous binary, commands must also fit that binary's shape.
-        let may_run_earlier = self.version() < self.newest || self.has_elder.load(Relaxed);
-        let earlier = may_run_earlier.then(|| lock(&self.earlier));
-        let earlier = earlier.as_deref().and_then(Option::as_ref);
+    /// refuse the same commands, whichever version they run. This also adds the initial version and
+    /// edition to the entry that opens a cluster's first session.
+    ///
+    /// `message` is the parsed `entry`. Returns the entry to log instead, or `None` if the entry
+    /// can stay as it is. Empty bytes mean that the whole entry is blanked out.
+    fn blank_out_unreadable(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
+        // Look up the earlier binary, if some server may still run it or roll back to it.
+        let may_run_earlier =
+            self.version() < self.newest_version || self.is_earlier_running.load(Relaxed);
+        let earlier_guard = may_run_earlier.then(|| lock(&self.earlier));
+        let earlier = earlier_guard.as_deref().and_then(Option::as_ref);
         // Ignore the earlier binary once the version was raised above its own. The comparison is
         // `<=`, because a leader that has not replayed its log yet may see a lower version than the
         // active one.
         let earlier = earlier.filter(|(version, _)| self.version() <= *version);
-        let is_known = |command| earlier.is_none_or(|(_, shape)| !shape.lacks_variant_of(command));
-        let is_readable =
-            |item| matches!(item, Item::Value(it) if (self.is_readable)(it) && is_known(it));
+
+        // A command is readable if this binary can decode it, and the earlier binary knows all the
+        // enum variants in it.
+        let earlier_knows =
+            |command| earlier.is_none_or(|(_, shape)| !shape.lacks_variant_of(command));
+        let is_readable = |item| match item {
+            Item::Value(command) => (self.is_readable)(command) && earlier_knows(command),
+            _ => false,
+        };
 
         match message {
             // Only the leader may add a time or an index.
             _ if wire::time_of(entry).is_some() || wire::split_index(entry).is_some() => {
                 Some(Bytes::new())
             }
-            // A tick may raise the edition, up to the newest one that this binary supports.
+            // A tick is an entry without commands. It may raise the edition, up to the newest one
+            // that this binary supports.
             Message::Tick if wire::edition_of(entry) > Some(self.newest_edition) => {
                 Some(Bytes::new())
             }
@@ -211,48 +247,58 @@ impl Controls {
             Message::Request { session, serial, commands }
                 if !commands.into_iter().all(is_readable) =>
             {
-                let struck = commands.map(|it| if is_readable(it) { it } else { Item::Unreadable });
-                Some(wire::request(session, serial, struck))
+                let items =
+                    commands.map(|item| if is_readable(item) { item } else { Item::Unreadable });
+                Some(wire::request(session, serial, items))
             }
-            // A new cluster begins at the version of the first program that has run in it.
+            // The entry that opens a cluster's first session sets the initial version and edition.
+            // The version is that of the first binary that has run in the cluster. Both are 1 by
+            // default, and are then left out of the entry.
             Message::Open { machine, bootstraps_at: None } if self.is_new.load(Relaxed) => {
-                let version = earlier.map_or(self.newest, |(version, _)| *version);
+                let version = earlier.map_or(self.newest_version, |(version, _)| *version);
                 let entry = if version > 1 { wire::found(machine, version) } else { entry.clone() };
                 let edition = self.common_edition.load(Relaxed).max(self.edition.load(Relaxed));
                 Some(if edition > 1 { wire::with_edition(edition, &entry) } else { entry })
             }
             // Only the leader may choose the initial version.
             Message::Open { bootstraps_at: Some(_), .. } => Some(Bytes::new()),
-            Message::Raise(version) if version > self.newest => Some(Bytes::new()),
+            Message::Raise(version) if version > self.newest_version => Some(Bytes::new()),
             _ => None,
         }
     }
 
-    /// Whether the leader must add its time to this message. A program of release 0.1.0
-    /// (2026-12-26) cannot read such an entry, so a cluster that has had entries without times gets
-    /// them only once the version that uses them is in force.
+    /// Returns whether the leader must add its time to this message.
+    ///
+    /// A binary of release 0.1.0 (2026-12-26) cannot read an entry with a time. So if an upgrade
+    /// makes the state machine of an existing cluster use time, the leader adds times only from the
+    /// entry that raises the version on, when a rollback is no longer possible.
     fn needs_time(&self, message: Message<'_>) -> bool {
-        self.uses_time
-            && (self.has_times.load(Relaxed)
-                || self.is_new.load(Relaxed)
-                || self.version() == self.newest
-                || matches!(message, Message::Raise(_)))
+        if !self.uses_time {
+            return false;
+        }
+        self.has_times.load(Relaxed)
+            || self.is_new.load(Relaxed)
+            || self.version() == self.newest_version
+            || matches!(message, Message::Raise(_))
     }
 }
 
 impl MachineControls for Controls {
+    /// Prepares a proposed entry for the leader's log. `date` reads the leader's wall clock.
     fn rewrite(&self, entry: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
-        // Apart from messages, only the steps of an import and the audit may enter the log.
+        // Only two kinds of entries are not a `Message`: the steps of a backup's import, and the
+        // audit entry, at which nodes compare their records. Blank out anything else that does not
+        // parse.
         let Some(message) = Message::parse(&entry) else {
-            return if backup::is_step(&entry) || entry == wire::AUDIT {
-                entry
-            } else {
-                Bytes::new()
-            };
+            let is_allowed = backup::is_step(&entry) || entry == wire::AUDIT;
+            return if is_allowed { entry } else { Bytes::new() };
         };
-        let struck = self.strike_unreadable(&entry, message);
+        let replacement = self.blank_out_unreadable(&entry, message);
         let needs_time = self.needs_time(message);
-        let entry = struck.unwrap_or(entry);
+        let entry = replacement.unwrap_or(entry);
+
+        // Prefix the entry with the time, and then with the jump of `Context::index` if one is
+        // pending.
         let mut now = || (date().nanos() / NANOS_PER_MILLISECOND).max(0) as u64;
         let entry =
             if needs_time && !entry.is_empty() { wire::timed(now(), &entry) } else { entry };
@@ -263,9 +309,11 @@ impl MachineControls for Controls {
         }
     }
 
+    /// Returns the time at which the leader must propose an entry by itself, and that entry.
     fn alarm(&self) -> Option<(Timestamp, Bytes)> {
-        // Ask for an entry at once, because the jump of `Context::index` must be logged before
-        // another server can become the leader.
+        // After a salvage, ask for an entry at once, with a time in the past. `rewrite` adds the
+        // jump of `Context::index` to that entry, and the jump must be logged before another server
+        // can become the leader.
         if self.is_renumbering() {
             return Some((Timestamp::from_nanos(0), wire::TICK));
         }

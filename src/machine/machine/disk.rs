@@ -61,9 +61,10 @@ pub trait DiskMachine: Sized + 'static {
     /// Whether incompatible changes to the types are detected. See
     /// [`Machine::CHECKS_TYPES`](crate::Machine::CHECKS_TYPES).
     const CHECKS_TYPES: bool = cfg!(panic = "unwind") || <Self as DiskMachine>::VERSION > 1;
-    /// The newest edition that this binary supports. An edition is to a state machine that comes
-    /// with jangada what a version is to an application's: it selects the rules by which entries
-    /// are applied. A new cluster begins at the newest one, and raising the version raises it too.
+    /// The newest edition that this binary supports. Editions are for the state machines that come
+    /// with jangada, such as SQLite, whose `VERSION` belongs to the application. Like a version, an
+    /// edition selects the rules by which entries are applied. A new cluster begins at the newest
+    /// edition, and raising the version raises the edition too.
     #[doc(hidden)]
     const EDITION: u32 = 1;
 
@@ -115,10 +116,10 @@ pub trait DiskMachine: Sized + 'static {
     /// durable yet. The caller gets an error as [`Error::QueryFailed`](crate::Error::QueryFailed).
     fn query(&self, query: Self::Query) -> DiskResult<Self::Answer>;
 
-    /// Begins a [long query](crate::Client::long_query) right after a commit, and returns a function
-    /// that completes it. A `Node` runs that function on another thread, while it applies further
-    /// commands. So the function should own a read transaction. The state machine may be dropped,
-    /// and its directory replaced, before the function returns.
+    /// Begins a [long query](crate::Client::long_query) right after a commit, and returns a
+    /// function that completes it. A `Node` runs that function on another thread, while it applies
+    /// further commands. So the function should own a read transaction. The state machine may be
+    /// dropped, and its directory replaced, before the function returns.
     ///
     /// By default, [`query`](Self::query) does all the work, and commands wait meanwhile.
     fn long_query(
@@ -148,22 +149,24 @@ pub trait DiskMachine: Sized + 'static {
     fn import(&mut self, record: Self::Record) -> DiskResult;
 
     /// Returns a record in the form in which nodes compare it. Implement this if records that mean
-    /// the same can differ, as an encoded `HashSet` does: sort or blank out that part. Nodes already
-    /// ignore the order of object members in JSON text.
+    /// the same can differ, as an encoded `HashSet` does: sort or blank out that part. Nodes
+    /// already ignore the order of object members in JSON text.
     fn normalize(record: Self::Record) -> Self::Record {
         record
     }
 
     /// Returns the records that nodes compare instead of the export. A state machine implements
-    /// this if its export depends on a node's files. Like an export, the records are as of the last
-    /// commit. Each record is compared exactly.
+    /// this if equal states can have different exports, because the export depends on a node's
+    /// files. The default, `None`, makes nodes compare the export. Like an export, the records are
+    /// as of the last commit. Each record is compared exactly, without `normalize`.
     #[doc(hidden)]
     fn compared_records(&self) -> DiskResult<Option<Records<Self::Record>>> {
         Ok(None)
     }
 
-    /// Lets the state machine draw a secret from its node's environment, as a key for the random
-    /// numbers of queries. A sandbox does not call this.
+    /// Called after `open` with the node's source of randomness, `draw`. A state machine whose
+    /// queries produce random numbers can get a secret key for them from it. A sandbox does not
+    /// call this.
     #[doc(hidden)]
     fn draw_secret(&mut self, _draw: &dyn Fn() -> Uuid) {}
 

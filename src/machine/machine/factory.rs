@@ -1,6 +1,7 @@
-//! A server creates a new state for its state machine at each start and each restore. A [`MachineFactory`]
-//! holds what it needs for that: the application's constructor and setup function, the controls,
-//! and the observer that a simulation may add.
+//! A server creates a new state for its state machine at each start and each restore. A
+//! [`MachineFactory`] holds what the server needs for that: the application's constructor and setup
+//! function, the `Controls` that the server shares with the state machine, and the observer, a
+//! callback with which a simulation inspects the state.
 
 use std::borrow::Borrow;
 use std::io;
@@ -18,10 +19,11 @@ use crate::machine::disk::DiskResult;
 pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
 /// Creates the initial state. A state machine on disk is given its directory.
 type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
+/// Prepares a state that was just created or restored.
 type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
 /// Returns a clone of a state that can be sent to another thread.
 type Cloner<S> = fn(&S) -> Box<dyn Borrow<S> + Send>;
-/// Creates a temporary file for the machine with this directory.
+/// Creates a temporary file. The argument is the state machine's directory.
 pub(crate) type TemporaryFiles =
     Arc<dyn Fn(&Path) -> io::Result<Box<dyn TemporaryFile>> + Send + Sync>;
 
@@ -31,7 +33,8 @@ pub struct Arguments<S> {
     pub make: Option<Make<S>>,
     /// Called for each state that was created or restored.
     pub setup: Option<Setup<S>>,
-    /// Lets a state machine in memory continue while a clone of its state is encoded.
+    /// Clones a state in memory for a snapshot. The clone is encoded on another thread, so the
+    /// state machine can continue to apply commands meanwhile.
     pub cloner: Option<Cloner<S>>,
 }
 
@@ -39,15 +42,17 @@ pub struct Arguments<S> {
 pub struct MachineFactory<M: AnyMachine> {
     /// What the state machine shares with the thread of its server.
     pub controls: Arc<Controls>,
-    /// Whether a state machine on disk is rebuilt from the snapshot and the log at its start, like
-    /// one in memory, so that the replay can be compared with the acknowledged results.
+    /// Whether a state machine on disk is rebuilt from the snapshot and the log when it is opened,
+    /// instead of resuming from its files. A node sets this when it starts with a new binary, to
+    /// verify that replaying the log gives the results that clients have received.
     pub rebuilds: bool,
-    /// Starts the threads that encode and check snapshots. Without it, the state machine does that
-    /// itself.
+    /// Starts the threads that encode and check snapshots. If it is `None`, that work runs on the
+    /// state machine's own thread.
     pub spawner: Option<Spawner>,
-    /// Creates the files in which an import is collected.
+    /// Creates the temporary files that hold a backup while it is being imported.
     pub temporary_files: TemporaryFiles,
-    /// Draws the secrets of a state machine on disk. A sandbox has no such source.
+    /// The source of randomness that is passed to `DiskMachine::draw_secret`. It is `None` in a
+    /// sandbox.
     pub random: Option<Arc<dyn Fn() -> Uuid + Send + Sync>>,
     pub(crate) arguments: Arguments<M::State>,
     pub(crate) observer: Option<Observer<M::State>>,
@@ -74,10 +79,14 @@ impl<M: AnyMachine> MachineFactory<M> {
         directory: &Path,
         default: impl FnOnce() -> DiskResult<M::State>,
     ) -> DiskResult<M::State> {
-        let made = self.arguments.make.as_ref().map_or_else(default, |make| make(directory));
-        made.map(|state| self.set_up(state))
+        let state = match &self.arguments.make {
+            Some(make) => make(directory)?,
+            None => default()?,
+        };
+        Ok(self.set_up(state))
     }
 
+    /// Passes `state` through the application's setup function, if there is one.
     pub(crate) fn set_up(&self, mut state: M::State) -> M::State {
         if let Some(setup) = &self.arguments.setup {
             setup(&mut state);
@@ -85,6 +94,7 @@ impl<M: AnyMachine> MachineFactory<M> {
         state
     }
 
+    /// Shows `state` to the observer, if there is one.
     #[inline]
     pub(crate) fn observe(&self, state: &M::State) {
         if let Some(observer) = &self.observer {
@@ -95,8 +105,11 @@ impl<M: AnyMachine> MachineFactory<M> {
 
 /// Creates a temporary file on the same disk as a machine's directory, which need not exist.
 fn temporary_file(directory: &Path) -> io::Result<Box<dyn TemporaryFile>> {
-    let folder = directory.ancestors().find(|it| it.is_dir());
-    Ok(Box::new(folder.map_or_else(tempfile::tempfile, tempfile::tempfile_in)?))
+    let file = match directory.ancestors().find(|ancestor| ancestor.is_dir()) {
+        Some(existing) => tempfile::tempfile_in(existing)?,
+        None => tempfile::tempfile()?,
+    };
+    Ok(Box::new(file))
 }
 
 impl<S> Default for Arguments<S> {

@@ -21,9 +21,9 @@ use context::Context;
 ///
 /// **It must be deterministic.** Neither state nor replies may depend on a clock, a random number
 /// or the order of a `HashMap`: put such things into the command, or use the time of the
-/// [`Context`]. Merely keeping a `HashMap` or a
-/// `HashSet` is fine; but sandboxes and simulations compare replies byte by byte, so return ordered
-/// collections. A server whose state differs from that of the majority stops.
+/// [`Context`]. Merely keeping a `HashMap` or a `HashSet` is fine; but sandboxes and simulations
+/// compare replies byte by byte, so return ordered collections. A server whose state differs from
+/// that of the majority stops.
 ///
 /// **It applies one command at a time**, so commands and queries should take microseconds. The
 /// whole state is encoded for each snapshot, and periodically hashed, and commands wait meanwhile.
@@ -39,7 +39,8 @@ use context::Context;
 /// [`MAX_VALUE_BYTES`](crate::MAX_VALUE_BYTES) each. postcard does not store field names, and
 /// therefore does not support `#[serde(flatten)]`, `untagged`, `tag`, `skip_serializing_if` or
 /// `serde_json::Value`. A `Node` refuses to bootstrap a cluster with such a state or reply, and a
-/// client refuses such a command. For long data, `Bytes` and `String` are much faster than `Vec<u8>`.
+/// client refuses such a command. For long data, `Bytes` and `String` are much faster than
+/// `Vec<u8>`.
 ///
 /// # Changing the program
 ///
@@ -66,14 +67,14 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// [`wake`](Self::wake). That costs a copy of the entry.
     const USES_TIME: bool = false;
 
-    /// Whether a node records the fields and variants of the state machine's types, and refuses a
-    /// binary whose types would misread its data. The record also tells the node which commands the
-    /// previous binary could not read.
+    /// Whether a node stores a description of the fields and variants of the state machine's types,
+    /// and refuses a binary whose types would misread its data. The description also tells the node
+    /// which commands the previous binary could not read.
     ///
     /// A node discovers the fields and variants by letting each `Deserialize` fail. With
     /// `panic = "abort"`, a hand-written implementation that unwraps its errors would then abort
-    /// the process. Such a binary therefore has to set this to `true` itself while its version is
-    /// 1, and its nodes warn until it does.
+    /// the process. So in a binary with `panic = "abort"` and `VERSION` 1, the default is `false`.
+    /// Its nodes log a warning until you set this to `true` yourself.
     const CHECKS_TYPES: bool = cfg!(panic = "unwind") || <Self as Machine>::VERSION > 1;
 
     /// A request that changes the state.
@@ -100,18 +101,18 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     fn wake(&mut self, _context: &mut Context<Self>) {}
 
     /// Called when the active version is raised, once for each new [version](Context::version), at
-    /// the same log index on all servers. Before and after it, the state is
-    /// [restored](Self::restore) from a snapshot of itself. It is not called for the versions up to
-    /// the one at which the cluster was bootstrapped. If the data does not allow the migration, call
-    /// [`Context::refuse_migration`].
+    /// the same log index on all servers. Before and after the call, the state is
+    /// [restored](Self::restore) from a snapshot of itself, which resets the fields that are not
+    /// stored. `migrate` is not called for the versions up to the one at which the cluster was
+    /// bootstrapped. If the data does not allow the migration, call [`Context::refuse_migration`].
     fn migrate(&mut self, _context: &mut Context<Self>) {}
 
     /// Answers a query. A query runs on a single server, and is not written to the log.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
     /// Begins a [long query](crate::Client::long_query), and returns a function that completes it.
-    /// A `Node` runs that function on another thread, while it applies further commands. So give the
-    /// function a clone of the data that it needs, such as an `Arc`.
+    /// A `Node` runs that function on another thread, while it applies further commands. So give
+    /// the function a clone of the data that it needs, such as an `Arc`.
     ///
     /// By default, [`query`](Self::query) does all the work, and commands wait meanwhile.
     fn long_query(&self, query: Self::Query) -> impl FnOnce() -> Self::Answer + Send + 'static {
@@ -140,8 +141,9 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// Returns the hash that servers use to compare their states. The more expensive the hash is,
     /// the less often it is computed. Replies are compared after every command.
     ///
-    /// Nodes store these hashes, so changing the hash function requires a new version. Select the
-    /// function by a [`Since`](crate::Since) field that [`migrate`](Self::migrate) sets.
+    /// Nodes store these hashes, so changing the hash function requires a new version. This method
+    /// does not get the active version. So add a [`Since`](crate::Since) field that
+    /// [`migrate`](Self::migrate) sets, and use the new hash function only if that field is set.
     fn state_hash(&self) -> StateHash {
         StateHash::of(self)
     }

@@ -28,7 +28,8 @@ pub struct Shapes {
     pub(crate) reply: Shape,
     query: Shape,
     answer: Shape,
-    /// The encoded example values with which the shapes were traced.
+    /// The encoded real values with which the shapes were traced, for types that reject made-up
+    /// values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub examples: Vec<Vec<u8>>,
     /// The hashes of the migrations that have run, if the state machine has any.
@@ -56,77 +57,90 @@ impl Shapes {
         }
     }
 
-    /// Checks that `M` reads what a binary with these shapes has written while this version was
-    /// active.
+    /// Checks that `M`, the state machine of this binary, can read the data that an earlier binary
+    /// has written while `version` was active. `self` holds the shapes of that earlier binary.
     ///
     /// # Errors
     /// Describes the first difference, and what to do about it.
     pub fn check_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
         self.check_state_read_by::<M>(version)?;
+
+        // Each row has this binary's shape, the earlier binary's shape, and the name for an error.
         let messages = [
             (Shape::within::<M, M::Command>(&self.examples), &self.command, "the command"),
             (Shape::within::<M, M::Reply>(&self.examples), &self.reply, "the reply"),
             (Shape::within::<M, M::Query>(&self.examples), &self.query, "the query"),
             (Shape::within::<M, M::Answer>(&self.examples), &self.answer, "the answer"),
         ];
-        let checked = messages.iter().try_for_each(|(own, old, what)| own.check_reads(old, what));
-        checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_message()))
+        let checked = messages.iter().try_for_each(|(new, old, what)| new.check_reads(old, what));
+        checked.map_err(|difference| {
+            format!("{}; {}", difference.text, difference.advice_for_message())
+        })
     }
 
-    /// Checks that `M` reads the state that a program with these shapes has stored in this version.
+    /// Like `check_read_by`, but checks only the state and its migrations.
     pub(crate) fn check_state_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
+        // A migration that has already run must not have been edited.
         let mut migrations = self.migrations.iter().zip(M::migration_hashes());
-        if let Some(place) = migrations.position(|(run, own)| *run != own) {
+        if let Some(position) = migrations.position(|(old_hash, new_hash)| *old_hash != new_hash) {
             return Err(format!(
                 "migration {} is not the one that has run: restore its exact text, and append a \
                  new migration for your change",
-                place + 1
+                position + 1
             ));
         }
-        let own = as_of(version, || M::stored_shape(&self.examples));
-        let checked = own.check_reads(&self.state, "the state");
-        let next = version.saturating_add(1);
-        checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_state(next)))
+
+        let new_shape = as_of(version, || M::stored_shape(&self.examples));
+        let checked = new_shape.check_reads(&self.state, "the state");
+        let next_version = version.saturating_add(1);
+        checked.map_err(|difference| {
+            format!("{}; {}", difference.text, difference.advice_for_state(next_version))
+        })
     }
 }
 
-/// Checks that the state and the reply of `M` survive a round trip through their encoding. Unlike a
-/// command or a query, a value of these types cannot be refused when it turns up.
+/// Checks that the state and the reply of `M` survive a round trip through their encoding.
+///
+/// These two types must be checked in advance. A client can refuse to send a command or a query
+/// that fails the round trip, but a state or a reply exists only once its command has been applied.
 ///
 /// # Errors
-/// Which type does not survive its encoding, and what to do.
+/// Returns a message that says which type does not survive its encoding, and what to do.
 pub fn check_encoding<M: AnyMachine>() -> Result<(), String> {
     if !M::CHECKS_TYPES {
         return Ok(());
     }
-    let named =
+    let cannot_store =
         |what| move |reason| format!("the {what} of `{}` cannot be stored: {reason}", M::NAME);
-    as_of(M::VERSION, M::check_stored_type).map_err(named("state"))?;
-    check_type::<M::Reply>().map_err(named("reply"))
+    as_of(M::VERSION, M::check_stored_type).map_err(cannot_store("state"))?;
+    check_type::<M::Reply>().map_err(cannot_store("reply"))
 }
 
-/// Whether some values of `T`, a type of `M`, fail a round trip through their encoding. The result
-/// is cached.
+/// Returns whether some values of `T` fail a round trip through their encoding, so that each real
+/// value must be checked. `T` is one of the types of `M`, such as its command. The result is cached
+/// for each type.
 pub(crate) fn is_suspect<M: AnyMachine, T: Serialize + DeserializeOwned + 'static>() -> bool {
-    static KNOWN: Mutex<BTreeMap<TypeId, bool>> = Mutex::new(BTreeMap::new());
+    static CACHE: Mutex<BTreeMap<TypeId, bool>> = Mutex::new(BTreeMap::new());
     M::CHECKS_TYPES
-        && *lock(&KNOWN).entry(TypeId::of::<T>()).or_insert_with(|| check_type::<T>().is_err())
+        && *lock(&CACHE).entry(TypeId::of::<T>()).or_insert_with(|| check_type::<T>().is_err())
 }
 
 impl Shape {
-    /// Traces a type of the machine `M`. The shape is unknown unless `M` has its types checked.
+    /// Traces `T`, one of the types of the state machine `M`. Returns the unknown shape if
+    /// `M::CHECKS_TYPES` is `false`.
     pub(crate) fn within<M: AnyMachine, T: DeserializeOwned>(examples: &[Vec<u8>]) -> Self {
         if M::CHECKS_TYPES { Self::of::<T>(examples) } else { Self::default() }
     }
 }
 
 impl Examples {
-    /// Returns a collector for the commands of `M`.
+    /// Returns a collector that looks for example values in the commands of `M`.
     pub fn in_commands<M: AnyMachine>(&self) -> Collector {
         self.collector(Shape::within::<M, M::Command>, M::VERSION)
     }
 
-    /// Returns a collector for the state or the records, as they are stored in this version.
+    /// Returns a collector that looks for example values in the state or the records of `M`, as
+    /// `version` stores them.
     pub fn in_states<M: AnyMachine>(&self, version: u32) -> Collector {
         self.collector(M::stored_shape, version)
     }

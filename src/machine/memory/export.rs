@@ -1,6 +1,9 @@
 //! Encodes a state machine in memory for a snapshot or a backup, and checks that it is read back
-//! unchanged. As much of that as possible happens on another thread, while the state machine applies
-//! further commands.
+//! unchanged. As much of that as possible happens on another thread, while the state machine
+//! applies further commands.
+//!
+//! The result is an iterator of chunks. While the other thread is still working, the iterator
+//! yields empty chunks, which tell its reader to ask again later.
 
 use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,7 +18,8 @@ use crate::machine::factory::Arguments;
 use crate::memory::{Replicated, cannot_be_stored, read_back};
 use crate::snapshot::Snapshot;
 
-/// The size in bytes up to which a state is read back on the calling thread.
+/// The size in bytes up to which an encoded state is checked on the calling thread. A larger state
+/// is checked on another thread.
 const READ_BACK_AT_ONCE: usize = 1 << 20;
 
 /// Returns the chunks of a snapshot. The iterator ends successfully only after the state has been
@@ -25,6 +29,8 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
     let version = machine.instance.setting().version;
     let controls = factory.controls.clone();
     let arguments = factory.arguments.clone();
+    // Some types can be analyzed for compatibility only with the help of real values. Pick such
+    // examples from the encoded state.
     let collect_examples =
         move |state: &[u8]| controls.examples.in_states::<M>(version).look_at(state);
 
@@ -37,7 +43,7 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
             let hash = hash_of::<M>((*clone).borrow(), version);
             drop(clone);
             collect_examples(&state);
-            check(&state, version, hash, &arguments).map(|()| Some(snapshot))
+            check_round_trip(&state, version, hash, &arguments).map(|()| Some(snapshot))
         });
     }
 
@@ -48,21 +54,25 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
     let is_large = state.len() > READ_BACK_AT_ONCE;
     let spawner = if is_large { factory.spawner } else { None };
     let hash = machine.whole_hash();
-    let check = move || check(&state, version, hash, &arguments).map(|()| None);
+    // The check returns no snapshot, because the chunks are already available. Its iterator is
+    // chained after them only to delay their end, or to report an error.
+    let check = move || check_round_trip(&state, version, hash, &arguments).map(|()| None);
     let chunks = iter::from_fn(move || snapshot.next_bytes().map(Ok));
-    Ok(match spawner {
-        Some(_) => Box::new(chunks.chain(in_background(spawner, check)?)),
-        None => check().map(|_| Box::new(chunks))?,
-    })
+    if spawner.is_some() {
+        Ok(Box::new(chunks.chain(in_background(spawner, check)?)))
+    } else {
+        check()?;
+        Ok(Box::new(chunks))
+    }
 }
 
 fn hash_of<M: Machine>(state: &M, version: u32) -> u64 {
     as_of(version, || state.state_hash()).value()
 }
 
-/// Checks that an encoded state is restored with the `expected` hash. Otherwise the node would fail
-/// the verification of its next start.
-fn check<M: Machine>(
+/// Decodes an encoded state, and checks that the result has the `expected` hash. A node verifies
+/// the hash of its restored state at its next start, and would fail then.
+fn check_round_trip<M: Machine>(
     state: &[u8],
     version: u32,
     expected: u64,
@@ -76,7 +86,10 @@ fn check<M: Machine>(
     if has_hash(&copy) {
         return Ok(());
     }
-    // The setup may have side effects, so it is called only if the hash may depend on it.
+
+    // A real restore also runs the application's setup function, on which the hash may depend. That
+    // function may have side effects, so it is run here only after the hash has failed to match
+    // without it.
     if let Some(setup) = &arguments.setup {
         setup(&mut copy);
     }
@@ -95,29 +108,32 @@ fn in_background(
     spawner: Option<Spawner>,
     work: impl FnOnce() -> Result<Option<Snapshot>, String> + Send + 'static,
 ) -> Result<ExportedChunks, String> {
-    let (done, outcome) = mpsc::sync_channel(1);
-    let mut work = Some(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
+    // The job sends the result of `work`, or its panic, through a channel. It is taken out of the
+    // option by whoever runs it: a new thread, or else the iterator.
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let mut unstarted_job = Some(move || drop(sender.send(catch_unwind(AssertUnwindSafe(work)))));
     if let Some(spawn) = spawner
-        && let Some(work) = work.take()
+        && let Some(job) = unstarted_job.take()
     {
-        spawn("jangada-export", Box::new(work))
+        spawn("jangada-export", Box::new(job))
             .map_err(|error| format!("cannot start a thread for the snapshot: {error}"))?;
     }
-    let mut made = None;
+
+    let mut finished_snapshot = None;
     Ok(Box::new(iter::from_fn(move || {
-        match outcome.try_recv() {
+        match receiver.try_recv() {
             Err(TryRecvError::Empty) => {
-                if let Some(work) = work.take() {
-                    work();
+                if let Some(job) = unstarted_job.take() {
+                    job();
                 }
                 return Some(Ok(Bytes::new()));
             }
-            Ok(Ok(Ok(snapshot))) => made = snapshot,
+            Ok(Ok(Ok(snapshot))) => finished_snapshot = snapshot,
             Ok(Ok(Err(reason))) => return Some(Err(reason)),
             Ok(Err(panic)) => return Some(Err(panic_text(&*panic))),
-            // The outcome was received in an earlier call.
+            // An earlier call of this iterator has received the result.
             Err(TryRecvError::Disconnected) => {}
         }
-        made.as_mut()?.next_bytes().map(Ok)
+        finished_snapshot.as_mut()?.next_bytes().map(Ok)
     })))
 }

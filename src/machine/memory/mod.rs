@@ -1,5 +1,10 @@
-//! Runs a [`Machine`] in memory. [`Replicated`] adapts it to the byte-level state machine that a
-//! server drives, and adds snapshots and state hashes to the instance that applies the entries.
+//! Runs a [`Machine`] in memory. [`Replicated`] adapts it to `StateMachine`, the trait through
+//! which a server drives a state machine with plain bytes. An `Instance` decodes and applies the
+//! entries; this module adds snapshots, and the hashes by which servers compare their states.
+//!
+//! Hashing the whole state is expensive, so it is repeated only after a number of commands that
+//! grows with the size of the state. The *running hash* is available after every entry: it combines
+//! the latest hash of the state with the sessions, which cover the latest replies.
 
 mod export;
 pub(crate) mod threaded;
@@ -35,8 +40,9 @@ pub fn state_machine<M: Machine>() -> impl StateMachine {
 /// One server's copy of a state machine in memory, with its latest hash.
 pub(crate) struct Replicated<M: Machine> {
     pub(crate) instance: Instance<M>,
+    /// The most recently computed hash of the state, and when the next one is due.
     hash: LastHash,
-    /// Whether `hash` is of the current state.
+    /// Whether the state has not changed since `hash` was computed.
     is_hash_current: bool,
 }
 
@@ -52,19 +58,21 @@ impl<M: Machine> Replicated<M> {
         Self { instance, hash: LastHash::default(), is_hash_current: false }
     }
 
-    /// Applies an entry, and returns its outcome.
+    /// Applies an entry, and returns its outcome: the encoded result for the client.
     ///
     /// # Errors
     /// Returns the reason why the server must stop.
     pub(crate) fn execute(&mut self, index: Index, entry: &[u8]) -> Result<&[u8], String> {
-        let version = self.instance.setting().version;
+        let previous_version = self.instance.setting().version;
+        // `calls` counts the commands, wakes and migrations that the application's code has run.
         let calls = self.instance.apply(index, entry).map_err(|stop| match stop {
             Stop::Foreign(reason) => reason,
             Stop::Failed(error) => format!("{error}{}", self.instance.explain(entry, false)),
         })?;
-        if self.instance.setting().version != version {
+
+        if self.instance.setting().version != previous_version {
             // Only a bootstrap changes the version without calling a migration.
-            let is_bootstrap = version == 1 && calls == 0;
+            let is_bootstrap = previous_version == 1 && calls == 0;
             self.begin_version(is_bootstrap);
         }
         if calls > 0 {
@@ -73,15 +81,19 @@ impl<M: Machine> Replicated<M> {
         Ok(self.instance.outcome())
     }
 
-    /// Resets the hash after the version was raised, or the cluster was bootstrapped at a version
-    /// above 1.
+    /// Handles a change of the active version. `is_bootstrap` is `true` if a new cluster has begun
+    /// at a version above 1, and `false` if the version was raised by a migration.
     #[cold]
     fn begin_version(&mut self, is_bootstrap: bool) {
         // Make the hash due at once, so that a nondeterministic migration is detected before the
         // next snapshot.
-        (self.hash, self.is_hash_current) = Default::default();
+        self.hash = LastHash::default();
+        self.is_hash_current = false;
+
         if is_bootstrap {
-            // The state may be from a snapshot of version 1, which lacks the `Since` fields.
+            // Create the initial state again. This server may have restored it from a snapshot that
+            // was taken before the bootstrap, at version 1, and such a snapshot lacks the initial
+            // values of the `Since` fields.
             self.instance.state = initial_state(&self.instance.factory);
         }
     }
@@ -92,7 +104,7 @@ impl<M: Machine> Replicated<M> {
     }
 
     /// Returns the cheap hash that servers compare. It combines the last computed hash of the state
-    /// with the sessions and the setting.
+    /// with the sessions and the setting (the active version and the alarm, among others).
     pub(crate) fn running_hash(&self) -> u64 {
         let hash = checksum::mix(self.hash.value(), self.instance.sessions.checksum());
         self.instance.setting().mix_into(hash)
@@ -114,11 +126,14 @@ impl<M: Machine> Replicated<M> {
         let setting = self.instance.setting();
         let sessions = self.instance.sessions.save_all();
         move |state| {
-            let state = Bytes::from(write(state, setting.version)?);
-            let machine = M::NAME.to_owned();
-            let state_bytes = state.len() as u64;
-            let head = Head { machine, hash, sessions, state_bytes };
-            Ok((Snapshot::new(&head, setting, state.clone()), state))
+            let encoded = Bytes::from(encode_state(state, setting.version)?);
+            let head = Head {
+                machine: M::NAME.to_owned(),
+                hash,
+                sessions,
+                state_bytes: encoded.len() as u64,
+            };
+            Ok((Snapshot::new(&head, setting, encoded.clone()), encoded))
         }
     }
 
@@ -137,7 +152,8 @@ fn hash_of<M: Machine>(instance: &Instance<M>) -> StateHash {
     instance.factory.controls.pause_for(hash)
 }
 
-fn write<M: Machine>(state: &M, version: u32) -> Result<Vec<u8>, String> {
+/// Encodes a state with the fields that `version` stores.
+fn encode_state<M: Machine>(state: &M, version: u32) -> Result<Vec<u8>, String> {
     as_of(version, || state.snapshot()).map_err(|reason| cannot_be_stored::<M>(&reason))
 }
 
@@ -146,9 +162,10 @@ pub(crate) fn read_back<M: Machine>(bytes: &[u8], version: u32) -> Result<M, Str
     as_of(version, || M::restore(bytes)).map_err(|reason| cannot_be_stored::<M>(&reason))
 }
 
-/// Returns a state as it would be restored while this version is in force.
+/// Returns a copy of `state` as it would be after a snapshot and a restore at `version`. Fields
+/// that this version does not store get their default values.
 pub(crate) fn as_stored<M: Machine>(state: &M, version: u32) -> Result<M, String> {
-    read_back(&write(state, version)?, version)
+    read_back(&encode_state(state, version)?, version)
 }
 
 pub(crate) fn cannot_be_stored<M: Machine>(reason: &dyn std::fmt::Display) -> String {
@@ -188,9 +205,9 @@ impl<M: Machine> StateMachine for Replicated<M> {
     fn digest(&self) -> [u8; 32] {
         let Instance { state, sessions, .. } = &self.instance;
         let setting = self.instance.setting();
-        let state = as_of(setting.version, || StateHash::of(state));
+        let state_hash = as_of(setting.version, || StateHash::of(state));
         let mut digest = [0; 32];
-        digest[..8].copy_from_slice(&setting.mix_into(state.value()).to_le_bytes());
+        digest[..8].copy_from_slice(&setting.mix_into(state_hash.value()).to_le_bytes());
         digest[8..16].copy_from_slice(&sessions.checksum().to_le_bytes());
         digest
     }
@@ -223,12 +240,15 @@ impl<M: Machine> StateMachine for Replicated<M> {
 }
 
 impl<M: Machine> Restorer<M> {
+    /// Appends the next chunk of the snapshot.
     pub(crate) fn add(&mut self, chunk: &[u8]) -> Result<(), String> {
         self.bytes.extend_from_slice(chunk);
-        // Refuse a foreign snapshot at its first chunk: a file store's may not fit into memory.
+        // Check the snapshot's first bytes now, and not only in `build`. It may belong to another
+        // kind of state machine, and a snapshot of the file store may not fit into memory.
         snapshot::check_beginning(M::NAME, &self.bytes).map(|_| ())
     }
 
+    /// Decodes the complete snapshot, and returns the restored state machine.
     pub(crate) fn build(self) -> Result<Replicated<M>, String> {
         let (head, setting, state) = snapshot::parse(M::NAME, &self.bytes)?;
         check_version::<M>(setting.version)?;
@@ -283,7 +303,9 @@ impl<M: Machine> AnyMachine for M {
         Arc::new(threaded::Opener(factory))
     }
 
-    /// The shape is unknown if the machine encodes its snapshots itself, and is then not compared.
+    /// Returns the fields and variants of the state. If the machine overrides `Machine::snapshot`,
+    /// they say nothing about the stored bytes. This then returns the unknown shape, which is
+    /// compatible with any other.
     fn stored_shape(examples: &[Vec<u8>]) -> Shape {
         if uses_postcard::<M>() { Shape::within::<M, M>(examples) } else { Shape::default() }
     }
@@ -319,8 +341,11 @@ impl<M: Machine> AnyMachine for M {
         Ok(())
     }
 
-    /// Passes the state through a snapshot before and after the migration. A server that has
-    /// restarted lacks the fields that are not stored, so all others must lose them too.
+    /// Runs the migration, and passes the state through a snapshot before and after it.
+    ///
+    /// A server that has restored a snapshot has default values in the fields that are not stored,
+    /// whereas other servers may still have data in them. The round trips reset those fields
+    /// everywhere, so that the migration has the same result on all servers.
     fn call_migrate(
         state: &mut M,
         context: &mut Context<M>,
@@ -329,19 +354,23 @@ impl<M: Machine> AnyMachine for M {
         *state = factory.set_up(memory::as_stored(state, context.version() - 1)?);
         state.migrate(context);
         // A refused migration leaves the previous version active.
-        let version = context.version() - u32::from(context.refusal.is_some());
+        let is_refused = context.refusal.is_some();
+        let version = if is_refused { context.version() - 1 } else { context.version() };
         *state = factory.set_up(memory::as_stored(state, version)?);
         Ok(())
     }
 }
 
-/// Whether the snapshots of `M` are the default ones.
+/// Returns whether `M` encodes its snapshots with postcard, as the default `Machine::snapshot`
+/// does. An override cannot be detected directly, so this compares both encodings of the default
+/// state.
 fn uses_postcard<M: Machine>() -> bool {
     let empty = M::default();
     empty.snapshot().ok() == value::encode(&empty).ok()
 }
 
 impl<M: Machine> Handling<M> {
+    /// Returns the functions with which a simulation creates, reads and copies a state in memory.
     pub(crate) fn in_memory() -> Self {
         Self {
             open: || Ok((M::default(), None)),

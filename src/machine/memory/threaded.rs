@@ -1,6 +1,10 @@
 //! In a node, a [`Machine`] runs on a thread of its own, so that its server continues sending
-//! heartbeats while the state is encoded, decoded or hashed. To the server, it is a state machine
-//! on disk that begins empty at each start.
+//! heartbeats while the state is encoded, decoded or hashed.
+//!
+//! The engine gives a thread to state machines that implement `OpenMachine`, the interface of a
+//! state machine on disk. This module implements that interface for a state in memory. It ignores
+//! its directory and stores nothing, so it begins empty at each start, and the server restores it
+//! from the snapshot and the log.
 
 use std::path::Path;
 
@@ -18,6 +22,7 @@ use crate::machine::Machine;
 use crate::machine::factory::MachineFactory;
 use crate::memory::{Replicated, Restorer};
 
+/// Creates a state machine in memory for a server, on the state machine's own thread.
 pub(crate) struct Opener<M: Machine>(pub(crate) MachineFactory<M>);
 
 /// A state machine in memory, behind the interface of one on disk.
@@ -33,6 +38,7 @@ impl<M: Machine> MachineOpener for Opener<M> {
     }
 
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
+        // A state in memory needs no directory, so any path will do.
         Ok(Box::new(""))
     }
 }
@@ -50,11 +56,13 @@ impl<M: Machine> Replaceable for Open<M> {
 
     fn emptied(self) -> Result<Self, String> {
         let factory = self.machine.instance.factory.clone();
+        // Free the old state before the new one is created.
         drop(self);
         Self::open(Path::new(""), Uuid::nil(), factory)
     }
 
-    /// Takes the other machine's state together with its hashes.
+    /// Returns a machine with the application's state and the cached hash of `other`, and with the
+    /// rest of `self`, such as its sessions and its factory.
     fn with_state_of(self, mut other: Self) -> Result<Self, String> {
         let mut instance = self.machine.instance;
         instance.state = other.machine.instance.state;
@@ -93,6 +101,8 @@ impl<M: Machine> OpenMachine for Open<M> {
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
+        // There is nothing to make durable. A commit matters only as the end of a snapshot's
+        // restore.
         if let Some(import) = self.import.take() {
             self.machine = import.build()?;
             self.machine.instance.history.begin_after(checkpoint.index);

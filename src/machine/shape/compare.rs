@@ -1,5 +1,6 @@
 //! This module compares the shapes of two binaries' types, and explains where the new binary would
-//! misread what the old one has written.
+//! misread what the old one has written. A *shape* describes the fields and variants of a type, by
+//! name and in order, as a tree of *parts*.
 //!
 //! Two shapes are compatible if they differ only in the names of types, in aliases, and in variants
 //! at the end of an enum. An added variant is safe because a reader that lacks it cannot misread
@@ -15,19 +16,26 @@ pub(crate) struct Difference {
     kind: Kind,
 }
 
-/// What has happened to a field or, for `VariantsMoved` and `Renamed`, to a variant.
+/// The kind of an incompatibility, which selects the advice.
 #[derive(Clone, Copy)]
 enum Kind {
+    /// The fields of a struct are in another order.
     Moved,
+    /// A field or a variant has another name.
     Renamed,
+    /// A struct has a new field.
     Added,
+    /// A struct has lost a field.
     Dropped,
+    /// A value has another type.
     Changed,
+    /// The variants of an enum are in another order.
     VariantsMoved,
 }
 
 impl Difference {
-    /// Says how to make this change to the state safely. `next` is the active version plus one.
+    /// Returns advice on how to make this change to the state safely. `next` is the active version
+    /// plus one.
     pub(crate) fn advice_for_state(&self, next: u32) -> String {
         let change = match self.kind {
             Kind::Added => format!("give the field the type `Since<{next}, _>`"),
@@ -43,7 +51,8 @@ impl Difference {
         format!("this change needs `VERSION` {next} of the state machine: {change}")
     }
 
-    /// Says how to make this change to a command, a reply, a query or an answer safely.
+    /// Returns advice on how to make this change to a command, a reply, a query or an answer
+    /// safely.
     pub(crate) fn advice_for_message(&self) -> &'static str {
         match self.kind {
             Kind::Moved => {
@@ -72,13 +81,15 @@ struct Comparison<'a> {
 }
 
 impl Shape {
-    /// Checks that this shape reads what `old` has written. `what` names the value in an error.
+    /// Checks that a type with this shape can read what a type with the shape `old` has written.
+    /// `what` names the value in an error, such as "the command".
     pub(crate) fn check_reads(&self, old: &Self, what: &str) -> Result<(), Difference> {
         let mut comparison = Comparison { new: self, old, seen: BTreeSet::new() };
         let compared = comparison.parts(&self.root, &old.root, "its type");
-        compared.map_err(|it| Difference { text: format!("in {what}, {}", it.text), ..it })
+        compared.map_err(|found| Difference { text: format!("in {what}, {}", found.text), ..found })
     }
 
+    /// Describes a part in a few words, for an error message.
     fn describe(&self, part: &Part) -> String {
         match self.resolve(part) {
             (Part::Plain(name), _) => format!("`{name}`"),
@@ -97,18 +108,20 @@ impl Comparison<'_> {
     /// Compares two parts. `place` locates them for an error, as in "the field `id` of `Job`".
     fn parts(&mut self, new: &Part, old: &Part, place: &str) -> Result<(), Difference> {
         // Compare each pair of types only once, which also ends the recursion of recursive types.
-        if let (Part::Type(new), Part::Type(old)) = (new, old)
-            && !self.seen.insert((*new, *old))
-        {
-            return Ok(());
+        if let (Part::Type(new_index), Part::Type(old_index)) = (new, old) {
+            let is_first_visit = self.seen.insert((*new_index, *old_index));
+            if !is_first_visit {
+                return Ok(());
+            }
         }
 
-        let (own, name) = self.new.resolve(new);
-        let (earlier, _) = self.old.resolve(old);
+        let (resolved_new, name) = self.new.resolve(new);
+        let (resolved_old, _) = self.old.resolve(old);
+        // An error locates a child by the name of this type, or by `place` if the type has no name.
         let owner = name.map_or_else(|| place.to_owned(), |name| format!("`{name}`"));
         let within = |what| format!("{what} of {owner}");
 
-        match (own, earlier) {
+        match (resolved_new, resolved_old) {
             (Part::Unknown, _) | (_, Part::Unknown) => Ok(()),
             (Part::Plain(new), Part::Plain(old)) if new == old => Ok(()),
             (Part::Option(new), Part::Option(old)) => self.parts(new, old, &within("the content")),
@@ -149,6 +162,8 @@ impl Comparison<'_> {
         }
     }
 
+    /// Compares the types of the fields or variants at the same positions. For an error, `kind` is
+    /// "field" or "variant", and `owner` names the struct or enum.
     fn members(
         &mut self,
         new: &[Member],
@@ -168,6 +183,7 @@ fn stored(parts: &[Part]) -> impl Iterator<Item = (usize, &Part)> {
     parts.iter().enumerate().filter(|(_, part)| !matches!(part, Part::Tuple(it) if it.is_empty()))
 }
 
+/// Returns whether one of `members` shares a name or an alias with `member`.
 fn has(members: &[Member], member: &Member) -> bool {
     members.iter().any(|it| it.is_named_like(member))
 }
@@ -196,10 +212,13 @@ fn check_fields(new: &[Member], old: &[Member], owner: &str) -> Result<(), Diffe
 /// Checks that two enums have the same variant names in the same order, up to the end of the
 /// shorter.
 fn check_variants(new: &[Member], old: &[Member], owner: &str) -> Result<(), Difference> {
-    let Some((is, was)) = new.iter().zip(old).find(|(new, old)| !new.is_named_like(old)) else {
-        return Ok(());
-    };
-    let kind = if has(new, was) || has(old, is) { Kind::VariantsMoved } else { Kind::Renamed };
-    let text = format!("{owner} has the variant {} where {} was", is.name(), was.name());
+    let mismatch = new.iter().zip(old).find(|(new, old)| !new.is_named_like(old));
+    let Some((new_variant, old_variant)) = mismatch else { return Ok(()) };
+
+    // If either name occurs elsewhere in the other enum, the variants have changed places.
+    let has_moved = has(new, old_variant) || has(old, new_variant);
+    let kind = if has_moved { Kind::VariantsMoved } else { Kind::Renamed };
+    let text =
+        format!("{owner} has the variant {} where {} was", new_variant.name(), old_variant.name());
     Err(Difference { text, kind })
 }

@@ -2,8 +2,10 @@
 //!
 //! To *trace* a type is to discover its shape (its fields and variants) through its `Deserialize`.
 //! Sometimes that needs a valid value: in `Set(AccountId, Role)`, tracing reaches `Role` only after
-//! it has supplied a valid ID. So the first ID that occurs at that position in a command or a
-//! snapshot is stored with the shapes, as an *example*. The next binary is traced with it.
+//! it has supplied a valid ID. If `AccountId` rejects all made-up values, `Role` stays unknown. So
+//! a `Collector` searches real commands and snapshots for the first ID at that position. The ID is
+//! stored with the shapes, as an *example*, and the types of the next binary are traced with it
+//! too.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -36,6 +38,7 @@ pub struct Collector {
     examples: Examples,
     /// Traces the type with the given examples.
     trace: fn(&[Vec<u8>]) -> Shape,
+    /// The version of the state machine whose fields are traced.
     version: u32,
     /// The shape while a part of it is still unknown. `None` once there is nothing left to collect.
     incomplete: Option<Shape>,
@@ -56,26 +59,32 @@ impl Examples {
     pub fn add(&self, example: &[u8]) -> bool {
         let all = &mut *lock(&self.0.all);
         let is_known = all.iter().any(|it| it == example);
-        let is_added = !is_known && all.len() < MAX_EXAMPLES && example.len() <= MAX_BYTES;
-        if is_added {
-            all.push(example.to_vec());
-            self.0.count.store(all.len(), Relaxed);
+        if is_known {
+            return true;
         }
-        is_known || is_added
+        if all.len() >= MAX_EXAMPLES || example.len() > MAX_BYTES {
+            return false;
+        }
+        all.push(example.to_vec());
+        self.0.count.store(all.len(), Relaxed);
+        true
     }
 
+    /// Traces a type by calling `trace` with the examples so far, and returns a collector that
+    /// looks for the examples that are still missing.
     pub(crate) fn collector(&self, trace: fn(&[Vec<u8>]) -> Shape, version: u32) -> Collector {
         let shape = as_of(version, || trace(&self.all()));
         let has_gap =
             has_unknown(&shape.root) || shape.types.iter().any(|it| has_unknown(&it.part));
-        // No example helps with a type of which nothing is known.
+        // The default shape is entirely unknown, as when type checks are switched off. Examples
+        // cannot be located in the values of such a type, so there is nothing to collect.
         let incomplete = (has_gap && shape != Shape::default()).then_some(shape);
         Collector { examples: self.clone(), trace, version, incomplete }
     }
 }
 
 impl Collector {
-    /// Whether the whole type is known, so that no value needs to be looked at.
+    /// Returns whether there is nothing left to collect, so that no value needs to be looked at.
     pub fn is_done(&self) -> bool {
         self.incomplete.is_none()
     }
@@ -96,16 +105,22 @@ impl Collector {
     /// Collects examples from an encoded value. After each one, it traces the type again, which may
     /// reveal the next unknown part.
     pub fn look_at(&mut self, value: &[u8]) {
-        while let Some(shape) = &self.incomplete
-            && shape.element_before_unknown(value).is_some_and(|it| self.examples.add(&it))
-        {
+        while let Some(shape) = &self.incomplete {
+            let Some(example) = shape.element_before_unknown(value) else { return };
+            let is_stored = self.examples.add(&example);
+            if !is_stored {
+                return;
+            }
+
             let traced = self.examples.collector(self.trace, self.version).incomplete;
-            // If an example does not help, tracing again for each value would only cost time.
+            // If the example has left the shape unchanged, stop collecting for good. Otherwise each
+            // further value would cause another useless trace.
             self.incomplete = traced.filter(|traced| traced != shape);
         }
     }
 }
 
+/// Returns whether `part` contains an unknown part. References to named types are not followed.
 fn has_unknown(part: &Part) -> bool {
     match part {
         Part::Unknown => true,

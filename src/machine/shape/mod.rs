@@ -1,28 +1,30 @@
-//! The shape of a type is its fields and variants, by name and in order. It is traced from the
-//! type's `Deserialize`, so the application needs no schema.
+//! The *shape* of a type is its fields and variants, by name and in order. To *trace* a type is to
+//! discover its shape by watching what its `Deserialize` asks for, so the application needs no
+//! schema.
 //!
-//! postcard stores neither names nor types, so a binary would read two fields that have changed
-//! places without complaint. Nodes therefore keep the shapes that wrote their data, and compare
-//! them with those of each new binary.
+//! postcard stores neither names nor types. If a new binary swaps two fields, it may silently read
+//! each as the other. So a node stores the shapes of the types that wrote its data, and compares
+//! them with the shapes of each new binary.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `trace.rs` | finds the shape of a type, from its `Deserialize` |
-//! | `sample.rs` | makes up the values that tracing has to get past |
+//! | `sample.rs` | makes up values, which tracing must supply to reach a tuple's later elements |
 //! | `round_trip.rs` | checks that made-up values survive their encoding |
-//! | `examples.rs` | collects real values, where those are refused |
+//! | `examples.rs` | collects real values, for the types that reject all made-up values |
 //! | `compare.rs` | says why one shape cannot read what another wrote |
 //! | `variants/` | finds the variants in an encoded value |
 //!
 //! The comparison has limits:
 //!
-//! - Two elements of a tuple that have the same type have no names to tell them apart.
+//! - It misses a swap of two tuple elements of the same type, because they have no names.
 //! - Tracing makes a `Deserialize` fail, and one that unwraps its errors then panics. So a binary
 //!   with `panic = "abort"` is traced only if it sets `CHECKS_TYPES`. Even then, only derived and
 //!   standard types are given values, so a tuple element that follows any other type is not
 //!   compared.
-//! - The backup of a `DiskMachine` has only the real values that were known when the backup began.
-//!   A snapshot before the first backup collects them.
+//! - The shapes in the backup of a `DiskMachine` are traced with only the real values that were
+//!   collected before the backup began, so they may have unknown parts. Taking a snapshot before
+//!   the first backup collects those values.
 
 mod compare;
 mod examples;
@@ -42,7 +44,7 @@ pub(crate) use round_trip::check_type;
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Shape {
     root: Part,
-    /// The structs and enums that it consists of, which may refer to each other.
+    /// The named structs and enums that occur in the type. They may refer to each other.
     types: Vec<Definition>,
 }
 
@@ -50,7 +52,7 @@ pub struct Shape {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Part {
-    /// A part that tracing could not reach. It is assumed to fit any other.
+    /// A part that tracing could not reach. It counts as compatible with any other part.
     #[default]
     Unknown,
     /// A number, `bool`, `char`, `string`, `bytes` or `()`.
@@ -76,7 +78,7 @@ struct Definition {
 /// A field or a variant.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Member {
-    /// Its name and its aliases, which serde does not tell apart.
+    /// The member's name and its aliases. serde does not reveal which of them is the real name.
     names: Vec<String>,
     part: Part,
 }
@@ -89,8 +91,8 @@ impl Shape {
         // A newtype may wrap another. The loop is bounded, because a corrupted shape may have a
         // cycle.
         for _ in 0..=self.types.len() {
-            let Part::Type(place) = part else { return (part, name) };
-            let Some(definition) = self.types.get(*place) else { break };
+            let Part::Type(index) = part else { return (part, name) };
+            let Some(definition) = self.types.get(*index) else { break };
             part = &definition.part;
             name = Some(&*definition.name);
         }
@@ -99,10 +101,12 @@ impl Shape {
 }
 
 impl Member {
+    /// Returns the member's names for an error message, in backticks and joined by "or".
     fn name(&self) -> String {
         format!("`{}`", self.names.join("` or `"))
     }
 
+    /// Returns whether the two members have a name or an alias in common.
     fn is_named_like(&self, other: &Self) -> bool {
         self.names.iter().any(|name| other.names.contains(name))
     }

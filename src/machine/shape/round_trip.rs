@@ -3,7 +3,8 @@
 //!
 //! The values are pseudo-random, and the same in every run. They include empty and filled options
 //! and collections, the defaults of fields, and common numbers, because those are what a
-//! `skip_serializing_if` usually tests for.
+//! `skip_serializing_if` usually tests for. `Dice` makes and records the random choices, and
+//! `Sample` is the deserializer that turns them into a value.
 
 use std::any::type_name;
 use std::marker::PhantomData;
@@ -18,7 +19,8 @@ use crate::value::{NOT_SELF_DESCRIBING, encode, encode_checked};
 /// How many values are attempted with all fields, and then again with some fields at their
 /// defaults.
 const ATTEMPTS: usize = 1000;
-/// After this many rejected variations of one value in a row, a new value is begun.
+/// When a type rejects a made-up value, the next attempt varies that value. After this many
+/// rejections in a row, the next attempt starts from scratch instead.
 const MAX_REFUSALS: usize = 200;
 /// The numbers that are tried in addition to those from -1 to 255. None is huge, because a type may
 /// allocate that many elements.
@@ -37,7 +39,7 @@ pub(crate) fn check_type<T: Serialize + DeserializeOwned>() -> Result<(), String
     check_values::<T>(&dice, ATTEMPTS)?;
     dice.omits_fields.set(false);
 
-    // Favor each common number in turn.
+    // For each common number in turn, make values in which about half of all numbers equal it.
     (-1..=255).chain(COMMON).try_for_each(|number| {
         dice.favorite.set(Some(number));
         check_values::<T>(&dice, ATTEMPTS_PER_NUMBER)
@@ -52,18 +54,26 @@ fn check_values<T: Serialize + DeserializeOwned>(
     let mut refusals = 0;
     dice.begin_anew();
     for _ in 0..attempts {
-        // An attempt gives `None` if it has produced no usable value.
+        // Make up a value, and check its round trip. The closure returns the result of the check,
+        // or `None` if there is no usable value because the type has rejected it.
         let attempt = || {
             let value = Sample::rolled(dice).give_to(PhantomData::<T>).ok()?;
-            // A made-up value may break an invariant on which a hand-written `Serialize` relies.
+            // A made-up value may break an invariant on which a hand-written `Serialize` relies. So
+            // a failure to encode it is not the type's fault, unless the type needs a
+            // self-describing format.
             let is_invalid = encode(&value).is_err_and(|reason| reason != NOT_SELF_DESCRIBING);
             (!is_invalid).then(|| encode_checked(&value))
         };
         let (attempted, _) = catch_panics(true, attempt);
-        let checked = attempted.flatten().transpose()?;
+        let is_accepted = match attempted {
+            Some(Some(Ok(_))) => true,
+            Some(Some(Err(reason))) => return Err(reason),
+            // The type has rejected the value, or has panicked on it.
+            Some(None) | None => false,
+        };
 
-        // Fail if a part of the type has asked for a self-describing format. That part is named,
-        // unless it is generated code or `T` itself.
+        // Fail if a part of the type has asked for a self-describing format. The message names that
+        // part, unless the part is `T` itself or a helper type that serde's derive has generated.
         if let Some((owner, part)) = dice.self_describing.get() {
             let owner = if owner.is_empty() { type_name::<T>() } else { owner };
             let is_named = !part.contains("::__") && part != type_name::<T>();
@@ -71,9 +81,17 @@ fn check_values<T: Serialize + DeserializeOwned>(
             return Err(format!("in `{owner}`{part}, {NOT_SELF_DESCRIBING}"));
         }
 
-        // After a rejection, vary only the last choice. Otherwise go on to a new value.
-        refusals = if checked.is_some() { 0 } else { (refusals + 1) % MAX_REFUSALS };
-        if refusals == 0 { dice.begin_anew() } else { dice.retry_last() }
+        // After a rejection, vary only the last random choice, which is probably what the type has
+        // rejected. After a success, or too many rejections, go on to a new value.
+        if !is_accepted {
+            refusals += 1;
+        }
+        if is_accepted || refusals == MAX_REFUSALS {
+            refusals = 0;
+            dice.begin_anew();
+        } else {
+            dice.retry_last();
+        }
     }
     Ok(())
 }

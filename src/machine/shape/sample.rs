@@ -1,15 +1,15 @@
 //! This module makes up values of any type, through a deserializer called [`Sample`]. It has two
 //! uses:
 //!
-//! - **Tracing the shape of a type.** To reach an element of a tuple, the tracer has to supply the
-//!   elements before it. A type may validate its input, so there are several numbered samples to
-//!   try.
+//! - **Tracing a type**, which discovers its fields and variants. To reach an element of a tuple,
+//!   the tracer has to supply the elements before it. A type may validate its input, so there are
+//!   several numbered samples to try.
 //! - **Checking that a type survives a round trip.** With [`Dice`], every part of a sample is
 //!   chosen pseudo-randomly.
 //!
-//! A type may also panic on a sample. Where that would abort the process, the sample is *cautious*:
-//! it gives values only to serde's own code and to derived code, both of which return errors
-//! instead.
+//! A hand-written `Deserialize` may panic on a sample. In a binary with `panic = "abort"`, that
+//! would end the process, so there the sample is *cautious*: it gives values only to serde's own
+//! code and to derived code, both of which return errors instead.
 
 use std::any::type_name;
 use std::cell::{Cell, RefCell};
@@ -32,7 +32,7 @@ const TEXTS: [&str; 9] = [
 ];
 /// The lengths of byte strings to try: those of common IDs, keys and hashes.
 const BYTES: [usize; 4] = [16, 32, 20, 12];
-/// How many samples there are.
+/// How many numbered samples there are: one for each of the `TEXTS`.
 pub(super) const SAMPLES: usize = TEXTS.len();
 /// The deepest nesting of a sample. Without a limit, the sample of a recursive enum might never
 /// end.
@@ -53,7 +53,8 @@ pub(super) struct Dice {
     count: Cell<u64>,
     /// Whether some fields of structs are left out, so that they get their `#[serde(default)]`.
     pub(super) omits_fields: Cell<bool>,
-    /// If set, half of all generated numbers have this value. The others are 0 or 1.
+    /// A number that half of all generated numbers are equal to, if it is set. All other generated
+    /// numbers are 0 or 1.
     pub(super) favorite: Cell<Option<i64>>,
     /// Set when a type asks for a self-describing format: the name of the struct or enum that
     /// contains the type, and the name of the type.
@@ -65,63 +66,75 @@ impl Dice {
     /// one.
     fn roll(&self, sides: usize) -> usize {
         let rolls = &mut *self.rolls.borrow_mut();
-        let at = self.used.replace(self.used.get() + 1);
-        if at == rolls.len() {
-            let count = self.count.replace(self.count.get() + 1);
+        let position = self.used.get();
+        self.used.set(position + 1);
+        if position == rolls.len() {
+            // Generate a new number by hashing a counter.
+            let count = self.count.get();
+            self.count.set(count + 1);
             rolls.push(mix(mix(count, 1), 2) >> 32);
         }
-        (rolls[at] as usize).checked_rem(sides).unwrap_or(0)
+        // `sides` is 0 for an enum without variants.
+        (rolls[position] as usize).checked_rem(sides).unwrap_or(0)
     }
 
     /// Prepares an attempt that repeats the previous one, except for its last roll.
     pub(super) fn retry_last(&self) {
-        self.rolls.borrow_mut().truncate(self.used.take().saturating_sub(1));
+        let kept_rolls = self.used.get().saturating_sub(1);
+        self.rolls.borrow_mut().truncate(kept_rolls);
+        self.used.set(0);
     }
 
     /// Forgets all rolls, so that the next attempt makes a new sample.
     pub(super) fn begin_anew(&self) {
+        self.rolls.borrow_mut().clear();
         self.used.set(0);
-        self.retry_last();
     }
 }
 
 /// A deserializer that produces a small value of any type.
 #[derive(Clone, Copy)]
 pub(super) struct Sample<'a> {
-    /// Selects one of the `SAMPLES` fixed samples. It applies where there are no dice.
+    /// Selects one of the `SAMPLES` fixed samples. It matters only if `dice` is `None`.
     number: usize,
     dice: Option<&'a Dice>,
     depth: usize,
+    /// Whether hand-written code gets an error instead of a value, because it might panic.
     is_cautious: bool,
     /// The name of the type that is being deserialized.
     receiver: &'static str,
-    /// The name of the struct or enum that contains that type.
+    /// The name of the struct or enum that contains the type that is being deserialized.
     owner: &'static str,
 }
 
 impl<'a> Sample<'a> {
+    /// Returns the fixed sample with this number, which is below `SAMPLES`.
     pub(super) fn new(number: usize, is_cautious: bool) -> Self {
         Self { number, dice: None, depth: 0, is_cautious, receiver: "", owner: "" }
     }
 
+    /// Returns a sample whose parts are chosen by `dice`.
     pub(super) fn rolled(dice: &'a Dice) -> Self {
         Self { dice: Some(dice), ..Self::new(0, cfg!(panic = "abort")) }
     }
 
-    /// Returns a number below `sides`: a roll of the dice, or without dice the `usual` one.
-    fn choose(self, sides: usize, usual: usize) -> usize {
-        self.dice.map_or(usual, |dice| dice.roll(sides))
+    /// Returns a random number below `sides` if the sample has dice, and `fixed` otherwise.
+    fn choose(self, sides: usize, fixed: usize) -> usize {
+        self.dice.map_or(fixed, |dice| dice.roll(sides))
     }
 
-    fn integer(self, usual: usize) -> i64 {
+    /// Returns the value for a number. With dice, that is 0, 1 or the dice's favorite. Without
+    /// dice, it is `fixed`.
+    fn integer(self, fixed: usize) -> i64 {
         let favorite = self.dice.and_then(|dice| dice.favorite.get());
         match favorite {
             Some(favorite) if self.choose(2, 0) == 1 => favorite,
-            _ => self.choose(2, usual) as i64,
+            _ => self.choose(2, fixed) as i64,
         }
     }
 
-    /// Returns how many elements an option or a collection gets: 0 or 1.
+    /// Returns how many elements an option or a collection gets. With dice, that is 1 in three of
+    /// four cases, and otherwise 0. Without dice, it is always 0.
     fn length(self) -> usize {
         if self.depth < MAX_FILLED_DEPTH { self.choose(4, 0).min(1) } else { 0 }
     }
@@ -132,19 +145,21 @@ impl<'a> Sample<'a> {
     }
 
     /// Returns the visitor, or an error if the sample is cautious and hand-written code would see
-    /// the value. That is so if the visitor is hand-written, or if its value is converted to
-    /// another type afterwards.
+    /// the value. Hand-written code sees it if the visitor itself is hand-written, or if the
+    /// visitor's value is converted to another type afterwards, as with `#[serde(try_from)]`.
     fn admit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V, Error> {
         let name = type_name::<V>();
-        let is_serdes = name.trim_start_matches('<').starts_with("serde_core::de::impls::");
-        let is_direct = type_name::<V::Value>() == self.receiver;
-        let is_safe = is_direct && (is_serdes || name.contains("::__Visitor"));
+        let is_from_serde = name.trim_start_matches('<').starts_with("serde_core::de::impls::");
+        let is_converted = type_name::<V::Value>() != self.receiver;
+        // serde's derive names each visitor that it generates `__Visitor`.
+        let is_safe = !is_converted && (is_from_serde || name.contains("::__Visitor"));
         if self.is_cautious && !is_safe {
             return Err(Error::custom("it may panic"));
         }
         Ok(visitor)
     }
 
+    /// Returns the sample for a value that is nested in the current one.
     fn deeper(self) -> Result<Self, Error> {
         if self.depth >= MAX_DEPTH {
             return Err(Error::custom("the type is nested too deeply to generate a sample value"));
@@ -152,16 +167,19 @@ impl<'a> Sample<'a> {
         Ok(Self { depth: self.depth + 1, ..self })
     }
 
+    /// Gives the visitor a sequence of `left` elements.
     fn repeated<'de, V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
         self.admit(visitor)?.visit_seq(Repeated { sample: self.deeper()?, left, omits: false })
     }
 
+    /// Gives the visitor the `left` fields of a struct. The dice may leave some of them out.
     fn fields<'de, V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
         let omits = self.dice.is_some_and(|dice| dice.omits_fields.get());
         self.admit(visitor)?.visit_seq(Repeated { sample: self.deeper()?, left, omits })
     }
 }
 
+// Implements the methods of `Deserializer` that always produce the same value.
 macro_rules! constant {
     ($($method:ident: $visit:ident($($value:expr)?)),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -170,6 +188,8 @@ macro_rules! constant {
     )*};
 }
 
+// Implements the methods of `Deserializer` for integers. Of the fixed samples, number 1 produces 0,
+// and all others produce 1.
 macro_rules! integers {
     ($($method:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -193,6 +213,8 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     serde::forward_to_deserialize_any!(identifier ignored_any);
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        // Only a self-describing format supports this method. Tracing just needs some value, but
+        // the check of round trips, which has dice, must report the type.
         let Some(dice) = self.dice else { return self.deserialize_u8(visitor) };
         dice.self_describing.set(Some((self.owner, self.receiver)));
         Err(Error::custom("postcard is not self-describing"))
@@ -218,6 +240,7 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        // The two rolls beyond the end of `TEXTS` give the empty string.
         let text = TEXTS.get(self.choose(SAMPLES + 2, self.number));
         self.admit(visitor)?.visit_borrowed_str(text.unwrap_or(&""))
     }
@@ -227,6 +250,7 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        // The roll beyond the end of `BYTES` gives the length 0.
         let length = BYTES.get(self.choose(BYTES.len() + 1, self.number % BYTES.len()));
         self.admit(visitor)?.visit_borrowed_bytes(&[1; 32][..*length.unwrap_or(&0)])
     }
@@ -235,8 +259,12 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         self.deserialize_bytes(visitor)
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, it: V) -> Result<V::Value, Error> {
-        self.admit(it)?.visit_unit()
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.admit(visitor)?.visit_unit()
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -245,8 +273,9 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         if self.is_cautious {
-            // Derived code also accepts a newtype as a sequence. That route reveals the name of the
-            // inner type, which `admit` needs.
+            // Present the newtype as a sequence of one element, which derived code also accepts.
+            // The element then passes through `give_to`, which records the name of the inner type
+            // for `admit`. `visit_newtype_struct` would not reveal that name.
             self.repeated(1, visitor)
         } else {
             visitor.visit_newtype_struct(self.deeper()?)
@@ -257,8 +286,12 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         self.repeated(self.length(), visitor)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, it: V) -> Result<V::Value, Error> {
-        self.repeated(length, it)
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.repeated(length, visitor)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -290,8 +323,8 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         variants: &[&str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let usual = self.number.checked_rem(variants.len()).unwrap_or(0);
-        let variant = self.choose(variants.len(), usual) as u32;
+        let fixed = self.number.checked_rem(variants.len()).unwrap_or(0);
+        let variant = self.choose(variants.len(), fixed) as u32;
         self.admit(visitor)?.visit_enum(Variant(variant, Self { owner, ..self.deeper()? }))
     }
 
@@ -328,8 +361,11 @@ impl<'de> de::SeqAccess<'de> for Repeated<'_> {
 impl<'de> de::MapAccess<'de> for Repeated<'_> {
     type Error = Error;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
-        de::SeqAccess::next_element_seed(self, it)
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Error> {
+        de::SeqAccess::next_element_seed(self, seed)
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
@@ -367,7 +403,11 @@ impl<'de> de::VariantAccess<'de> for Sample<'_> {
         self.repeated(length, visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: &[&str], it: V) -> Result<V::Value, Error> {
-        self.fields(fields.len(), it)
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &[&str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.fields(fields.len(), visitor)
     }
 }

@@ -1,9 +1,12 @@
-//! The tracer finds the shape of a type by watching what its `Deserialize` asks for.
+//! The tracer finds the shape of a type, which is its fields and variants, by watching what the
+//! type's `Deserialize` asks for. Nodes compare shapes to detect incompatible changes between
+//! binaries.
 //!
 //! A *path* leads from the root of the type to one of its parts; each step is the index of a field,
 //! a variant or an element. A *probe* is a deserializer that follows one path, records what the
 //! type asks for at its end, and gives up with an error. The tracer sends one probe along each
-//! path.
+//! path. For example, in `struct Job { id: u64, tags: Vec<String> }`, the path `[]` finds a struct
+//! with two fields, `[1]` finds a list, and `[1, 0]` finds a string.
 //!
 //! So no value has to be completed, and a field that validates its input, such as a date, does not
 //! hide the fields after it. Only in a tuple must a probe supply the elements before its target. It
@@ -21,9 +24,11 @@ use super::{Definition, Member, Part, Shape};
 
 /// Parts that are nested more deeply than this are recorded as unknown.
 const MAX_DEPTH: usize = 64;
-/// A tuple longer than this is an array, and only its first element is traced.
+/// serde presents an array as a tuple. A tuple longer than this is taken to be an array, and only
+/// its first element is traced.
 const MAX_TUPLE: usize = 16;
 
+/// The names of a struct's fields or of an enum's variants, including their aliases.
 type Names = &'static [&'static str];
 
 /// What a probe finds at the end of its path.
@@ -43,23 +48,27 @@ enum Found {
 /// What a probe records on its way.
 #[derive(Default)]
 struct Notes {
+    /// What is at the end of the path, or `None` if the probe did not get there.
     found: Option<Found>,
     /// The name of the struct or enum that was found, and the type name of its visitor, which is
     /// unique to that struct or enum.
     named: Option<(&'static str, &'static str)>,
-    /// Identifies the last field or variant on the path. All aliases of a member get the same
-    /// value.
+    /// An ID of the last field or variant on the path. The name and all aliases of one field or
+    /// variant give the same ID.
     member: Option<u64>,
-    /// How many supplied elements the type has accepted.
+    /// How many values the type has accepted, of those that the probe has supplied for the tuple
+    /// elements before its target.
     accepted: usize,
-    /// Whether the type has rejected the next supplied element.
+    /// Whether the type has rejected the value that was supplied after the accepted ones.
     is_refused: bool,
 }
 
+/// The state of tracing one type.
 struct Tracer<'a> {
     /// Runs the traced type's `Deserialize` on a probe.
     deserialize: fn(Probe<'_>),
     examples: &'a [Vec<u8>],
+    /// Whether hand-written code gets no sample, because it might panic.
     is_cautious: bool,
     /// The type name of the visitor of each definition in `types`, at the same index.
     visitors: Vec<&'static str>,
@@ -85,27 +94,35 @@ impl Shape {
 }
 
 impl Tracer<'_> {
-    /// Follows a path. If the type rejects a supplied element, this retries with the next sample or
-    /// example for that element, until none is left.
+    /// Sends a probe along `path`, and returns what it has recorded. If the type rejects a supplied
+    /// element, this retries with the next sample or example for that element, until none is left.
     fn probe(&self, path: &[usize]) -> Notes {
         let examples = self.examples;
         let is_cautious = self.is_cautious;
+        // For each element that must be supplied, the number of the sample or example to try.
         let mut choices = Vec::new();
         loop {
             let mut notes = Notes::default();
             let probe = Probe { path, choices: &choices, examples, is_cautious, notes: &mut notes };
             // A type that unwraps its errors may panic on a sample.
             catch_panics(true, || (self.deserialize)(probe));
-            choices.resize(notes.accepted + 1, 0);
-            choices[notes.accepted] += 1;
-            if !notes.is_refused || choices[notes.accepted] == SAMPLES + examples.len() {
+            if !notes.is_refused {
+                return notes;
+            }
+
+            // Keep the choices that were accepted, and advance the one that was rejected.
+            let rejected = notes.accepted;
+            choices.resize(rejected + 1, 0);
+            choices[rejected] += 1;
+            let has_tried_all = choices[rejected] == SAMPLES + examples.len();
+            if has_tried_all {
                 return notes;
             }
         }
     }
 
-    /// Returns the part at the end of a path, and the `Notes::member` of the path's last field or
-    /// variant.
+    /// Traces the part at the end of `path`, with all its children. Also returns the ID of the
+    /// path's last field or variant, by which `members` recognizes aliases.
     fn trace(&mut self, path: &[usize]) -> (Part, Option<u64>) {
         if path.len() > MAX_DEPTH {
             return (Part::Unknown, None);
@@ -117,14 +134,14 @@ impl Tracer<'_> {
 
         // A struct or enum is traced only once. It is registered before its parts are traced, which
         // ends the recursion of a recursive type.
-        let place = self.visitors.iter().position(|known| *known == visitor).unwrap_or_else(|| {
-            let place = self.types.len();
-            self.visitors.push(visitor);
-            self.types.push(Definition { name: name.to_owned(), part: Part::Unknown });
-            self.types[place].part = self.enter(found, path);
-            place
-        });
-        (Part::Type(place), member)
+        if let Some(index) = self.visitors.iter().position(|known| *known == visitor) {
+            return (Part::Type(index), member);
+        }
+        let index = self.types.len();
+        self.visitors.push(visitor);
+        self.types.push(Definition { name: name.to_owned(), part: Part::Unknown });
+        self.types[index].part = self.enter(found, path);
+        (Part::Type(index), member)
     }
 
     /// Traces the children of what was found at `path`, and returns the complete part.
@@ -141,7 +158,8 @@ impl Tracer<'_> {
             Found::Variants(names) => Part::Variants(self.members(names, path)),
             Found::Fields(names) => {
                 let mut fields = self.members(names, path);
-                // Drop the `Since` and `Before` fields that this version lacks.
+                // Drop the `Since` and `Before` fields that this version does not store. They
+                // appear as empty tuples.
                 fields.retain(|field| field.part != Part::Tuple(Vec::new()));
                 Part::Fields(fields)
             }
@@ -152,16 +170,17 @@ impl Tracer<'_> {
     /// its name, so neighbours that lead to the same member are merged.
     fn members(&mut self, names: Names, path: &[usize]) -> Vec<Member> {
         let mut members = Vec::<Member>::new();
-        let mut previous = None;
+        let mut previous_id = None;
         for (step, name) in names.iter().enumerate() {
-            let (part, member) = self.trace(&[path, &[step]].concat());
+            let (part, member_id) = self.trace(&[path, &[step]].concat());
+            let is_alias = member_id.is_some() && member_id == previous_id;
             match members.last_mut() {
-                Some(last) if member.is_some() && member == previous => {
+                Some(last) if is_alias => {
                     last.names.push((*name).to_owned());
                 }
                 _ => members.push(Member { names: vec![(*name).to_owned()], part }),
             }
-            previous = member;
+            previous_id = member_id;
         }
         members
     }
@@ -178,8 +197,10 @@ struct Probe<'a> {
     notes: &'a mut Notes,
 }
 
+/// Returns the error with which a probe ends the deserialization.
 fn give_up<T>() -> Result<T, Error> {
-    // Only the author of a `Deserialize` that unwraps this error ever reads it.
+    // The tracer discards this error. Its text is seen only in the panic of a hand-written
+    // `Deserialize` that unwraps it, so it addresses the author of that code.
     Err(Error::custom(
         "jangada learns the shape of a type by letting its `Deserialize` fail; \
          return this error with `?` instead of unwrapping it",
@@ -187,8 +208,8 @@ fn give_up<T>() -> Result<T, Error> {
 }
 
 impl<'de> Probe<'de> {
-    /// Notes what was found if the path ends here. Otherwise returns the next step, and the probe
-    /// for the rest.
+    /// Takes one step along the path. If the path ends here, this records `found` and fails, which
+    /// ends the probe. Otherwise it returns the next step, and the probe for the rest of the path.
     fn step(self, found: Found) -> Result<(usize, Self), Error> {
         let Some((step, path)) = self.path.split_first() else {
             self.notes.found = Some(found);
@@ -200,13 +221,15 @@ impl<'de> Probe<'de> {
     /// Supplies a value for an element that precedes the next step of the path.
     fn supply<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
         let choice = self.choices.get(self.notes.accepted).copied().unwrap_or(0);
+
+        // Set the flag in advance, so that it stays set if the type returns an error or panics.
         self.notes.is_refused = true;
-        let value = match choice.checked_sub(SAMPLES).map(|place| &self.examples[place]) {
-            None => Sample::new(choice, self.is_cautious).give_to(seed)?,
-            Some(example) => {
-                let mut example = postcard::Deserializer::from_bytes(example);
-                seed.deserialize(&mut example).map_err(Error::custom)?
-            }
+        let value = if choice < SAMPLES {
+            Sample::new(choice, self.is_cautious).give_to(seed)?
+        } else {
+            let example = &self.examples[choice - SAMPLES];
+            let mut deserializer = postcard::Deserializer::from_bytes(example);
+            seed.deserialize(&mut deserializer).map_err(Error::custom)?
         };
         self.notes.accepted += 1;
         self.notes.is_refused = false;
@@ -221,17 +244,22 @@ impl<'de> Probe<'de> {
         self
     }
 
+    /// Steps into a list or a tuple. The path's next step is the number of elements to supply
+    /// before the probe continues.
     fn elements<V: Visitor<'de>>(self, found: Found, visitor: V) -> Result<V::Value, Error> {
         let (before, probe) = self.step(found)?;
         visitor.visit_seq(Elements { before, probe: Some(probe) })
     }
 
+    /// Steps into a struct. It is presented as a map with only the field that the path selects, so
+    /// no other field needs a value.
     fn fields<V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value, Error> {
         let (step, probe) = self.step(Found::Fields(names))?;
         visitor.visit_map(Named { name: names.get(step).unwrap_or(&""), probe: Some(probe) })
     }
 }
 
+// Implements the methods of `Deserializer` for the types without children, at which a path ends.
 macro_rules! plain {
     ($($method:ident: $name:literal),*) => {$(
         fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
@@ -261,8 +289,12 @@ impl<'de> Deserializer<'de> for Probe<'de> {
         visitor.visit_some(probe)
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, it: V) -> Result<V::Value, Error> {
-        self.deserialize_unit(it)
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_unit(visitor)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -278,8 +310,12 @@ impl<'de> Deserializer<'de> for Probe<'de> {
         self.elements(Found::List, visitor)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, it: V) -> Result<V::Value, Error> {
-        self.elements(Found::Tuple(length), it)
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.elements(Found::Tuple(length), visitor)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -344,20 +380,22 @@ impl<'de> de::VariantAccess<'de> for Probe<'de> {
 /// Supplies values for the first `before` elements, or for a map's key, and then passes the probe
 /// on.
 struct Elements<'a> {
+    /// How many elements remain to be supplied. In a map, 0 selects the key, and 1 the value.
     before: usize,
+    /// The probe, until it has been passed on.
     probe: Option<Probe<'a>>,
 }
 
 impl<'de> Elements<'de> {
     fn next<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
-        match (self.probe.take_if(|_| self.before == 0), &mut self.probe) {
-            (Some(probe), _) => seed.deserialize(probe),
-            (None, Some(probe)) => {
-                self.before -= 1;
-                probe.supply(seed)
-            }
-            (None, None) => give_up(),
+        if self.before == 0 {
+            // This is the element that the path leads to.
+            let Some(probe) = self.probe.take() else { return give_up() };
+            return seed.deserialize(probe);
         }
+        let Some(probe) = &mut self.probe else { return give_up() };
+        self.before -= 1;
+        probe.supply(seed)
     }
 }
 
@@ -375,25 +413,34 @@ impl<'de> de::SeqAccess<'de> for Elements<'de> {
 impl<'de> de::MapAccess<'de> for Elements<'de> {
     type Error = Error;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
-        self.next(it).map(Some)
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Error> {
+        self.next(seed).map(Some)
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
         self.next(seed)
     }
 
-    /// The usual maps ask for a key and a value at once. This skips the key, so that the value can
-    /// be traced without a valid key.
+    /// Passes the probe directly to the key or to the value, whichever the path selects. The
+    /// standard maps call this method to get both at once, so their values can be traced without
+    /// supplying a valid key.
     fn next_entry_seed<K: DeserializeSeed<'de>, T: DeserializeSeed<'de>>(
         &mut self,
         key: K,
         value: T,
     ) -> Result<Option<(K::Value, T::Value)>, Error> {
-        match std::mem::take(&mut self.before) {
-            0 => self.next(key).and_then(|_| give_up()),
-            _ => self.next(value).and_then(|_| give_up()),
+        let leads_to_key = self.before == 0;
+        // Make `next` pass the probe on at once.
+        self.before = 0;
+        if leads_to_key {
+            self.next(key)?;
+        } else {
+            self.next(value)?;
         }
+        give_up()
     }
 }
 
@@ -404,11 +451,14 @@ struct Named<'a> {
 }
 
 impl Named<'_> {
+    /// Gives the name to the type. If the path ends at this field or variant, this also records its
+    /// ID in `Notes::member`.
     fn identify<'de, K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<K::Value, Error> {
         let identifier = seed.deserialize(StrDeserializer::<Error>::new(self.name))?;
         // Derived code parses a name into a variant of the enum `__Field`. All aliases of a member
         // give the same variant, so its discriminant identifies the member.
-        if let Some(probe) = self.probe.as_mut().filter(|probe| probe.path.is_empty())
+        if let Some(probe) = &mut self.probe
+            && probe.path.is_empty()
             && type_name::<K::Value>().ends_with("__Field")
         {
             let mut hasher = DefaultHasher::new();
@@ -422,12 +472,16 @@ impl Named<'_> {
 impl<'de> de::MapAccess<'de> for Named<'de> {
     type Error = Error;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, it: K) -> Result<Option<K::Value>, Error> {
-        self.identify(it).map(Some)
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Error> {
+        self.identify(seed).map(Some)
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
-        self.probe.take().map_or_else(give_up, |probe| seed.deserialize(probe))
+        let Some(probe) = self.probe.take() else { return give_up() };
+        seed.deserialize(probe)
     }
 }
 
@@ -440,6 +494,7 @@ impl<'de> de::EnumAccess<'de> for Named<'de> {
         seed: K,
     ) -> Result<(K::Value, Probe<'de>), Error> {
         let identifier = self.identify(seed)?;
-        self.probe.map_or_else(give_up, |probe| Ok((identifier, probe)))
+        let Some(probe) = self.probe else { return give_up() };
+        Ok((identifier, probe))
     }
 }

@@ -1,16 +1,18 @@
 //! The report of a simulation groups commands and replies by kind, such as `Ack` or `Err(Expired)`.
-//! This module finds the kind of an encoded value, and lists all kinds of a type.
+//! This module finds the kind of an encoded value, and lists all kinds of a type. It works from the
+//! type's `Shape`, which describes its fields and variants as a tree of *parts*.
 //!
 //! The kind of a value is its variant, followed by the kind of its content if that is an enum, an
-//! option or a `bool`. A command or a reply that is a struct has the kind of its first enum. The
-//! kind of any other value is empty.
+//! option or a `bool`. If the whole command or reply is a struct or a tuple, it has the kind of its
+//! first field that is an enum. The kind of any other value is empty.
 
 use std::collections::BTreeSet;
 
 use super::number;
 use crate::shape::{Member, Part, Shape};
 
-/// How many variants a kind has at most. An enum may contain itself.
+/// How deeply the variants in a kind may be nested. Without a limit, an enum that contains itself
+/// would have infinitely many kinds.
 const MAX_DEPTH: usize = 4;
 
 impl Shape {
@@ -22,6 +24,7 @@ impl Shape {
 
     /// Returns the kind of an encoded value.
     pub fn kind_of(&self, mut value: &[u8]) -> String {
+        // Skip the bytes of the fields that precede the part that decides the kind.
         let (before, part) = self.part_with_kind();
         match before.iter().try_for_each(|part| self.walk(part, &mut value, 0)) {
             Ok(()) => self.kind_in(part, value, 0),
@@ -32,35 +35,39 @@ impl Shape {
     /// Returns the variants, of all enums in this shape, whose names do not occur in `other`. Each
     /// is written like `Status::Dead`.
     pub fn variants_beyond(&self, other: &Self) -> Vec<String> {
-        let known: BTreeSet<_> = other.variants().flat_map(|(_, it)| &it.names).collect();
+        let known: BTreeSet<_> = other.variants().flat_map(|(_, variant)| &variant.names).collect();
         let is_new = |variant: &Member| !variant.names.iter().any(|name| known.contains(name));
         let beyond = self.variants().filter(|(_, variant)| is_new(variant));
         beyond.map(|(owner, variant)| format!("{owner}::{}", variant.names.join("/"))).collect()
     }
 
+    /// Returns each variant of each enum in this shape, together with the name of its enum.
     fn variants(&self) -> impl Iterator<Item = (&str, &Member)> {
-        self.types.iter().flat_map(|it| {
-            let variants = if let Part::Variants(all) = &it.part { &all[..] } else { &[] };
-            variants.iter().map(|variant| (&*it.name, variant))
+        self.types.iter().flat_map(|definition| {
+            let variants = if let Part::Variants(all) = &definition.part { &all[..] } else { &[] };
+            variants.iter().map(|variant| (&*definition.name, variant))
         })
     }
 
-    /// Returns the parts that are encoded before the part that decides the kind, and that part
-    /// itself.
+    /// Finds the part that decides the kind: the first enum among the fields of a struct or a
+    /// tuple, or else the whole type. Returns the fields that are encoded before that part, and the
+    /// part itself.
     fn part_with_kind(&self) -> (Vec<&Part>, &Part) {
         let mut parts: Vec<_> = match self.resolve(&self.root).0 {
             Part::Fields(fields) => fields.iter().map(|field| &field.part).collect(),
             Part::Tuple(parts) => parts.iter().collect(),
             _ => Vec::new(),
         };
-        let place = parts.iter().position(|it| matches!(self.resolve(it).0, Part::Variants(_)));
-        let part = place.map_or(&self.root, |place| parts[place]);
-        parts.truncate(place.unwrap_or(0));
+        let first_enum =
+            parts.iter().position(|part| matches!(self.resolve(part).0, Part::Variants(_)));
+        let Some(position) = first_enum else { return (Vec::new(), &self.root) };
+        let part = parts[position];
+        parts.truncate(position);
         (parts, part)
     }
 
     /// Returns the name and the content of each alternative of an enum, an option or a `bool`, in
-    /// the order of their tags. Returns `None` for any other part.
+    /// the order of their tags. Returns `None` for any other part, and at the maximum `depth`.
     fn choices<'a>(&'a self, part: &'a Part, depth: usize) -> Option<Vec<(String, &'a Part)>> {
         let empty = |name: &str| (name.to_owned(), &Part::Unknown);
         match self.resolve(part).0 {
@@ -74,6 +81,7 @@ impl Shape {
         }
     }
 
+    /// Returns all kinds that a value of `part` can have. `depth` counts the enclosing variants.
     fn kinds_of(&self, part: &Part, depth: usize) -> Vec<String> {
         let Some(choices) = self.choices(part, depth) else { return vec![String::new()] };
         let kinds = choices.into_iter().flat_map(|(name, content)| {
@@ -82,6 +90,7 @@ impl Shape {
         kinds.collect()
     }
 
+    /// Returns the kind of the value of `part` whose encoding begins at the start of `value`.
     fn kind_in(&self, part: &Part, mut value: &[u8], depth: usize) -> String {
         let choices = self.choices(part, depth).unwrap_or_default();
         let Ok(tag) = number(&mut value) else { return String::new() };
@@ -90,6 +99,7 @@ impl Shape {
     }
 }
 
+/// Combines a variant with the kind of its content, as in `Err(Expired)`.
 fn nest(variant: &str, content: &str) -> String {
     if content.is_empty() { variant.to_owned() } else { format!("{variant}({content})") }
 }

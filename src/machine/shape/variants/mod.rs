@@ -1,5 +1,11 @@
-//! This module walks through a postcard-encoded value, guided by a shape. That shows whether an
-//! older binary could read the value, and whether it contains a part that tracing has not reached.
+//! This module walks through a postcard-encoded value without decoding it. It is guided by a
+//! `Shape`, which describes the fields and variants of a type as a tree of *parts*. A walk has two
+//! uses:
+//!
+//! - With the shape of an older binary, it shows whether the value has an enum variant that the
+//!   older binary could not read.
+//! - A shape has an unknown part where the analysis of the type could not get past a tuple element,
+//!   for lack of a valid value. The walk extracts such an element from a real value.
 
 mod kinds;
 
@@ -12,14 +18,17 @@ const MAX_DEPTH: usize = 256;
 enum End {
     /// The value has a variant that the shape lacks.
     UnknownVariant,
-    /// The shape does not say how long the next part is.
-    Lost,
-    /// The length of the next part is unknown, and that part follows an element with this encoding.
-    LostBehind(Vec<u8>),
+    /// The walk cannot tell where the next part ends: the part is unknown or too deeply nested, or
+    /// the bytes do not fit the shape.
+    Undecodable,
+    /// An element of a tuple or of a map entry is unknown. This holds the encoding of the preceding
+    /// element.
+    UnknownAfter(Vec<u8>),
 }
 
 impl Shape {
-    /// Whether a value, which a newer binary may have encoded, has a variant that this shape lacks.
+    /// Returns whether a value, which a newer binary may have encoded, has a variant that this
+    /// shape lacks.
     pub fn lacks_variant_of(&self, mut value: &[u8]) -> bool {
         matches!(self.walk(&self.root, &mut value, 0), Err(End::UnknownVariant))
     }
@@ -27,35 +36,38 @@ impl Shape {
     /// Returns the encoding of the first element in a value that is followed by an unknown part.
     pub(super) fn element_before_unknown(&self, mut value: &[u8]) -> Option<Vec<u8>> {
         match self.walk(&self.root, &mut value, 0) {
-            Err(End::LostBehind(element)) => Some(element),
+            Err(End::UnknownAfter(element)) => Some(element),
             _ => None,
         }
     }
 
     /// Walks the elements of a tuple or of a map entry. At an unknown element, it returns the
-    /// encoding of the preceding one in `End::LostBehind`.
+    /// encoding of the preceding one in `End::UnknownAfter`.
     fn walk_elements<'a>(
         &self,
         parts: impl IntoIterator<Item = &'a Part>,
         bytes: &mut &[u8],
         depth: usize,
     ) -> Result<(), End> {
-        let mut previous = *bytes;
-        parts.into_iter().try_for_each(|part| {
+        // The bytes from the start of the previous element to the end of the value.
+        let mut from_previous = *bytes;
+        for part in parts {
             if *part == Part::Unknown {
-                return Err(End::LostBehind(previous[..previous.len() - bytes.len()].to_vec()));
+                let previous_length = from_previous.len() - bytes.len();
+                return Err(End::UnknownAfter(from_previous[..previous_length].to_vec()));
             }
-            previous = *bytes;
-            self.walk(part, bytes, depth + 1)
-        })
+            from_previous = *bytes;
+            self.walk(part, bytes, depth + 1)?;
+        }
+        Ok(())
     }
 
     /// Advances `bytes` past one encoded value of `part`.
     fn walk(&self, part: &Part, bytes: &mut &[u8], depth: usize) -> Result<(), End> {
         let inner = |part, bytes: &mut &[u8]| self.walk(part, bytes, depth + 1);
         match self.resolve(part).0 {
-            _ if depth > MAX_DEPTH => Err(End::Lost),
-            Part::Unknown | Part::Type(_) => Err(End::Lost),
+            _ if depth > MAX_DEPTH => Err(End::Undecodable),
+            Part::Unknown | Part::Type(_) => Err(End::Undecodable),
             Part::Plain(name) => {
                 let length = match &**name {
                     "()" => 0,
@@ -67,7 +79,7 @@ impl Shape {
                     // bit set.
                     _ => 1 + bytes.iter().take_while(|byte| **byte >= 0x80).count(),
                 };
-                bytes.split_off(..length).map(drop).ok_or(End::Lost)
+                bytes.split_off(..length).map(drop).ok_or(End::Undecodable)
             }
             // An option is encoded like a list of at most one element.
             Part::Option(part) | Part::List(part) => {
@@ -87,13 +99,14 @@ impl Shape {
 
 /// Reads a varint.
 fn number(bytes: &mut &[u8]) -> Result<usize, End> {
-    let (number, rest) = postcard::take_from_bytes(bytes).map_err(|_| End::Lost)?;
+    let (number, rest) = postcard::take_from_bytes(bytes).map_err(|_| End::Undecodable)?;
     *bytes = rest;
     Ok(number)
 }
 
-/// Reads the length of a collection, capped at the number of remaining bytes. If there are more
-/// elements than bytes, they are empty and contain no variant.
+/// Reads the length of a collection, capped at the number of remaining bytes so that a huge length
+/// cannot cause a huge loop. The cap hides no variant: a valid value has more elements than bytes
+/// only if each element is encoded in zero bytes, like `()`.
 fn count(bytes: &mut &[u8]) -> Result<usize, End> {
     Ok(number(bytes)?.min(bytes.len()))
 }
