@@ -35,9 +35,9 @@ impl<M: AnyMachine> Node<M> {
     /// complete and durable.
     ///
     /// The backup contains the state as of one log index, with every command that was acknowledged
-    /// before this call. It also contains the active version, the time and the alarm, but no
-    /// sessions. Any node can do this, while the cluster is in use, and needs no more memory for it
-    /// than for a snapshot. `jangada backup` takes the same backup from the command line.
+    /// before this call. It also contains the state machine's active version, time and alarm, but
+    /// no sessions. Any node can export while the cluster is in use, and needs no more memory for
+    /// it than for a snapshot. `jangada backup` takes the same backup from the command line.
     ///
     /// ```no_run
     /// # use jangada_node::{Machine, Node, NodeError};
@@ -53,12 +53,13 @@ impl<M: AnyMachine> Node<M> {
     /// If the file cannot be written, or the node reaches no leader for 10 s.
     pub async fn export(&self, file: impl AsRef<Path>) -> Result<MachineBackup, NodeError> {
         let path = file.as_ref().to_owned();
-        let mut pieces = self.operator.export(self.server(), Consistency::Linearizable);
-        let pieces =
-            iter::from_fn(move || pieces.blocking_recv()).map(|it| it.map_err(Error::Unavailable));
+        let mut receiver = self.operator.export(self.server(), Consistency::Linearizable);
+        let pieces = iter::from_fn(move || receiver.blocking_recv())
+            .map(|piece| piece.map_err(Error::Unavailable));
         let saved = on_thread(move || MachineBackup::save(pieces, &path)).await;
 
-        // If the export failed because the node has ended, report why the node has ended.
+        // If the export failed because the node has ended, pass `None` to `unless_ended`, which
+        // then reports why the node has ended.
         let is_aborted = saved.is_err() && self.server().has_ended();
         let result = if is_aborted { None } else { Some(saved) };
         self.unless_ended(result).await?
@@ -76,8 +77,8 @@ impl<M: AnyMachine> Node<M> {
     ///
     /// A backup that is older than the active version is [migrated](crate::Machine::migrate) to
     /// that version. A new cluster starts at the version of its binary. A backup of a later version
-    /// raises the cluster to it. Neither the version nor the time ever decreases, and
-    /// [`Context::index`](crate::Context::index) repeats no number.
+    /// raises the cluster to that version. The state machine's version and time never decrease, and
+    /// [`Context::index`](crate::Context::index) never returns the same number twice.
     ///
     /// # Errors
     /// [`Refused`](NodeError::Refused), with the state unchanged, if the file is corrupted, belongs
@@ -112,15 +113,16 @@ impl<M: AnyMachine> Node<M> {
         self.restore_from(send, replace).await
     }
 
-    /// Imports the pieces of a backup that `send` produces on another thread.
+    /// Runs `send` on another thread, and imports the backup that it sends piece by piece. With
+    /// `replace`, the import may overwrite an existing state.
     pub(crate) async fn restore_from<E: Display>(
         &self,
         send: impl FnOnce(&mpsc::Sender<Bytes>) -> Result<(), E> + Send + 'static,
         replace: bool,
     ) -> Result<Restored, NodeError> {
-        let (pieces, backup) = mpsc::channel(2);
-        let imported = self.operator.import(self.server(), backup, replace);
-        on_thread(move || send(&pieces)).await?;
+        let (sender, receiver) = mpsc::channel(2);
+        let imported = self.operator.import(self.server(), receiver, replace);
+        on_thread(move || send(&sender)).await?;
         Ok(self.unless_ended(imported.await.ok()).await??)
     }
 }
@@ -129,10 +131,11 @@ impl<M: AnyMachine> Node<M> {
 pub(crate) async fn on_thread<T: Send + 'static, E: Display>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, NodeError> {
-    let (done, result) = oneshot::channel();
-    let refused =
+    let (sender, receiver) = oneshot::channel();
+    let spawn_error =
         |error| NodeError::Refused(format!("cannot start a thread for the backup: {error}"));
     let work = move || work().map_err(|error| NodeError::Refused(error.to_string()));
-    spawn_thread("jangada-backup", Box::new(move || drop(done.send(work())))).map_err(refused)?;
-    result.await.map_err(|_| NodeError::Refused("the backup thread panicked".to_owned()))?
+    spawn_thread("jangada-backup", Box::new(move || drop(sender.send(work()))))
+        .map_err(spawn_error)?;
+    receiver.await.map_err(|_| NodeError::Refused("the backup thread panicked".to_owned()))?
 }

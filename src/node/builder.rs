@@ -31,8 +31,8 @@ use crate::{Node, NodeError};
 #[must_use = "nothing happens before `start`"]
 pub struct Builder<M> {
     pub(crate) given: GivenSettings,
-    /// An `Arguments<M::State>`. Its type is erased, because naming it would need a bound on `M` in
-    /// this struct.
+    /// The user's functions that create, set up and clone the state, as an `Arguments<M::State>`.
+    /// The type is erased, because naming it would need a bound on `M` in this struct.
     arguments: AssertUnwindSafe<Arc<dyn Any + Send + Sync>>,
     machine: PhantomData<fn() -> M>,
 }
@@ -62,6 +62,7 @@ impl<M: AnyMachine> Builder<M> {
         }
     }
 
+    /// Returns a copy of the field `arguments`, downcast to its real type.
     fn arguments(&self) -> Arguments<M::State> {
         self.arguments.downcast_ref().cloned().expect("invariant: they are those of this machine")
     }
@@ -239,10 +240,11 @@ impl<M: AnyMachine> Builder<M> {
     /// Returns once the node has read its log and is listening. The node may not know a leader yet;
     /// its client waits for one.
     ///
-    /// This method fails if the binary's types would misread the stored data, or, in a new
-    /// cluster, cannot be encoded. If replaying the log
-    /// gives different results than clients saw, the node [fails](Node::failed) shortly afterwards,
-    /// before it becomes ready or serves any request.
+    /// This method fails if the state machine's types in this binary would misread the stored data.
+    /// In a new cluster, it fails if those types cannot be encoded.
+    ///
+    /// If replaying the log gives different results than clients saw, the node
+    /// [fails](Node::failed) shortly afterwards, before it becomes ready or serves any request.
     ///
     /// # Errors
     /// The error says why the node cannot start, and what to do. The node has then released its
@@ -281,8 +283,8 @@ impl<M: Machine> Builder<M> {
     }
 
     /// Lets another thread encode a clone of the state, for snapshots, backups and the archive.
-    /// Commands then wait for `clone` instead of the encoding, which takes seconds for a GiB. They
-    /// still wait whenever the state is [hashed](Machine::state_hash). A clone is cheap if the
+    /// Commands then wait only for `clone`, and not for the encoding, which takes seconds per GiB.
+    /// They still wait whenever the state is [hashed](Machine::state_hash). A clone is cheap if the
     /// values are `Bytes` or in an `Arc`, and costs nothing with persistent collections such as
     /// those of `imbl`.
     ///

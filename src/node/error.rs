@@ -20,7 +20,7 @@ pub enum NodeError {
     #[error("the node cannot start: {0}")]
     Start(String),
     /// The node has stopped because of a failure: its state machine panicked, its disk failed, or
-    /// its state differs from what was acknowledged, or from that of the others.
+    /// its state differs from what was acknowledged to clients, or from the other nodes' state.
     #[error("the node has failed: {0}")]
     Failed(String),
     /// No node has accepted a [client](crate::connect).

@@ -39,6 +39,7 @@ pub struct Node<M: AnyMachine> {
     pub(crate) operator: Arc<Operator>,
     /// The leader that the node knows. The channel is closed when the node has ended.
     leader: watch::Receiver<Option<ServerId>>,
+    /// Yields the server's result once the server has ended.
     end: End,
     /// Dropping this sender tells the server to shut down.
     stop: Mutex<Option<oneshot::Sender<()>>>,
@@ -55,9 +56,13 @@ struct End(ordered::Receiver<Option<Result<(), NodeError>>>);
 impl End {
     /// Waits until the server has ended, and returns its result.
     async fn wait(&self) -> Result<(), NodeError> {
-        let mut end = self.0.clone();
-        let ended = end.wait_for(Option::is_some).await.ok().and_then(|()| end.borrow().clone());
-        ended.unwrap_or(Err(NodeError::Stopped))
+        let mut receiver = self.0.clone();
+        if receiver.wait_for(Option::is_some).await.is_err() {
+            // The sender was dropped without a result.
+            return Err(NodeError::Stopped);
+        }
+        let result = receiver.borrow().clone();
+        result.unwrap_or(Err(NodeError::Stopped))
     }
 
     /// Waits until the server has ended, and returns its failure, or `Stopped` after a clean stop.
@@ -67,7 +72,10 @@ impl End {
 }
 
 impl<M: AnyMachine> Node<M> {
-    /// Starts the server and the replay check, and waits until the data directory has been read.
+    /// Starts the server and its replay check, and waits until the data directory has been read.
+    ///
+    /// The replay check, or `Proof`, keeps the node from serving clients until replaying the log
+    /// has reproduced the acknowledged results. It continues after this function has returned.
     pub(crate) async fn start(
         environment: Environment,
         given: GivenSettings,
@@ -82,15 +90,15 @@ impl<M: AnyMachine> Node<M> {
         let data = &config.settings.data;
         let is_new = environment.files.locate(&data.join("log")).metadata().is_err();
         check_types::<M>(is_new && config.founders.contains(&id))?;
-        // A node with data reports invalid migrations when it opens its state machine, which this
-        // function waits for.
+        // Only a new node checks its migrations here. A node with data checks them when it opens
+        // its state machine, and this function waits for that below.
         if is_new {
             M::check_migrations().map_err(|error| NodeError::Start(error.to_string()))?;
         }
 
-        let (proof, make) = Proof::new::<M>(&environment, data, arguments);
+        let (proof, make_machine) = Proof::new::<M>(&environment, data, arguments);
         let operator = Operator::new(M::NAME, environment.clone(), proof.clone());
-        let machine = Hosted::new(name, make).with_admin(operator.clone());
+        let machine = Hosted::new(name, make_machine).with_admin(operator.clone());
 
         // The server reports its leader, its start and its end through channels.
         let (leader_sender, leader) = watch::channel(None);
@@ -98,30 +106,34 @@ impl<M: AnyMachine> Node<M> {
         let (start_sender, started) = oneshot::channel();
         let end_sender = ordered::Sender::new(None);
         let end = End(end_sender.subscribe());
-        let has_served = Arc::new(AtomicBool::new(false));
+        let has_started = Arc::new(AtomicBool::new(false));
         let on_start = {
-            let has_served = has_served.clone();
-            move |control| has_served.store(start_sender.send(control).is_ok(), Relaxed)
+            let has_started = has_started.clone();
+            move |control| {
+                let is_delivered = start_sender.send(control).is_ok();
+                has_started.store(is_delivered, Relaxed);
+            }
         };
 
-        // If the state has diverged, discard the hashes that this run has recorded. They would make
-        // the replay check refuse the correct binary later.
         let proof_at_end = proof.clone();
         let on_end = move |result: Result<(), ServerError>| {
+            // If the state differs from that of other nodes, discard the state hashes that this run
+            // has recorded. They would make the replay check refuse the correct binary later.
             if let Err(ServerError::Storage { error, .. }) = &result
                 && (matches!(**error, StorageError::Diverged(_)) || proof_at_end.is_refuted())
             {
                 proof_at_end.discard();
             }
             let to_node_error =
-                if has_served.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
+                if has_started.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
             end_sender.send_replace(Some(result.map_err(to_node_error)));
         };
 
         // Run the server on its own thread, or as a local task if the environment has no threads.
         let stop = if environment.threads.spawner().is_some() {
             let spawned = spawn(environment, config, machine, on_role, on_start, on_end);
-            spawned.map_err(NodeError::of_start)?.0
+            let (stop, _thread) = spawned.map_err(NodeError::of_start)?;
+            stop
         } else {
             let (stop, stopped) = oneshot::channel();
             let on_role = Box::new(on_role);
@@ -139,8 +151,13 @@ impl<M: AnyMachine> Node<M> {
             error = end.error() => return Err(error),
         };
         let (Ok(control), Ok(())) = (control, &loaded) else {
-            let error = end.error().await;
-            return Err(loaded.err().map_or(error, NodeError::Start));
+            // Wait until the server has released its resources. If the state machine has refused
+            // the data directory, report its reason rather than the server's error.
+            let server_error = end.error().await;
+            return Err(match loaded {
+                Err(reason) => NodeError::Start(reason),
+                Ok(()) => server_error,
+            });
         };
 
         start_proof_tasks::<M>(proof, control.handle());
@@ -154,18 +171,18 @@ impl<M: AnyMachine> Node<M> {
         Ok(node)
     }
 
-    /// The ID of this node in its cluster.
+    /// Returns the ID of this node in its cluster.
     pub fn id(&self) -> ServerId {
         self.control.handle().id()
     }
 
-    /// The address at which other nodes and [clients](crate::connect) reach this node, as
+    /// Returns the address at which other nodes and [clients](crate::connect) reach this node, as
     /// `host:port`.
     pub fn address(&self) -> &str {
         self.control.peer_address()
     }
 
-    /// The address of this node's admin port, as `host:port`.
+    /// Returns the address of this node's admin port, as `host:port`.
     pub fn admin_address(&self) -> &str {
         self.control.http_address()
     }
@@ -230,7 +247,10 @@ impl<M: AnyMachine> Node<M> {
         known: Option<ServerId>,
     ) -> Result<Option<ServerId>, NodeError> {
         let mut leader = self.leader.clone();
-        let changed = leader.wait_for(|now| *now != known).await.ok().map(|now| *now);
+        let changed =
+            leader.wait_for(|current| *current != known).await.ok().map(|current| *current);
+
+        // A closed channel means that the node has ended, so its last value is stale.
         let is_running = leader.has_changed().is_ok();
         self.unless_ended(if is_running { changed } else { None }).await
     }
@@ -244,7 +264,7 @@ impl<M: AnyMachine> Node<M> {
         self.unless_ended(self.control.status().await).await
     }
 
-    /// The members and their addresses, as this node knows them.
+    /// Returns the members and their addresses, as this node knows them.
     ///
     /// # Errors
     /// If the node has stopped or failed.
@@ -278,15 +298,18 @@ impl<M: AnyMachine> Node<M> {
         if self.only_loopback {
             check_loopback(&address)?;
         }
+
         let is_new = !self.server().cluster_view().members.contains(&id);
         self.reach(Goal::Voter(id, address)).await?;
         self.warn_if_grown();
         if !is_new {
             return Ok(());
         }
-        let serves =
+
+        // The new voter serves requests only after its replay check, so wait for that too.
+        let serving =
             beside(self.server(), async move |server| Some(until_serving(&server, id).await));
-        Ok(self.unless_ended(serves.await.ok()).await??)
+        Ok(self.unless_ended(serving.await.ok()).await??)
     }
 
     /// Removes a member, which may be a node that is down, the leader, or this node. Returns once
@@ -324,7 +347,8 @@ impl<M: AnyMachine> Node<M> {
     /// can call this on any node.
     ///
     /// A SQLite database also moves to the newest edition of its rules that every member supports,
-    /// even if the version stays the same. If a member keeps it at an older one, that is only logged.
+    /// even if the version stays the same. If a member supports only an older edition, that is
+    /// logged, and is not an error.
     ///
     /// From then on, no node can roll back to an earlier binary.
     ///
@@ -399,8 +423,10 @@ impl<M: AnyMachine> Node<M> {
     }
 }
 
-/// Refuses to bootstrap a cluster with types whose values do not survive a round trip through the
-/// encoding. An existing cluster may never have stored such a value, so its nodes only warn.
+/// Checks that values of the state machine's types can be encoded and decoded again.
+///
+/// A failure is an error only if `may_bootstrap` is set, that is, if this node may start a new
+/// cluster. An existing cluster may never have stored an affected value, so its nodes only warn.
 fn check_types<M: AnyMachine>(may_bootstrap: bool) -> Result<(), NodeError> {
     let Err(why) = check_encoding::<M>() else { return Ok(()) };
     if may_bootstrap {

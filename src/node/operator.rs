@@ -1,5 +1,10 @@
-//! [`Operator`] takes snapshots and backups, and raises the version, on the server's thread. It
-//! handles these requests for both the admin port and the methods of `Node`.
+//! [`Operator`] executes the administrative requests of a node: it takes snapshots, exports and
+//! imports backups, and raises the state machine's version. Both the admin port and the methods of
+//! `Node` call it.
+//!
+//! Each request runs as a task on the server's thread, and returns its result through a channel. A
+//! request that fails with `Missed::Refused` had no effect. One that fails with
+//! `Missed::Unfinished` may still complete.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +28,9 @@ use crate::{Versions, versions};
 /// How long an operation waits for a node that does not serve, has no leader, or has a full disk.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a snapshot waits for the entries that only other nodes have applied.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
+/// How long a snapshot request waits for this node to apply the entries that other nodes have
+/// already applied.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Carries the encoded frames of a backup, or the error that ends the export.
 type Pieces = mpsc::Sender<Result<Bytes, String>>;
@@ -36,8 +42,9 @@ pub(crate) struct Operator {
     environment: Environment,
     /// The state of the node's replay check, which also counts failed snapshots.
     proof: Arc<Proof>,
-    /// These locks allow one export and one import at a time. Further ones wait.
+    /// Held during an export, so that only one runs at a time. Further exports wait.
     exporting: Arc<Mutex<()>>,
+    /// Held during an import, so that only one runs at a time. Further imports wait.
     importing: Arc<Mutex<()>>,
 }
 
@@ -47,12 +54,16 @@ pub(crate) fn beside<T: Send + 'static, F: Future<Output = Option<T>> + 'static>
     server: &ReplicaHandle,
     work: impl FnOnce(ReplicaHandle) -> F + Send + 'static,
 ) -> oneshot::Receiver<T> {
-    let (done, result) = oneshot::channel();
-    let own = server.clone();
+    let (sender, receiver) = oneshot::channel();
+    let handle = server.clone();
     server.run_beside(move || {
-        spawn_local(async move { work(own).await.map(|value| done.send(value)) });
+        spawn_local(async move {
+            if let Some(value) = work(handle).await {
+                let _ = sender.send(value);
+            }
+        });
     });
-    result
+    receiver
 }
 
 impl Operator {
@@ -70,16 +81,16 @@ impl Operator {
         })
     }
 
-    /// Starts the task that clears up after imports whose sender has gone.
+    /// Starts a task that, while this node is the leader, aborts imports whose sender has
+    /// disappeared.
     pub(crate) fn start_import_cleanup(&self, server: &ReplicaHandle) {
         let machine = self.machine;
-        let own = server.clone();
+        let handle = server.clone();
         server.run_beside(move || {
-            let servers = own.client_for(machine);
-            let id = own.id();
-            spawn_local(abandon_stalled_imports(servers, id, move || {
-                own.cluster_view().leader == Some(id)
-            }));
+            let client = handle.client_for(machine);
+            let id = handle.id();
+            let is_leader = move || handle.cluster_view().leader == Some(id);
+            spawn_local(abandon_stalled_imports(client, id, is_leader));
         });
     }
 
@@ -95,26 +106,30 @@ impl Operator {
             let deadline = Instant::now() + TIMEOUT;
             // Catch up first, because the leader may have replied to the caller's last command
             // before this node has applied it.
-            let _ = timeout(CATCH_UP_WITHIN, catch_up(&server, machine, Consistency::Linearizable))
-                .await;
+            let _ =
+                timeout(CATCH_UP_TIMEOUT, catch_up(&server, machine, Consistency::Linearizable))
+                    .await;
             let applied = server.observe().await?.applied;
 
             let mut initial_failures = None;
             loop {
-                let latest = server.observe().await?.raft.snapshot;
-                if latest >= applied {
-                    return Some(Ok(latest.0));
+                let snapshot_index = server.observe().await?.raft.snapshot;
+                if snapshot_index >= applied {
+                    return Some(Ok(snapshot_index.0));
                 }
 
-                // Give up if a snapshot has failed since this call began. After the deadline, also
-                // give up if something is known to block the snapshot.
-                let (count, reason) = proof.failed_snapshots();
-                if count > *initial_failures.get_or_insert(count) {
+                // Give up if a snapshot has failed since the first pass of this loop.
+                let (failures, reason) = proof.failed_snapshots();
+                let earlier_failures = *initial_failures.get_or_insert(failures);
+                if failures > earlier_failures {
                     return Some(Err(Missed::Refused(reason)));
                 }
-                let is_full = || server.is_disk_full().then(|| "the disk is full".to_owned());
+
+                // After the deadline, give up if the snapshot is blocked, because the node does not
+                // serve yet or its disk is full. Keep waiting for a snapshot that is merely slow.
+                let disk_error = || server.is_disk_full().then(|| "the disk is full".to_owned());
                 if Instant::now() >= deadline
-                    && let Some(why) = server.closed_because().or_else(is_full)
+                    && let Some(why) = server.closed_because().or_else(disk_error)
                 {
                     return Some(Err(Missed::Unfinished(format!(
                         "there is no snapshot yet: {why}"
@@ -136,9 +151,9 @@ impl MachineAdmin for Operator {
         beside(server, async move |server| {
             let versions = Versions::of(&server).await?;
             let members = versions.members.iter().map(|(id, version)| (id.0, *version));
-            let mut shown = MachineVersions::new(machine, versions.in_force, members);
-            shown.outdated_edition = versions.outdated_edition();
-            Some(shown)
+            let mut response = MachineVersions::new(machine, versions.in_force, members);
+            response.outdated_edition = versions.outdated_edition();
+            Some(response)
         })
     }
 
@@ -210,15 +225,18 @@ async fn catch_up(
     machine: &str,
     consistency: Consistency,
 ) -> Result<Index, String> {
-    let own = server.proposer(server.id());
+    let local = server.proposer(server.id());
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let why =
-            match timeout_at(deadline, own.query(wire::query(machine, None), consistency)).await {
-                Ok(Ok(read)) if server.closed_because().is_none() => return Ok(read.index),
-                Ok(Err(error)) => error.to_string(),
-                _ => "it has not caught up with a leader".to_owned(),
-            };
+        // The server answers an empty query once it has caught up. `closed_because` is `Some` while
+        // the replay check still keeps the node from serving.
+        let why = match timeout_at(deadline, local.query(wire::query(machine, None), consistency))
+            .await
+        {
+            Ok(Ok(read)) if server.closed_because().is_none() => return Ok(read.index),
+            Ok(Err(error)) => error.to_string(),
+            _ => "it has not caught up with a leader".to_owned(),
+        };
         if Instant::now() >= deadline {
             return Err(server.closed_because().unwrap_or(why));
         }
@@ -230,14 +248,15 @@ async fn catch_up(
 /// marks the end. Stops early if the receiver is dropped.
 async fn send_backup(export: &Export, description: Bytes, pieces: &Pieces) -> Result<(), String> {
     let mut writer = FrameWriter::default();
-    let mut next = Some(description);
+    let mut payload = Some(description);
     loop {
-        let frame = writer.frame(next.as_deref().unwrap_or_default());
+        // `None` means that the export has no more chunks, and becomes the empty frame.
+        let frame = writer.frame(payload.as_deref().unwrap_or_default());
         let is_delivered = pieces.send(Ok(frame)).await.is_ok();
-        if !is_delivered || next.is_none() {
+        if !is_delivered || payload.is_none() {
             return Ok(());
         }
-        next = export.next().await?;
+        payload = export.next().await?;
     }
 }
 
@@ -251,7 +270,7 @@ async fn import(
 ) -> Result<Restored, ImportError> {
     // Reassemble the frames of the backup. The first one is its description.
     let mut reader = FrameReader::default();
-    let mut next = async || {
+    let mut next_frame = async || {
         let unusable = |why| format!("the backup cannot be used: {why}");
         loop {
             if let Some(frame) = reader.next_frame().map_err(unusable)? {
@@ -263,7 +282,7 @@ async fn import(
             }
         }
     };
-    let description = next().await.map_err(ImportError::Refused)?.unwrap_or_default();
+    let description = next_frame().await.map_err(ImportError::Refused)?.unwrap_or_default();
 
     // Catch up first, because a node that lags may not know all members.
     let caught_up = catch_up(server, machine, Consistency::Linearizable).await;
@@ -273,14 +292,14 @@ async fn import(
     let members = async || {
         server.observe().await.map(|it| it.raft.configuration.members()).unwrap_or_default()
     };
-    let servers = server.client_for(machine);
-    let done = jangada_machine::internal::import(
-        (&servers, machine),
+    let client = server.client_for(machine);
+    let imported = jangada_machine::internal::import(
+        (&client, machine),
         members,
         (description, replace),
         now,
-        next,
+        next_frame,
     )
     .await?;
-    Ok(Restored::new(done.index, done.version))
+    Ok(Restored::new(imported.index, imported.version))
 }

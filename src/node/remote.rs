@@ -102,8 +102,9 @@ impl<M: AnyMachine> Connect<M> {
         Ok(block_on(self.into_future())?.blocking())
     }
 
-    /// Blocks until a node accepts a probing connection, and then creates the client. The probe
-    /// learns why nodes refuse, whereas the client would only find them down.
+    /// Blocks until a node accepts a test connection, and then creates the client. If all nodes
+    /// refuse, the test connection can report their reasons. To the client itself, such nodes would
+    /// only appear to be down.
     fn open(self) -> Result<Client<M>, NodeError> {
         let machine = check_name(M::NAME)?;
         let config = self.into_config()?;
@@ -113,10 +114,11 @@ impl<M: AnyMachine> Connect<M> {
 
     fn into_config(self) -> Result<PeersConfig, NodeError> {
         let nodes = check_nodes(&self.nodes)?;
-        let named = parse_cluster(&self.cluster)?;
+        let cluster_uuid = parse_cluster(&self.cluster)?;
         if nodes.is_empty() {
             return Err(Invalid("there is no node to connect to: list at least one".to_owned()));
         }
+
         let role = Role::Client(self.name.clone().unwrap_or_default());
         let security = match &self.tls {
             Some(folder) => {
@@ -125,7 +127,7 @@ impl<M: AnyMachine> Connect<M> {
                     // A client without a name presents no certificate.
                     files.identity = None;
                 }
-                let cluster = cluster_of(Some((&self.cluster, named)), Some(&files))?;
+                let cluster = cluster_of(Some((&self.cluster, cluster_uuid)), Some(&files))?;
                 let tls = Tls::load(files, cluster, role.clone());
                 Security::Tls(tls.map_err(|error| Invalid(error.to_string()))?)
             }
@@ -137,26 +139,31 @@ impl<M: AnyMachine> Connect<M> {
                 Security::Insecure
             }
         };
-        let mut config = PeersConfig::new(named, role, security);
+
+        let mut config = PeersConfig::new(cluster_uuid, role, security);
         config.peers = nodes;
         config.token = self.token;
         Ok(config)
     }
 }
 
-/// Returns when a node has accepted a connection.
+/// Connects to all nodes, and returns as soon as one accepts. Fails with each node's reason if all
+/// refuse, or if none accepts within `TIMEOUT`.
 async fn probe(machine: MachineName, config: PeersConfig) -> Result<(), NodeError> {
     let nodes = config.peers.clone();
     let deadline = Instant::now() + TIMEOUT;
     let peers = Peers::start_for(machine, config, drop).await;
     let peers = peers.map_err(|error| Unreachable(error.to_string()))?;
+
     while !nodes.keys().any(|id| peers.is_connected(*id)) {
-        if Instant::now() >= deadline || nodes.keys().all(|id| peers.refusal(*id).is_some()) {
-            let why = |(id, address): (&ServerId, &String)| {
+        let has_timed_out = Instant::now() >= deadline;
+        if has_timed_out || nodes.keys().all(|id| peers.refusal(*id).is_some()) {
+            let describe_failure = |(id, address): (&ServerId, &String)| {
                 let why = peers.refusal(*id).unwrap_or_else(|| "no response".to_owned());
                 format!("{id} at {address}: {why}")
             };
-            return Err(Unreachable(nodes.iter().map(why).collect::<Vec<_>>().join("; ")));
+            let failures: Vec<_> = nodes.iter().map(describe_failure).collect();
+            return Err(Unreachable(failures.join("; ")));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -173,6 +180,7 @@ impl<M: AnyMachine> IntoFuture for Connect<M> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
+            // `open` blocks, so run it on its own thread.
             let (done, opened) = oneshot::channel();
             let thread = thread::Builder::new().name("jangada-connect".to_owned());
             thread.spawn(move || drop(done.send(self.open()))).map_err(no_thread)?;

@@ -3,10 +3,10 @@
 //!
 //! A cluster has its own CA ([`Authority`]). Every certificate names the cluster and its owner:
 //! `server3.CLUSTER.jangada`, or `NAME.client.CLUSTER.jangada`. The connecting end checks that the
-//! certificate names the server that it dialed. The accepting end checks that the certificate names
-//! the sender of jangada's own handshake, which follows that of TLS. So a server cannot pose as
-//! another, nor a client as a server, nor a member of one cluster as a member of another, even if
-//! clusters share a CA.
+//! certificate names the server that it dialed. After the TLS handshake, the connecting end states
+//! its identity in jangada's own handshake, and the accepting end checks that the certificate names
+//! that identity. So a server cannot pose as another, nor a client as a server, nor a member of one
+//! cluster as a member of another, even if clusters share a CA.
 //!
 //! Only TLS 1.3 is supported, also for HTTPS. Servers and native clients do not resume sessions, so
 //! that every new connection uses the certificates that [`Tls::reload`] has read last.
@@ -147,7 +147,7 @@ pub enum TlsError {
     },
 }
 
-/// What to do about a file that cannot be read.
+/// Returns advice on what to do about a file that cannot be read.
 fn next_step(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -157,7 +157,8 @@ fn next_step(error: &io::Error) -> &'static str {
     }
 }
 
-/// What to do about a certificate that the TLS library rejects, as the end of a message.
+/// Returns advice about a certificate that the TLS library rejects, to be appended to the error
+/// message. The text is empty if there is no advice for this error.
 fn advice(error: &rustls::Error) -> &'static str {
     use CertificateError::{BadSignature, InvalidPurposeContext, UnknownIssuer};
     match error {
@@ -173,7 +174,7 @@ fn advice(error: &rustls::Error) -> &'static str {
     }
 }
 
-/// The name in the certificate of a server or client of this cluster.
+/// Returns the name in the certificate of a server or client of this cluster.
 pub(crate) fn certificate_name(role: &Role, cluster: Uuid) -> String {
     match role {
         Role::Server(id) => format!("server{}.{cluster}.jangada", id.0),
@@ -203,8 +204,8 @@ impl Tls {
     /// # Errors
     /// In the same cases as [`load`](Self::load). The previous certificates stay in use then.
     pub fn reload(&self) -> Result<(), TlsError> {
-        let read = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
-        *lock(&self.current) = Arc::new(read);
+        let reloaded = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
+        *lock(&self.current) = Arc::new(reloaded);
         log::info!(authority:% = self.files.authority.display(); "certificates reloaded");
         self.warn();
         Ok(())
@@ -217,7 +218,7 @@ impl Tls {
         }
     }
 
-    /// The name in the certificate of a server of this cluster.
+    /// Returns the name in the certificate of the server `id`.
     fn server_name(&self, id: ServerId) -> String {
         certificate_name(&Role::Server(id), self.cluster)
     }
@@ -237,8 +238,8 @@ impl Tls {
         Ok(Box::new(connector.connect(name, buffered(stream)).await?))
     }
 
-    /// Accepts a stream that the other end encrypts. Returns the certificate of that end, if it has
-    /// one signed by the authority.
+    /// Runs the server side of the TLS handshake. Returns the encrypted stream, and the peer's
+    /// certificate if the peer presented one. Such a certificate is signed by a trusted CA.
     pub(super) async fn accept(
         &self,
         stream: Box<dyn ByteStream>,
@@ -253,7 +254,7 @@ impl Tls {
         Ok((Box::new(stream), certificate))
     }
 
-    /// Whether the certificate is for this server or client.
+    /// Returns whether there is a `certificate`, and it names the server or client `role`.
     pub(super) fn is_for(&self, certificate: Option<&CertificateDer<'_>>, role: &Role) -> bool {
         certificate.is_some_and(|it| check_name(it, role, self.cluster).is_ok())
     }
@@ -265,7 +266,7 @@ fn buffered(stream: Box<dyn ByteStream>) -> Box<dyn ByteStream> {
     Box::new(tokio::io::BufReader::with_capacity(BYTES, stream))
 }
 
-/// The methods of [`Tls`] that are for the other crates, and not for programs.
+/// The methods of [`Tls`] that only jangada's other crates use. They are not public API.
 #[ext(TlsExt)]
 pub impl Tls {
     /// Reads the certificates like [`load`](Tls::load), for a caller that logs the
@@ -276,12 +277,13 @@ pub impl Tls {
         Ok(Arc::new(Self { files, cluster, role, current }))
     }
 
-    /// When the process's own certificate or one of its issuers expires, in seconds of Unix time.
+    /// Returns when the process's own certificate or one of its issuers expires, in seconds of Unix
+    /// time. Returns `None` for a client without a certificate.
     fn valid_until(&self) -> Option<i64> {
         self.current().identity.as_ref().map(|own| own.chain.valid_until())
     }
 
-    /// What an operator should repair, although the certificates can be used.
+    /// Returns the problems that an operator should repair, although the certificates can be used.
     fn warnings(&self) -> Vec<String> {
         let own = self.current().identity.clone();
         own.map(|own| own.chain.warnings(UnixTime::now())).unwrap_or_default()
@@ -303,8 +305,8 @@ impl Current {
         now: UnixTime,
     ) -> Result<Self, TlsError> {
         let LoadedFiles { authorities, identity } = loaded.clone();
-        let trusted = files::text(&files.authority);
-        let unusable = |error| TlsError::Unusable { path: trusted.clone(), error };
+        let ca_path = files::text(&files.authority);
+        let unusable = |error| TlsError::Unusable { path: ca_path.clone(), error };
 
         // Both directions trust only the configured CAs.
         let mut roots = RootCertStore::empty();
@@ -314,31 +316,42 @@ impl Current {
         let roots = Arc::new(roots);
         let provider = Arc::new(ring::default_provider());
 
-        // A client without a certificate needs no more than a way to verify servers.
-        let no_verifier =
+        // Outgoing connections verify the server's certificate.
+        let verifier_error =
             |error: VerifierBuilderError| unusable(rustls::Error::General(error.to_string()));
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
-            .map_err(no_verifier)?;
-        let of_servers = Arc::new(ShortChains(verifier));
+            .map_err(verifier_error)?;
+        let server_verifier = Arc::new(ShortChains(verifier));
         let client = only_tls13(ClientConfig::builder_with_provider, &provider)
             .dangerous()
-            .with_custom_certificate_verifier(of_servers.clone());
+            .with_custom_certificate_verifier(server_verifier.clone());
+
+        // A client without a certificate needs nothing more.
         let Some(identity) = identity else {
             let connector = connector(client.with_no_client_auth());
             return Ok(Self { connector, acceptor: None, identity: None, loaded });
         };
 
-        // Accept clients without a certificate, which may have a token instead.
+        // Incoming connections verify the client's certificate. A client without a certificate is
+        // accepted too, because it may have a token instead.
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .allow_unauthenticated()
             .build()
-            .map_err(no_verifier)?;
-        let verifier = Arc::new(ShortChains(verifier));
+            .map_err(verifier_error)?;
+        let client_verifier = Arc::new(ShortChains(verifier));
 
         // Check the process's own certificate now, so that a wrong one fails with advice.
-        let chain = Chain::new(&identity, (&trusted, &authorities), now)?;
-        check_identity(&identity, &chain, &*verifier, &*of_servers, cluster, role, now)?;
+        let chain = Chain::new(&identity, (&ca_path, &authorities), now)?;
+        check_identity(
+            &identity,
+            &chain,
+            &*client_verifier,
+            &*server_verifier,
+            cluster,
+            role,
+            now,
+        )?;
         let certified = Certified::new(&identity, chain)?;
 
         // Present that certificate in both directions, and disable session resumption.
@@ -346,7 +359,7 @@ impl Current {
         let unusable = |error| TlsError::Unusable { path: path.clone(), error };
         let client = client.with_client_auth_cert(certificates.clone(), key.clone_key());
         let mut server = only_tls13(ServerConfig::builder_with_provider, &provider)
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(client_verifier)
             .with_single_cert(certificates, key.clone_key())
             .map_err(unusable)?;
         server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -382,41 +395,44 @@ fn connector(mut client: ClientConfig) -> TlsConnector {
 fn check_identity(
     identity: &Identity,
     chain: &Chain,
-    of_clients: &dyn ClientCertVerifier,
-    of_servers: &dyn ServerCertVerifier,
+    client_verifier: &dyn ClientCertVerifier,
+    server_verifier: &dyn ServerCertVerifier,
     cluster: Uuid,
     role: &Role,
     now: UnixTime,
 ) -> Result<(), TlsError> {
     let path = || identity.path.clone();
-    let make = || match role {
+    let create_command = || match role {
         Role::Server(id) => format!("jangada cert server {}", id.0),
         Role::Client(name) => format!("jangada cert client {name}"),
     };
-    let Some((first, between)) = identity.certificates.split_first() else {
+    let Some((leaf, intermediates)) = identity.certificates.split_first() else {
         return Err(TlsError::Content { path: path(), what: "certificate" });
     };
     let explain = |error| {
         if is_outdated(&error)
-            && let Some(outdated) = chain.outdated(now, Some(make()))
+            && let Some(outdated) = chain.outdated(now, Some(create_command()))
         {
             return outdated;
         }
         TlsError::Unusable { path: path(), error }
     };
 
-    of_clients.verify_client_cert(first, between, now).map_err(explain)?;
-    let lacks = |name| TlsError::Name { path: path(), name, make: make() };
-    check_name(first, role, cluster).map_err(lacks)?;
+    client_verifier.verify_client_cert(leaf, intermediates, now).map_err(explain)?;
+    let missing_name = |name| TlsError::Name { path: path(), name, make: create_command() };
+    check_name(leaf, role, cluster).map_err(missing_name)?;
 
-    // A server is at both ends of connections, and a chain may allow only one of the two uses.
+    // A server both opens and accepts connections. A chain that is valid for a TLS client need not
+    // be valid for a TLS server, so verify that use too.
     if let (Role::Server(_), Ok(name)) = (role, certificate_name(role, cluster).try_into()) {
-        of_servers.verify_server_cert(first, between, &name, &[], now).map_err(explain)?;
+        server_verifier
+            .verify_server_cert(leaf, intermediates, &name, &[], now)
+            .map_err(explain)?;
     }
     Ok(())
 }
 
-/// Whether a certificate was rejected because it has expired or is not valid yet.
+/// Returns whether a certificate was rejected because it has expired or is not valid yet.
 fn is_outdated(error: &rustls::Error) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let rustls::Error::InvalidCertificate(reason) = error else { return false };
@@ -465,13 +481,14 @@ fn only_tls13<S: rustls::ConfigSide>(
     builder.expect("invariant: ring has the suites of TLS 1.3")
 }
 
-/// Checks that the certificate has the name of this role. The error is that name.
+/// Checks that the certificate names the server or client `role`. If it does not, returns the
+/// missing name as the error.
 fn check_name(certificate: &CertificateDer<'_>, role: &Role, cluster: Uuid) -> Result<(), String> {
     let name = certificate_name(role, cluster);
     if has_name(certificate, &name) { Ok(()) } else { Err(name) }
 }
 
-/// Whether the certificate is valid for this host name or address.
+/// Returns whether the certificate is valid for this host name or address.
 fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     match (ParsedCertificate::try_from(certificate), ServerName::try_from(name)) {
         (Ok(parsed), Ok(wanted)) => verify_server_name(&parsed, &wanted).is_ok(),

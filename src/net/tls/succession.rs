@@ -31,25 +31,27 @@ pub enum Partner {
     Local(Arc<Tls>),
 }
 
-/// The methods of [`Tls`] that are for the other crates, and not for programs.
+/// The methods of [`Tls`] that only jangada's other crates use. They are not public API.
 #[ext(TlsSuccessionExt)]
 pub impl Tls {
     /// Returns the marks (short fingerprints) of all trusted CAs, and the mark of the CA that has
     /// signed this process's certificate.
     fn authority_marks(&self) -> (Vec<String>, Option<String>) {
         let current = self.current();
-        let all = &current.loaded.authorities;
+        let authorities = &current.loaded.authorities;
         let issuer = current.identity.as_ref().and_then(|own| {
-            all.iter()
-                .find(|it| parse(it).is_some_and(|it| it.public_key().raw == own.chain.root_key))
+            authorities.iter().find(|authority| {
+                parse(authority).is_some_and(|parsed| parsed.public_key().raw == own.chain.root_key)
+            })
         });
-        let mut trusted: Vec<_> = all.iter().map(|it| files::mark(it)).collect();
+
+        let mut trusted: Vec<_> = authorities.iter().map(|it| files::mark(it)).collect();
         trusted.sort();
         (trusted, issuer.map(|it| files::mark(it)))
     }
 
-    /// Whether this process trusts several CAs that jangada has created, as it does during a CA
-    /// rotation.
+    /// Returns whether this process trusts several CAs that jangada has created, as it does during
+    /// a CA rotation.
     fn is_rotating(&self) -> bool {
         let current = self.current();
         let subjects = current
@@ -65,8 +67,9 @@ pub impl Tls {
         self.current().refusal_at(&self.server_name(id), partner)
     }
 
-    /// Reads the files again, unless that would lock out one of the `peers`, or HTTPS clients if
-    /// there are any. If the authority changes, this blocks for trial handshakes.
+    /// Reloads the certificates, unless the new ones would break TLS with one of the `peers`. If
+    /// `has_https_clients` is set, HTTPS clients must accept the new certificate as well. If the CA
+    /// changes, this blocks for trial handshakes.
     fn reload_if_accepted(
         &self,
         peers: &[(ServerId, Partner)],
@@ -74,17 +77,21 @@ pub impl Tls {
     ) -> Result<(), TlsError> {
         let old = self.current();
         let new = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
-        if let (Some(before), Some(after)) = (&old.identity, &new.identity) {
+        if let (Some(old_certificate), Some(new_certificate)) = (&old.identity, &new.identity) {
             if has_https_clients {
-                before.check_successor(after)?;
+                old_certificate.check_successor(new_certificate)?;
             }
-            let keeps_authority = before.chain.root_key == after.chain.root_key
+
+            // Trial handshakes are needed only if another CA has signed the new certificate, or a
+            // CA is no longer trusted.
+            let has_same_root = old_certificate.chain.root_key == new_certificate.chain.root_key;
+            let keeps_authority = has_same_root
                 && old.loaded.authorities.iter().all(|it| new.loaded.authorities.contains(it));
             if !keeps_authority
                 && let Some((id, error)) = self.find_refusing_peer(peers, &old, &new)
             {
                 self.install_transitional(peers, &old, &new);
-                return Err(after.refused(&format!(
+                return Err(new_certificate.refused(&format!(
                     "this server and {id} would refuse each other ({error}). The new files are \
                      loaded once all servers have the files from the same step of `jangada cert \
                      rotate`"
@@ -97,7 +104,8 @@ pub impl Tls {
 }
 
 impl Tls {
-    /// Finds a peer with which TLS works now, and would not with the `new` certificates.
+    /// Finds a peer with which a trial handshake works with the `old` certificates, but fails with
+    /// the `new` ones. Returns the peer's ID and the TLS error.
     fn find_refusing_peer(
         &self,
         peers: &[(ServerId, Partner)],
@@ -119,15 +127,16 @@ impl Tls {
         let mut authorities = old.loaded.authorities.clone();
         authorities.retain(|it| !new.loaded.authorities.contains(it));
         authorities.extend_from_slice(&new.loaded.authorities);
-        let with_identity_of = |it: &Current| {
+
+        let with_identity_of = |source: &Current| {
             let loaded = LoadedFiles {
                 authorities: authorities.clone(),
-                identity: it.loaded.identity.clone(),
+                identity: source.loaded.identity.clone(),
             };
             Current::new(&self.files, loaded, self.cluster, &self.role, UnixTime::now()).ok()
         };
-        let with_new_certificate =
-            with_identity_of(new).filter(|it| self.find_refusing_peer(peers, old, it).is_none());
+        let with_new_certificate = with_identity_of(new)
+            .filter(|candidate| self.find_refusing_peer(peers, old, candidate).is_none());
         if let Some(transitional) = with_new_certificate.or_else(|| with_identity_of(old)) {
             *lock(&self.current) = Arc::new(transitional);
         }
@@ -144,8 +153,9 @@ impl Certified {
         }
 
         // The new certificate must be valid for every name in the current one.
-        let names_in =
-            |it: &Self| files::info(&it.key.cert[0]).map(|info| info.names).unwrap_or_default();
+        let names_in = |certificate: &Self| {
+            files::info(&certificate.key.cert[0]).map(|info| info.names).unwrap_or_default()
+        };
         let mut lost = names_in(self);
         let kept = names_in(new);
         lost.retain(|name| !kept.contains(name) && !has_name(&new.key.cert[0], name));
@@ -166,6 +176,7 @@ impl Certified {
         Ok(())
     }
 
+    /// Returns the error that rejects this certificate for the reason `why`.
     fn refused(&self, why: &str) -> TlsError {
         let reason = why.to_owned();
         TlsError::Refused { path: self.chain.path().to_owned(), reason }
@@ -179,7 +190,11 @@ impl Current {
         let name = ServerName::try_from(name.to_owned()).ok()?;
         let client = ClientConnection::new(self.connector.config().clone(), name).ok()?;
         match partner {
-            Partner::At(address) => shake_hands_at(address, client).err()?.downcast().ok(),
+            Partner::At(address) => {
+                // Only an error from rustls is a refusal. Ignore other I/O errors.
+                let error = shake_hands_at(address, client).err()?;
+                error.downcast().ok()
+            }
             Partner::Local(tls) => {
                 let server =
                     ServerConnection::new(tls.current().acceptor.as_ref()?.config().clone());
@@ -197,7 +212,9 @@ fn shake_hands_at(address: &str, mut tls: ClientConnection) -> io::Result<()> {
     let mut socket = socket.ok_or(io::ErrorKind::NotConnected)?;
     socket.set_read_timeout(Some(TRIAL_TIMEOUT))?;
     tls.complete_io(&mut socket)?;
-    // In TLS 1.3, a client learns only after its handshake that its certificate is refused.
+
+    // In TLS 1.3, the client completes its handshake before the server has checked the client's
+    // certificate. So close the connection and read once more, to receive a possible refusal.
     tls.send_close_notify();
     Stream::new(&mut tls, &mut socket).read(&mut [0]).map(drop)
 }

@@ -16,11 +16,12 @@ use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifie
 use tokio_rustls::rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 /// The maximum number of intermediate certificates in a chain. Anyone who connects, or has taken
-/// over the address of a server, can send hundreds. Trying all paths through them would block this
-/// process for a second.
+/// over the address of a server, can send hundreds of intermediates. Without a limit, the verifier
+/// would try all paths through them, which would block this process for a second.
 pub(super) const MAX_INTERMEDIATES: usize = 4;
 
-/// Refuses overlong certificate chains, and delegates all others to the wrapped verifier.
+/// A verifier that refuses a chain with more than `MAX_INTERMEDIATES` intermediate certificates,
+/// and passes any other chain to the wrapped verifier.
 #[derive(Debug)]
 pub(super) struct ShortChains<V: ?Sized>(pub(super) Arc<V>);
 

@@ -1,18 +1,24 @@
-//! The *audit* compares the records of the nodes' `DiskMachine`s. The continuous comparison among
-//! servers covers only replies, so it would not notice a column with `DEFAULT CURRENT_TIMESTAMP`,
-//! or a corrupted row.
+//! The *audit* periodically checks that the `DiskMachine`s of all nodes hold the same *records*,
+//! which are the data that a state machine exports. The servers' routine comparison of state hashes
+//! covers only the replies of such a machine. It would not notice a column with
+//! `DEFAULT CURRENT_TIMESTAMP`, or a corrupted row.
 //!
-//! The leader logs an entry, at which every node commits and begins to hash its export. This is
-//! called a *scan*. Nodes learn each other's hashes from the polls of [`rollout`](super::rollout),
-//! and each node decides whether its own records are wrong.
+//! An audit has four steps:
+//!
+//! 1. The leader proposes an audit entry.
+//! 2. When a node applies that entry, it commits its database and starts a *scan*, which hashes all
+//!    of its records.
+//! 3. The nodes learn each other's hashes, because [`rollout`](super::rollout) polls the voters.
+//! 4. Each node decides whether its own records are wrong. If so, it stops. If no majority can
+//!    decide, a node that differs from the leader reports that it is not ready.
 //!
 //! A scan takes at most half of the state machine's thread while it runs. The pause between two
 //! scans is a multiple of their duration, so scans take about 1 % of that thread's time, and 10 %
 //! during a rolling upgrade or a series of restarts.
 //!
-//! Here a machine's *records* are the data that it exports. An *elder* is a node that still runs
-//! the binary that this node has replaced, and a *successor* is a node that has upgraded from this
-//! node's binary.
+//! During a rolling upgrade, an *elder* is a node that still runs the binary that this node has
+//! replaced, and a *successor* is a node that has upgraded from this node's binary. If their
+//! records differ, the older binary counts as right.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -32,16 +38,24 @@ use super::state_report::{Question, Scan, ask};
 use super::{NEW_RULE, Proof};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The minimum pause between two audits, as a duration and as a multiple of the last scan's
-/// duration. The usual pause applies if commands were applied, and the urgent one if a node has
-/// restarted or the binaries differ.
-const USUAL_PAUSE: (Duration, u32) = (Duration::from_secs(10), 50);
-const URGENT_PAUSE: (Duration, u32) = (Duration::from_secs(2), 4);
+/// The pause between two audits if commands were applied.
+const USUAL_PAUSE: Pause = Pause { minimum: Duration::from_secs(10), scan_factor: 50 };
+/// The pause between two audits if a node has restarted, or if commands were applied while the
+/// nodes run different binaries.
+const URGENT_PAUSE: Pause = Pause { minimum: Duration::from_secs(2), scan_factor: 4 };
 /// The pause between two audits if no command was applied, so that only the disk can have changed
 /// the records.
 const IDLE_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What the threads of a node share about the audit.
+/// A pause between two audits. It lasts `scan_factor` times as long as the last scan, but at least
+/// `minimum`.
+#[derive(Clone, Copy)]
+struct Pause {
+    minimum: Duration,
+    scan_factor: u32,
+}
+
+/// The state of the audit, which the server's thread and the state machine's thread share.
 #[derive(Default)]
 pub(super) struct Audit {
     /// This node's latest scan.
@@ -50,28 +64,31 @@ pub(super) struct Audit {
     pub(super) scan_error: Mutex<Option<String>>,
     /// The scans of the voters that have responded to the last poll.
     pub(super) others: Mutex<BTreeMap<ServerId, Scan>>,
-    /// Why this node must stop.
+    /// The error with which this node must stop, once its records are known to be wrong.
     pub(super) failure: OnceLock<String>,
     /// Why this node is not ready: it cannot read its records, or they differ from those of the
     /// leader and no majority can decide.
     pub(super) warning: Mutex<Option<String>>,
 }
 
-/// How a node's records compare with those of the others.
+/// The result of comparing this node's records with those of the other voters.
 #[derive(PartialEq, Eq, Debug)]
 enum Verdict {
     /// Nothing shows that this node's records are wrong.
     Agrees,
-    /// These nodes run the previous binary, and all of them differ.
+    /// This node is wrong: it differs from all the elders, which are listed.
     Refuted(Vec<ServerId>),
-    /// This majority has other records.
+    /// This node is wrong: the listed nodes are a majority, and agree on different records.
     Outvoted(Vec<ServerId>),
-    /// These nodes differ, and no majority is known.
+    /// The listed nodes differ from this one, but no hash has a majority.
     Disputed(Vec<ServerId>),
 }
 
-/// Compares this node's hash, `own`, with those of the `others`. A majority that consists only of
-/// successors does not outvote this node, because those nodes stop instead.
+/// Compares this node's hash, `own`, with the hashes of the `others`. `voters` is the number of
+/// voters in the cluster.
+///
+/// A majority that consists only of successors does not outvote this node. This node is their
+/// elder, so they stop instead.
 fn judge(
     own: u64,
     others: &BTreeMap<ServerId, u64>,
@@ -91,7 +108,7 @@ fn judge(
 
     // Otherwise the majority decides. Find the largest group that agrees on another hash.
     let differing = nodes_where(&|id, hash| hash != own && !is_successor(id));
-    let groups = differing.iter().map(|it| nodes_where(&|_, hash| hash == others[it]));
+    let groups = differing.iter().map(|id| nodes_where(&|_, hash| hash == others[id]));
     let Some(largest_group) = groups.max_by_key(Vec::len) else { return Verdict::Agrees };
 
     // This node counts towards its own hash.
@@ -107,43 +124,48 @@ fn judge(
 
 /// Runs this node's scans, judges their results, and starts audits while it is the leader.
 pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'static str) {
-    let mut ended = Instant::now();
-    let mut took = Duration::ZERO;
+    // When this node last ran a step of a scan, or proposed an audit.
+    let mut last_activity = Instant::now();
+    let mut scan_duration = Duration::ZERO;
     loop {
         sleep(POLL_INTERVAL).await;
 
         // Run a scan in steps. Each step is followed by an equally long pause, which leaves half of
         // the state machine's thread to clients.
-        let began = Instant::now();
+        let scan_start = Instant::now();
         while lock(&proof.audit.own).is_running {
-            let step = Instant::now();
+            let step_start = Instant::now();
             if ask(&handle, handle.id(), Question::Scan).await.is_none() {
                 sleep(POLL_INTERVAL).await;
             }
-            ended = Instant::now();
-            took = began.elapsed();
-            sleep(step.elapsed()).await;
+            last_activity = Instant::now();
+            scan_duration = scan_start.elapsed();
+            sleep(step_start.elapsed()).await;
         }
 
-        // Compare the results. The leader also starts the next audit when it is due.
-        let Some(seen) = handle.observe().await else { return };
-        let cluster = &seen.raft.configuration;
-        let leader = seen.raft.leader;
+        // Compare this node's scan with those of the other voters.
+        let Some(observation) = handle.observe().await else { return };
+        let cluster = &observation.raft.configuration;
+        let leader = observation.raft.leader;
         compare(&proof, &handle, machine, cluster.voters().len(), leader);
+
+        // A leader that serves clients starts the next audit when it is due.
         let can_start = leader == Some(handle.id()) && cluster.members().len() > 1;
-        if can_start && proof.is_open() && is_due(&proof, ended.elapsed(), took) {
-            let _ = timeout(USUAL_PAUSE.0, handle.proposer(handle.id()).propose(wire::AUDIT)).await;
-            ended = Instant::now();
+        if can_start && proof.is_open() && is_due(&proof, last_activity.elapsed(), scan_duration) {
+            let _ = timeout(USUAL_PAUSE.minimum, handle.proposer(handle.id()).propose(wire::AUDIT))
+                .await;
+            last_activity = Instant::now();
         }
     }
 }
 
-/// Returns whether an audit is due, given the time `since` the last scan and how long it `took`.
-fn is_due(proof: &Proof, since: Duration, took: Duration) -> bool {
+/// Returns whether an audit is due, given the time since the last scan and that scan's duration.
+fn is_due(proof: &Proof, since_scan: Duration, scan_duration: Duration) -> bool {
     let own = *lock(&proof.audit.own);
     let others = lock(&proof.audit.others);
     let last_command = proof.rollout.last_command();
 
+    // An audit needs an applied command, and other voters that respond and are not still scanning.
     let can_audit =
         last_command > 0 && !others.is_empty() && !others.values().any(|it| it.is_running);
     if !can_audit {
@@ -156,10 +178,11 @@ fn is_due(proof: &Proof, since: Duration, took: Duration) -> bool {
     let has_restarted_node = others.values().chain([&own]).any(|it| it.index == 0);
     let is_urgent = has_changed_during_upgrade || has_restarted_node;
 
-    let has_elapsed = |(minimum, factor): (Duration, u32)| since >= minimum.max(took * factor);
+    let has_elapsed =
+        |pause: Pause| since_scan >= pause.minimum.max(scan_duration * pause.scan_factor);
     (is_urgent && has_elapsed(URGENT_PAUSE))
         || (has_changed && has_elapsed(USUAL_PAUSE))
-        || since >= IDLE_PAUSE
+        || since_scan >= IDLE_PAUSE
 }
 
 /// Compares this node's latest scan with those of the other voters. Depending on the verdict, this
@@ -174,28 +197,30 @@ fn compare(
     let Proof { audit, rollout, .. } = proof;
 
     // Only finished scans of the same entry can be compared.
-    let Scan { index, hash: own, is_running: false } = *lock(&audit.own) else { return };
-    let mut others = lock(&audit.others).clone();
-    others.retain(|_, it| it.index == index);
-    if others.is_empty() || others.values().any(|it| it.is_running) {
+    let Scan { index, hash: own_hash, is_running: false } = *lock(&audit.own) else { return };
+    let mut other_scans = lock(&audit.others).clone();
+    other_scans.retain(|_, scan| scan.index == index);
+    if other_scans.is_empty() || other_scans.values().any(|scan| scan.is_running) {
         return;
     }
-    let others: BTreeMap<_, _> =
-        others.into_iter().filter_map(|(id, it)| Some((id, it.hash?))).collect();
+    // A scan that has failed has no hash, and is left out.
+    let other_hashes: BTreeMap<_, _> =
+        other_scans.into_iter().filter_map(|(id, scan)| Some((id, scan.hash?))).collect();
 
     // Sets the warning, and logs it only if it has changed.
     let warn = |warning: String| {
-        if lock(&audit.warning).replace(warning.clone()).as_ref() != Some(&warning) {
+        let previous = lock(&audit.warning).replace(warning.clone());
+        if previous.as_ref() != Some(&warning) {
             // Finding: not_ready
             log::error!(server = handle.id().0; "{warning}");
         }
     };
 
     // If this node's scan has failed while others have succeeded, suspect its database.
-    let Some(own) = own else {
+    let Some(own_hash) = own_hash else {
         let error = lock(&audit.scan_error).clone();
         if let Some(error) = error
-            && !others.is_empty()
+            && !other_hashes.is_empty()
         {
             warn(format!(
                 "{error}. Other nodes can read all their records, so this database may be \
@@ -208,25 +233,27 @@ fn compare(
 
     // A node that is known to be wrong stops. Without a majority, a node only warns, and only if it
     // differs from the leader.
-    let differ = |ids: &[ServerId]| {
+    let describe_difference = |ids: &[ServerId]| {
         let ids = ServerId::comma_separated(ids);
         format!("after entry {index}, the records of `{machine}` differ from those of {ids}")
     };
     let is_elder = |id| rollout.yields_to(id);
-    let failure = match judge(own, &others, voters, is_elder, |id| rollout.is_successor(id)) {
+    let is_successor = |id| rollout.is_successor(id);
+    let failure = match judge(own_hash, &other_hashes, voters, is_elder, is_successor) {
         Verdict::Refuted(elders) => format!(
             "{}, with the previous binary: this binary has changed a rule or its export without a \
              version. Roll back to the previous binary. {NEW_RULE}",
-            differ(&elders)
+            describe_difference(&elders)
         ),
-        Verdict::Outvoted(camp) => format!(
+        Verdict::Outvoted(majority_ids) => format!(
             "{}: this node's database is corrupted, or `apply` is not deterministic. Restart the \
              node, which keeps the database in `machine/kept/` and builds another. If it fails \
              again, run `jangada snapshot`, and then start this node with an empty data directory",
-            differ(&camp)
+            describe_difference(&majority_ids)
         ),
         Verdict::Disputed(ids) if leader.is_some_and(|it| ids.contains(&it)) => {
-            let advice = if others.len() + 1 < voters {
+            let are_voters_missing = other_hashes.len() + 1 < voters;
+            let advice = if are_voters_missing {
                 "Do not remove any data. Start the voters that are down, so that a majority \
                     can decide which node is right"
             } else {
@@ -236,7 +263,8 @@ fn compare(
                     in turn with an empty data directory, so that it copies the leader's state. \
                     Keep the old directories until you have checked the result"
             };
-            return warn(format!("{}, and no majority agrees. {advice}", differ(&ids)));
+            warn(format!("{}, and no majority agrees. {advice}", describe_difference(&ids)));
+            return;
         }
         Verdict::Agrees | Verdict::Disputed(_) => {
             *lock(&audit.warning) = None;

@@ -1,10 +1,17 @@
-//! [`Checked`] wraps a node's state machine on its thread. During the replay, it compares the state
-//! machine's hashes with the journal and with the evidence of other nodes. If they agree, it lets
-//! the node serve client calls, and from then on writes the journal.
+//! [`Checked`] wraps a node's state machine, and verifies that replaying the log after a start
+//! reproduces the results that clients have seen. It runs on the state machine's thread.
 //!
-//! The *journal* is the file in which a node records a *mark*, the hashes of its state, after each
-//! command. The *gate* keeps clients out until the replay is verified. The [parent module](super)
-//! describes the whole check.
+//! A *mark* holds the hashes of the state after one entry. The *journal* is the file in which a
+//! node records a mark after each command. The *gate* keeps clients out until the replay is
+//! verified, so `Checked` has two phases:
+//!
+//! 1. While the gate is closed, it compares the replayed state with the *expected* marks. These
+//!    come from the journal and, if the binary is new, from other nodes. A mismatch stops the node.
+//! 2. Once all marks have matched, it opens the gate. From then on it writes the journal, and runs
+//!    the scans of the *audit*, which compares the data of the nodes' `DiskMachine`s.
+//!
+//! `Proof` is the state of the check that is shared with the server's thread, and `Records` is the
+//! state that belongs to this thread. The [parent module](super) describes the whole check.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -51,17 +58,21 @@ impl<M: AnyMachine> Opener<M> {
 impl<M: AnyMachine> MachineOpener for Opener<M> {
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
         let records = Records::<M>::load(&self.factory.controls, &self.proof);
-        self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
+
+        // Tell `Node::start` whether this binary can use the data directory.
+        let load_result = records.as_ref().map(drop).map_err(String::clone);
+        self.proof.loaded.send_replace(Some(load_result));
         let records = records?;
 
-        // A new binary asks for a rebuild, so that its records can be compared with the stored
-        // ones.
+        // A new binary rebuilds a `DiskMachine` from the snapshot and the log, so that the result
+        // can be compared with the database that the previous binary has left.
         let mut factory = self.factory.clone();
         let is_other_binary =
             |program: &Program| program.fingerprint != fingerprint::<M>(&self.proof.environment);
         let is_new_binary =
             !records.expected.is_empty() && records.program.as_ref().is_some_and(is_other_binary);
         factory.rebuilds = is_new_binary;
+
         let mut checked = Checked { records, inner: M::opener(factory).open(directory, cluster)? };
         if is_new_binary && M::IS_ON_DISK {
             checked.warn_of_uncommitted()?;
@@ -85,13 +96,18 @@ impl<M: AnyMachine> Checked<M> {
         self.records.proof.is_open()
     }
 
-    /// Warns if the previous binary has acknowledged commands that its database does not have.
+    /// Warns if the previous binary has acknowledged commands without committing them to its
+    /// database. The stored database then cannot be used to verify those commands.
     fn warn_of_uncommitted(&mut self) -> Result<(), String> {
+        // Find the last entry that the stored database contains. During a rebuild, that is the
+        // entry at which the two databases will be compared.
         let committed = match self.inner.compare_rebuild(Index(0))? {
             Rebuild::Awaits(index) => index,
             _ => self.inner.checkpoint().index,
         };
-        if let Some(last) = self.records.expected.keys().last().filter(|it| **it > committed.0) {
+        if let Some(last) = self.records.expected.keys().last()
+            && *last > committed.0
+        {
             // No finding: the other nodes still verify this one.
             log::warn!(
                 "the previous binary was not stopped cleanly, so this one applies entries {} to \
@@ -105,12 +121,14 @@ impl<M: AnyMachine> Checked<M> {
 
     /// Continues the audit's scan by one step, and publishes its progress.
     fn scan(&self) {
+        // The step is `Some(Ok(None))` while records remain, `Some(Ok(Some(hash)))` at the end,
+        // `Some(Err(_))` after a failure, and `None` if there is no scan.
         let step = self.inner.continue_scan();
         let audit = &self.records.proof.audit;
         *lock(&audit.scan_error) = step.clone().and_then(Result::err);
-        let own = &mut *lock(&audit.own);
-        own.is_running = step == Some(Ok(None));
-        own.hash = step.and_then(Result::ok).flatten();
+        let own_scan = &mut *lock(&audit.own);
+        own_scan.is_running = step == Some(Ok(None));
+        own_scan.hash = step.and_then(Result::ok).flatten();
     }
 
     /// Resets the replay check after the state was opened or restored at `index`.
@@ -133,7 +151,8 @@ impl<M: AnyMachine> Checked<M> {
     }
 
     /// Handles the state after the entry `applied`. If the gate is open, this records the state's
-    /// hash. Otherwise it compares the hash, and opens the gate once the proof is complete.
+    /// mark. Otherwise it compares the state with the expected marks, and opens the gate once
+    /// nothing remains to be verified.
     fn advance(&mut self, applied: u64) -> Result<(), String> {
         if self.is_open() {
             self.record(/* needs_whole */ false);
@@ -141,9 +160,9 @@ impl<M: AnyMachine> Checked<M> {
         }
 
         // Compare the state with the expected hashes, and a rebuilt database with the stored one.
-        let has_enough = self.records.take_evidence()?;
+        let has_enough_evidence = self.records.take_evidence()?;
         self.compare(applied)?;
-        let awaited = match self.inner.compare_rebuild(Index(applied))? {
+        let rebuild_compared_at = match self.inner.compare_rebuild(Index(applied))? {
             Rebuild::Differs(index) => {
                 return Err(other_records(M::NAME, index, self.records.proof.folder().path()));
             }
@@ -152,34 +171,43 @@ impl<M: AnyMachine> Checked<M> {
         };
 
         // The gate stays closed until the replay has reached every entry with something to compare.
-        if let Some(last) = self.records.expected.keys().last().copied().max(awaited) {
+        let last_expected_mark = self.records.expected.keys().last().copied();
+        if let Some(last) = last_expected_mark.max(rebuild_compared_at) {
             return self.records.check_reachable(last);
         }
-        if has_enough && lock(&self.records.proof.inquiry).has_replayed(applied) {
+
+        // Everything has matched. Open the gate, unless other nodes must still report their marks,
+        // or a new binary has not yet replayed the log that it found at its start.
+        if has_enough_evidence && lock(&self.records.proof.inquiry).has_replayed(applied) {
             self.record(/* needs_whole */ false);
             self.records.proof.is_open.store(true, SeqCst);
         }
         Ok(())
     }
 
-    /// Compares the state with the expected marks up to the entry `applied`. Marks from before the
-    /// last command are dropped: a snapshot has skipped them, or they arrived too late.
+    /// Removes the expected marks up to the entry `applied`, and fails if one contradicts the
+    /// current state.
     fn compare(&mut self, applied: u64) -> Result<(), String> {
-        while let Some(next) = self.records.expected.first_entry().filter(|it| *it.key() <= applied)
+        while let Some(marks) =
+            self.records.expected.first_entry().filter(|entry| *entry.key() <= applied)
         {
-            for (expected, hash_source) in next.remove() {
+            for (expected, hash_source) in marks.remove() {
+                // A mark from before the last applied command describes an earlier state, and
+                // cannot be compared. A snapshot has skipped that state, or the mark came too late.
                 if expected.index < self.records.at {
                     continue;
                 }
 
-                // Whatever it costs, hash the whole state for the last mark that has such a hash.
-                let mut later = self.records.expected.values().flatten();
-                let is_last = expected.whole.is_some() && !later.any(|(it, _)| it.whole.is_some());
-                let own = self.mark(is_last);
-                if own.contradicts(&expected) {
+                // Hashing the whole state is slow, so a time budget normally limits it. Ignore the
+                // budget for the last mark with such a hash, so that at least this one is compared.
+                let mut later_marks = self.records.expected.values().flatten();
+                let is_last_whole_hash =
+                    expected.whole.is_some() && !later_marks.any(|(mark, _)| mark.whole.is_some());
+                let actual = self.mark(is_last_whole_hash);
+                if actual.contradicts(&expected) {
                     return Err(self.records.difference_from(hash_source).to_string());
                 }
-                if own.whole.is_some() && expected.whole.is_some() {
+                if actual.whole.is_some() && expected.whole.is_some() {
                     self.records.same_until = self.records.at;
                 }
             }
@@ -187,7 +215,8 @@ impl<M: AnyMachine> Checked<M> {
         Ok(())
     }
 
-    /// Records a verified state in the journal, and updates the description of the program.
+    /// Writes the mark of a verified state to the journal, and updates the file that describes this
+    /// binary and its types. `needs_whole` forces a hash of the whole state.
     fn record(&mut self, needs_whole: bool) {
         let mark = self.mark(needs_whole);
         let records = &mut self.records;
@@ -207,10 +236,16 @@ impl<M: AnyMachine> Checked<M> {
             }
         }
 
+        // During a rolling upgrade, a leader has other nodes confirm this mark before it replies.
         records.proof.rollout.applied(mark);
+
+        // Describe this binary just before the gate opens, and again whenever its types change.
         if !records.proof.is_open() || records.are_types_outdated() {
             records.write_program();
         }
+
+        // After a salvage, `Context::index` must jump past the numbers that the lost entries may
+        // have used. Once it has, remove the file that asks for the jump.
         if records.is_salvaged && !records.controls.is_renumbering() {
             records.is_salvaged = false;
             Journal::forget_salvage(&records.proof.folder());
@@ -234,6 +269,7 @@ impl<M: AnyMachine> Checked<M> {
                 marker.state_report(&*self.inner, *at)
             }
             Question::Hash(index) => {
+                // Prefer the journal's mark. Without one, only the current state's mark is known.
                 let recorded = journal.as_ref().and_then(|journal| journal.read(index));
                 let current = || (index == *at).then(|| marker.at_hand(&*self.inner, *at));
                 recorded.or_else(current).into_iter().collect()
@@ -258,11 +294,15 @@ impl<M: AnyMachine> Checked<M> {
 }
 
 /// Runs one step of an export, and reports an error or a panic as a failed snapshot.
-fn exporting<T>(proof: &Proof, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    let done = catch_unwind(AssertUnwindSafe(work));
-    let done =
-        done.unwrap_or_else(|it| Err(format!("the export has panicked: {}", panic_text(&*it))));
-    done.map_err(|reason| proof.note_failed_snapshot(&reason))
+fn run_export_step<T>(
+    proof: &Proof,
+    step: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    let result = match catch_unwind(AssertUnwindSafe(step)) {
+        Ok(result) => result,
+        Err(panic) => Err(format!("the export has panicked: {}", panic_text(&*panic))),
+    };
+    result.map_err(|reason| proof.note_failed_snapshot(&reason))
 }
 
 impl<M: AnyMachine> OpenMachine for Checked<M> {
@@ -279,8 +319,13 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         }
 
         let Records { controls, commands, expected, .. } = &mut self.records;
+        // If marks are still expected, this entry was applied successfully before. The message of a
+        // panic then advises going back to that binary instead of skipping the command.
         controls.skips.set_applied_before(!expected.is_empty());
+        // Collect example values that are needed to describe the type of the commands.
         commands.look_at_entry(entry);
+
+        // Apply the entry. `applying` lets the warning about a stall name the entry.
         self.records.proof.applying.store(index.0, Relaxed);
         let outcome = self.inner.apply(index, entry)?;
         self.records.proof.applying.store(0, Relaxed);
@@ -292,11 +337,14 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
             *lock(&self.records.proof.audit.own) =
                 Scan { index: index.0, is_running: true, hash: None };
         }
-        self.advance(index.0).map(|()| outcome)
+
+        self.advance(index.0)?;
+        Ok(outcome)
     }
 
     fn check_state(&mut self, applied: Index) -> Result<(), String> {
-        // Stop the node if the rollout or the audit has found its state to be wrong.
+        // Stop the node if its state differs from that of an elder, which is a node that still runs
+        // the previous binary, or if the audit has found its data to be wrong.
         if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
             self.inner.mark_diverged();
             return Err(format!(
@@ -310,10 +358,11 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
             return Err(failure.clone());
         }
 
-        // Continue the proof, or bring the journal and the program's description up to date.
-        let is_complete = !self.records.proof.is_incomplete.load(SeqCst);
-        let is_checked = self.is_open() && is_complete && !self.records.are_types_outdated();
-        if self.records.is_importing || is_checked {
+        // Continue to verify the replay, or bring the journal and the binary's description up to
+        // date. Neither is possible in the middle of importing a snapshot.
+        let has_whole_hash = !self.records.proof.is_incomplete.load(SeqCst);
+        let is_up_to_date = self.is_open() && has_whole_hash && !self.records.are_types_outdated();
+        if self.records.is_importing || is_up_to_date {
             return Ok(());
         }
         self.advance(applied.0)
@@ -356,19 +405,22 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
         self.inner.commit(checkpoint)?;
-        if std::mem::take(&mut self.records.is_importing) {
-            self.reset_to(checkpoint.index)
-        } else {
-            Ok(())
+
+        // A commit completes the import of a snapshot, so the check continues from its index.
+        if self.records.is_importing {
+            self.records.is_importing = false;
+            self.reset_to(checkpoint.index)?;
         }
+        Ok(())
     }
 
     fn export(&self) -> Result<ExportedChunks, String> {
         let proof = self.records.proof.clone();
-        let mut chunks = exporting(&proof, || self.inner.export())?;
+        let mut chunks = run_export_step(&proof, || self.inner.export())?;
         let next = move || {
-            let chunk = exporting(&proof, || chunks.next().transpose()).transpose();
+            let chunk = run_export_step(&proof, || chunks.next().transpose()).transpose();
             if chunk.is_none() {
+                // The export has reached its end.
                 proof.is_export_failing.store(false, SeqCst);
             }
             chunk

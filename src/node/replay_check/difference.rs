@@ -1,5 +1,8 @@
-//! A node stops if its replay differs from what was acknowledged. This module writes the error
-//! message, which names the likely cause and says what to do.
+//! After a start, a node replays its log, and compares the hashes of its state with the hashes that
+//! were recorded when the commands were acknowledged. If they differ, the node stops. This module
+//! writes the error message, which names the likely cause and says what to do.
+//!
+//! The *journal* is the file in which a node records those hashes.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,18 +14,19 @@ pub(crate) const NEW_RULE: &str = "To change how commands are applied, increase 
      machine's `VERSION`, and use the new rule only when `Context::version` has reached \
      that version";
 
-/// Where a hash comes from.
+/// The node and the binary that computed a recorded hash.
 #[derive(Clone, Copy)]
 pub(super) struct HashSource {
     /// The node that has computed the hash, or `None` for this one.
     pub(super) node: Option<ServerId>,
-    /// The `VERSION` of the program that has computed the hash.
+    /// The state machine's `VERSION` in the binary that has computed the hash.
     pub(super) version: u32,
-    /// Whether that program is the one that is running now.
+    /// Whether this node now runs that same binary, with the same type of state machine.
     pub(super) is_same_program: bool,
 }
 
-/// Returns the error for a `DiskMachine` whose records differ after it was rebuilt up to `index`.
+/// Returns the error for a `DiskMachine` that was rebuilt from the log up to `index`, and whose
+/// records then differ from those in the stored database.
 /// `folder` is the directory of the journal.
 pub(super) fn other_records(machine: &str, index: Index, folder: &Path) -> String {
     format!(
@@ -69,16 +73,22 @@ impl fmt::Display for Difference {
             write!(f, " The cause may be any entry from {first} on.")?;
         }
 
-        // Name the likely causes. If the binary is new, advise a rollback first.
+        // If the binary is new, advise a rollback first. Both branches end in the middle of a
+        // sentence, which the list of causes below completes.
         f.write_str(" No data was changed, and no request was served")?;
-        match node {
-            _ if is_same_program => f.write_str(". The binary has not changed, so")?,
-            None => write!(f, ": roll back to the previous binary, which had version {version}")?,
-            Some(id) => write!(f, ": start the binary of {id}, which has version {version}")?,
-        }
-        if !is_same_program {
+        if is_same_program {
+            f.write_str(". The binary has not changed, so")?;
+        } else {
+            match node {
+                None => {
+                    write!(f, ": roll back to the previous binary, which had version {version}")?;
+                }
+                Some(id) => write!(f, ": start the binary of {id}, which has version {version}")?,
+            }
             write!(f, ". {NEW_RULE}. If neither a rule nor `state_hash` has changed,")?;
         }
+
+        // List the causes that need no change of the binary.
         f.write_str(" its arguments differ, or `apply` or `migrate` is not deterministic")?;
         f.write_str(", or its snapshot does not restore the state exactly")?;
         if self.has_skips {

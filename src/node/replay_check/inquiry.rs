@@ -1,11 +1,22 @@
-//! An [`Inquiry`] collects the other nodes' reports about their states, and decides when they are
-//! enough evidence to verify this node's replay. It uses neither a clock nor the disk.
+//! Before a node serves clients, it verifies that replaying its log reproduces the acknowledged
+//! results. An [`Inquiry`] collects the state hashes of other nodes for this check, and decides
+//! when it has enough of them. It uses neither a clock nor the disk.
 //!
 //! A node's *journal* holds *marks*: the hashes of its state after each command. A leader replies
 //! before its followers apply a command, so other nodes may have acknowledged commands beyond the
 //! end of this node's journal. A new binary therefore applies no such command until it has
 //! *evidence*: the marks of other nodes, with which it can compare its results. The [parent
 //! module](super) lists the kinds of evidence.
+//!
+//! Two threads share the inquiry:
+//!
+//! 1. The server's thread passes in the responses of other nodes (`on_answer`, `on_old_hash`) and
+//!    the state of the cluster (`consider`), until the evidence is complete.
+//! 2. The state machine's thread fetches the evidence (`take`). When it has all of it, it calls
+//!    `release`, which allows the rest of the log to be applied.
+//!
+//! A *program* is a binary together with its type of state machine. A node is *proven* once it has
+//! verified its own replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,13 +30,14 @@ use super::state_report::{Answer, StateReport};
 /// What a node knows while it verifies its replay.
 #[derive(Default)]
 pub(super) struct Inquiry {
-    /// The report from the node's own data directory; `None` until that has been read.
+    /// This node's own report, built from its data directory. It is `None` until the directory has
+    /// been read.
     pub(super) own: Option<StateReport>,
     /// Whether the node runs the same program as before, and has replayed nothing yet.
     pub(super) is_state_as_stored: bool,
     /// Whether the node has had no leader for so long that the replay is unlikely to start soon.
     is_leaderless: bool,
-    /// Whether this node's journal or that of another node has a hash.
+    /// Whether this node's journal, or the report of any other node, contains a mark.
     has_marks: bool,
     /// Whether no more evidence is needed.
     has_enough: bool,
@@ -36,15 +48,18 @@ pub(super) struct Inquiry {
     unread: Vec<(ServerId, Evidence)>,
     /// The nodes that have sent a state report.
     answered: BTreeSet<ServerId>,
-    /// The nodes of release 0.1.0 (2026-12-26), each with a log index that covers every write
-    /// acknowledged before its response.
-    old: BTreeMap<ServerId, Index>,
+    /// The responding nodes that run release 0.1.0 (2026-12-26), which keeps no journal. Each maps
+    /// to a log index that covers every write that was acknowledged before the node's response.
+    old_release_nodes: BTreeMap<ServerId, Index>,
     /// The voters that have not answered.
     awaited: Vec<ServerId>,
-    /// The end of the log when this program started. The data directory records the program only
-    /// after it has replayed that far. Otherwise, a program that cannot read the snapshot or an
-    /// entry would lock out the previous one, which can.
-    found_end: Option<Index>,
+    /// The index up to which the log must be replayed before the node serves. For a new program, it
+    /// is the end of the log at the start. For an unchanged program, it is 0.
+    ///
+    /// A node that begins to serve records its program in the data directory. If a new program did
+    /// that earlier, and then failed to read the snapshot or an entry, the record would lock out
+    /// the previous program, which can read them.
+    required_replay_end: Option<Index>,
     /// The end of the log, if the node has applied all of it as the leader.
     pub(super) end_of_log: Option<Index>,
 }
@@ -59,6 +74,7 @@ pub(super) enum Evidence {
 
 /// What the node's server knows of its cluster.
 pub(super) struct View {
+    /// The ID of this node.
     pub(super) own: ServerId,
     pub(super) voters: Vec<ServerId>,
     pub(super) leader: Option<ServerId>,
@@ -82,7 +98,7 @@ impl Inquiry {
         self.has_marks = !own.marks.is_empty();
         self.own = Some(own);
         self.is_state_as_stored = is_same_program;
-        self.found_end = is_same_program.then_some(Index(0));
+        self.required_replay_end = is_same_program.then_some(Index(0));
     }
 
     /// Returns the index of the last command in the journal, or 0.
@@ -96,9 +112,11 @@ impl Inquiry {
         if self.is_released { Index(u64::MAX) } else { self.journal_end() }
     }
 
-    /// Returns whether stale queries may be answered before the proof is complete. A node that
-    /// starts without a quorum cannot replay its log. But a state that the same binary has stored
-    /// needs no proof, and is enough for a stale query.
+    /// Returns whether stale queries may be answered before the replay is verified.
+    ///
+    /// Without a leader, a node does not learn which entries are committed, so it cannot replay its
+    /// log. But if the same binary has stored the state, that state needs no verification, and is
+    /// enough for a stale query.
     pub(super) fn admits_stale_reads(&self) -> bool {
         self.is_state_as_stored && self.is_leaderless
     }
@@ -107,18 +125,23 @@ impl Inquiry {
         !self.has_enough
     }
 
-    /// Records another node's response. One report from a verified node is enough evidence.
+    /// Records another node's response. One report from a proven node is enough evidence.
     pub(super) fn on_answer(&mut self, from: ServerId, answer: Answer) {
         if self.has_enough {
             return;
         }
         match answer {
-            Answer::Old(index) => _ = self.old.entry(from).or_insert(index),
+            Answer::Old(index) => {
+                self.old_release_nodes.entry(from).or_insert(index);
+            }
             Answer::StateReport(report) => {
                 self.has_enough = report.is_proven;
                 self.has_marks |= !report.marks.is_empty();
-                self.old.remove(&from);
-                if self.answered.insert(from) || report.is_proven {
+                self.old_release_nodes.remove(&from);
+
+                // Nodes are asked repeatedly. Keep only a node's first report, and a proven one.
+                let is_first_report = self.answered.insert(from);
+                if is_first_report || report.is_proven {
                     self.unread.push((from, Evidence::StateReport(report)));
                 }
             }
@@ -129,41 +152,52 @@ impl Inquiry {
     /// 0.1.0 sends no state report, so this hash takes the report's place, if it covers all writes
     /// that clients have seen succeed.
     pub(super) fn on_old_hash(&mut self, from: ServerId, index: Index, running: u64) {
-        let covers_all = self.old.get(&from).is_some_and(|it| index >= self.journal_end().max(*it));
-        if covers_all && !self.has_enough {
+        let Some(&acknowledged) = self.old_release_nodes.get(&from) else { return };
+        let covers_all_writes = index >= self.journal_end().max(acknowledged);
+        if covers_all_writes && !self.has_enough {
             self.has_enough = true;
             self.unread.push((from, Evidence::Hash(Mark { index: index.0, running, whole: None })));
         }
     }
 
-    /// Decides whether verification must wait for the voters that have not responded.
+    /// Updates the inquiry with the server's current `view` of the cluster. Decides whether the
+    /// evidence is complete, or the node must wait for the voters that have not responded.
     pub(super) fn consider(&mut self, view: &View) {
         let Some(own) = &self.own else { return };
         let leads = view.leader == Some(view.own);
 
-        // Find the voters that are still awaited. A node of release 0.1.0 responds only if it has a
-        // leader. If that leader runs the old release too, its hash is the evidence to wait for.
+        // Find the voters that have not responded. A node of release 0.1.0 responds only if it has
+        // a leader, and its response has no marks. The response counts only if the leader keeps a
+        // journal. If the leader runs 0.1.0 too, keep waiting for its hash (see `on_old_hash`).
         let leader_has_journal =
             view.leader.is_some_and(|id| id == view.own || self.answered.contains(&id));
         let has_responded = |id: &ServerId| {
             *id == view.own
                 || self.answered.contains(id)
-                || (leader_has_journal && self.old.contains_key(id))
+                || (leader_has_journal && self.old_release_nodes.contains_key(id))
         };
         self.awaited = view.voters.iter().copied().filter(|id| !has_responded(id)).collect();
 
         // Remember the end of the log from the first call, and lower it if the log is truncated.
-        self.found_end = Some(self.found_end.unwrap_or(view.last).min(view.last));
+        let required_end = self.required_replay_end.unwrap_or(view.last);
+        self.required_replay_end = Some(required_end.min(view.last));
         self.end_of_log = self.end_of_log.or(view.applied_all);
         self.is_leaderless = view.is_leaderless;
 
-        // The evidence is complete if all voters have responded, and either some journal has a hash
-        // or this node leads. It is also complete if this node leads, and has applied its whole log
-        // or has waited long enough without a journal.
-        let has_heard_all = self.awaited.is_empty() && !view.voters.is_empty();
-        let has_all_reports = has_heard_all && (self.has_marks || leads);
+        // The evidence is complete in any of three cases.
+        //
+        // 1. All voters have responded. If no journal has a mark, only the leader may continue,
+        //    because the nodes may begin from different snapshots.
+        let have_all_responded = self.awaited.is_empty() && !view.voters.is_empty();
+        let has_all_reports = have_all_responded && (self.has_marks || leads);
+
+        // 2. This node leads and has applied its whole log, so no command lies beyond its journal.
         let has_applied_whole_log = view.applied_all.is_some();
+
+        // 3. This node leads, has no journal, and has waited long enough for the other voters. A
+        //    data directory records types only once a program with a journal has served from it.
         let has_waited_without_journal = leads && view.has_waited && own.types.is_none();
+
         self.has_enough |= has_all_reports || has_applied_whole_log || has_waited_without_journal;
     }
 
@@ -176,11 +210,11 @@ impl Inquiry {
     /// Returns whether the replay has reached the end of the log that this binary found at its
     /// start.
     pub(super) fn has_replayed(&self, applied: u64) -> bool {
-        self.found_end.is_some_and(|end| applied >= end.0)
+        self.required_replay_end.is_some_and(|end| applied >= end.0)
     }
 
-    /// Lets the state machine apply commands beyond the journal. Call this once it has taken all
-    /// the evidence.
+    /// Lets the state machine apply commands beyond the journal. Call this once `take` has returned
+    /// all the evidence.
     pub(super) fn release(&mut self) {
         self.is_released = true;
     }
@@ -188,14 +222,15 @@ impl Inquiry {
     /// Explains to an operator what the node is waiting for. `folder` is the directory of its
     /// journal.
     pub(super) fn reason(&self, folder: &Path) -> String {
-        let has_program = self.own.as_ref().is_some_and(|own| own.types.is_some());
+        // The data directory records types only once a program has served from it.
+        let has_previous_program = self.own.as_ref().is_some_and(|own| own.types.is_some());
         if self.has_enough || self.awaited.is_empty() {
             return "the node is still verifying that replaying its log gives the results that \
                  clients saw"
                 .to_owned();
         }
         let awaited = ServerId::comma_separated(&self.awaited);
-        if has_program {
+        if has_previous_program {
             format!(
                 "this node runs a new binary, and waits to hear from {awaited} what was \
                  acknowledged after entry {}. Start those nodes, or roll this node back to the \

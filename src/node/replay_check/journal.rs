@@ -1,5 +1,6 @@
-//! The journal is the file `applied/hashes-1`. It keeps the hashes that a node's state has had
-//! after its latest commands, which a replay must reproduce.
+//! The journal is the file `applied/hashes-1`. For each of a node's latest commands, it keeps a
+//! *mark*: the hashes of the state after that command. When the node restarts and replays its log,
+//! it must reproduce these marks before it serves clients.
 //!
 //! The file is a ring of 32,768 slots, and the entry at index `i` has slot `i % 32768`. A slot is
 //! four little-endian 64-bit numbers: the index, the running hash, the hash of the whole state or
@@ -7,8 +8,8 @@
 //! counts as empty.
 //!
 //! A slot is written before the node replies to the command, so the slot survives `kill -9`. The
-//! file is fsynced once a second, so after a power failure only the other nodes may be able to
-//! verify the last second.
+//! file is fsynced only once a second, so a power failure may lose the marks of the last second.
+//! Those commands can then be verified only against other nodes.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -19,10 +20,13 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the journal's file, which ends with the number of its format.
 const FILE: &str = "hashes-1";
-/// `salvage` leaves this file, which contains the index of the last entry that it has saved.
+/// The file that a salvage leaves behind. It contains the index of the last entry that was saved.
 const SALVAGED: &str = "salvaged";
-/// At the first start after a salvage, the file `salvaged` is replaced by this one. It stays until
-/// `Context::index` has jumped past the numbers that the lost entries may have used.
+/// The file that replaces `salvaged` at the first start after a salvage.
+///
+/// A state machine may use `Context::index` as a unique number. The entries that the salvage has
+/// lost may have used some numbers already, so the leader makes `Context::index` jump past them.
+/// This file exists until that jump has happened.
 const RENUMBER: &str = "renumber-1";
 const SLOTS: u64 = 1 << 15;
 const SLOT_BYTES: usize = 32;
@@ -32,8 +36,8 @@ const FILE_BYTES: usize = SLOTS as usize * SLOT_BYTES;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Mark {
     pub(super) index: u64,
-    /// The hash that servers compare. It covers the last replies, and the state as of a recent
-    /// entry.
+    /// The running hash, which is cheap, and which servers compare routinely. It covers the last
+    /// replies, and the state as of a recent entry.
     pub(super) running: u64,
     /// The hash of the whole state, or `None` if the time budget for hashing did not allow it.
     pub(super) whole: Option<u64>,
@@ -84,25 +88,26 @@ impl Journal {
         file.sync_data()
     }
 
-    /// If the data directory comes from a salvage, drops the marks of the entries that were lost.
-    /// Returns the last entry that the salvage has saved, until
-    /// [`forget_salvage`](Self::forget_salvage) is called.
+    /// If the data directory comes from a salvage, drops the marks of the entries that were lost,
+    /// and returns the index of the last entry that was saved. Later starts get the same index,
+    /// until [`forget_salvage`](Self::forget_salvage) is called. Otherwise returns `None`.
     pub(super) fn finish_salvage(folder: &DataPath) -> io::Result<Option<u64>> {
-        let read = |name| match folder.join(name).read_to_string() {
+        let read_index = |name| match folder.join(name).read_to_string() {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             text => text?.trim().parse().map(Some).map_err(io::Error::other),
         };
-        if let Some(last) = read(SALVAGED)? {
+        if let Some(last) = read_index(SALVAGED)? {
             Self::truncate(folder, last)?;
             folder.join(RENUMBER).replace(&format!("{last}\n"))?;
             folder.sync_dir()?;
             folder.join(SALVAGED).remove_file()?;
             folder.sync_dir()?;
         }
-        read(RENUMBER)
+        read_index(RENUMBER)
     }
 
-    /// Records that `Context::index` has jumped. A failure is harmless: the index then jumps again.
+    /// Removes the `RENUMBER` file, after `Context::index` has jumped past the numbers of the lost
+    /// entries. If the removal fails, the index jumps once more after a restart, which is harmless.
     pub(super) fn forget_salvage(folder: &DataPath) {
         let _ = folder.join(RENUMBER).remove_file();
     }
@@ -131,6 +136,7 @@ impl Mark {
     fn encode(self) -> [u8; SLOT_BYTES] {
         let mut slot = [0; SLOT_BYTES];
         let numbers = [self.index, self.running, self.whole.unwrap_or(0)].map(u64::to_le_bytes);
+        // The three numbers take 24 bytes, and their checksum takes the remaining 8.
         slot[..24].copy_from_slice(numbers.as_flattened());
         slot[24..].copy_from_slice(&checksum::of(numbers.as_flattened()).to_le_bytes());
         slot
@@ -138,8 +144,8 @@ impl Mark {
 
     /// Decodes a slot. Returns `None` if the slot is empty or corrupted.
     fn decode(slot: &[u8; SLOT_BYTES]) -> Option<Self> {
-        let [index, running, whole, _] =
-            std::array::from_fn(|at| u64::from_le_bytes(slot.as_chunks().0[at]));
+        let [index, running, whole, _checksum] =
+            std::array::from_fn(|field| u64::from_le_bytes(slot.as_chunks().0[field]));
         let mark = Self { index, running, whole: Some(whole).filter(|it| *it != 0) };
         // Encoding the mark again verifies the checksum.
         (index > 0 && mark.encode() == *slot).then_some(mark)

@@ -10,21 +10,27 @@
 //! replies to a command before its followers apply it. So the node applies no command beyond the
 //! end of its journal until it has one of these kinds of evidence:
 //!
-//! - the state of a proven node, as of a linearizable read;
-//! - the ends of the journals of all other voters, if none is proven. If all are empty, only the
-//!   leader continues, because the nodes may begin from different snapshots;
-//! - the fact that it is the leader, and its log has no such command.
+//! - The state hash of a node that has completed its own proof. That node answers as in a
+//!   linearizable read, so its hash covers every acknowledged command.
+//! - The last hashes in the journals of all other voters, if no node has completed its proof. If
+//!   all journals are empty, only the leader continues, because the nodes may begin from different
+//!   snapshots.
+//! - The node is the leader, and its log has no command beyond the end of its journal.
 //!
 //! Nodes of release 0.1.0 (2026-12-26) keep no journal. If the leader runs that release, the hashes
 //! that it already sends serve as evidence. A leader without a journal waits only briefly for
 //! voters that are down.
 //!
-//! The proof has limits. The whole state is hashed for at most 2% of the time, so after `kill -9` a
-//! change that no reply shows may go unnoticed in the last commands. A small `DiskMachine` is
-//! rebuilt, and its records are compared as of its last commit. After that commit, and in a large
-//! `DiskMachine`, only the replies are compared until the next audit. A node without a leader
-//! cannot replay its log; if its binary has not changed, it answers stale queries from its snapshot
-//! after 2 s.
+//! The proof has limits:
+//!
+//! - A node spends at most 2% of its time on hashing the whole state. After `kill -9`, the last
+//!   commands may therefore have only a hash of their replies, and a change in the state that no
+//!   reply shows may go unnoticed.
+//! - A small `DiskMachine` is rebuilt from the log, and its records are compared with the stored
+//!   database as of its last commit. After that commit, and in a large `DiskMachine`, only the
+//!   replies are compared, until the next audit.
+//! - A node without a leader cannot replay its log. If its binary has not changed, it answers stale
+//!   queries from its snapshot after 2 s.
 //!
 //! The comments in this module use these terms:
 //!
@@ -33,6 +39,7 @@
 //! - The *gate* keeps a node from serving clients. It opens when the proof is complete, and the
 //!   node is then *proven*, or *verified*.
 //! - An *elder* is a node that still runs the binary that this node has replaced.
+//! - An *audit* is a periodic comparison of all records in the nodes' `DiskMachine`s.
 //!
 //! | file | contents |
 //! |---|---|
@@ -90,9 +97,11 @@ pub(crate) use tasks::start_proof_tasks;
 /// The folder of the journal and of the program's description, in a data directory.
 const FOLDER: &str = "applied";
 
-/// What the threads of a node share about its proof.
+/// The state of a node's replay check, which the server's thread and the state machine's thread
+/// share.
 pub(crate) struct Proof {
     environment: Environment,
+    /// The node's data directory.
     data: PathBuf,
     /// Whether the gate is open, so that the node serves clients.
     is_open: AtomicBool,
@@ -100,16 +109,18 @@ pub(crate) struct Proof {
     is_unsynced: AtomicBool,
     /// Whether the latest mark lacks the hash of the whole state.
     is_incomplete: AtomicBool,
+    /// The evidence from other nodes, and whether it is complete.
     inquiry: Mutex<Inquiry>,
+    /// Which binaries the other voters run, and which replies they have confirmed.
     rollout: Rollout,
     audit: Audit,
     /// The entry that is being applied, or 0.
     applying: AtomicU64,
     /// Whether the state machine's thread has left a query unanswered for too long.
     is_stalled: AtomicBool,
-    /// How many snapshots have failed, and why the last one has.
+    /// The number of failed snapshots, and the reason for the last failure.
     failed_snapshots: Mutex<(u64, String)>,
-    /// Whether no export has succeeded since that failure.
+    /// Whether a snapshot has failed, and no export of the state has succeeded since.
     is_export_failing: AtomicBool,
     /// `None` until the data directory has been read. Then `Ok`, or the reason why this program
     /// must not use the directory.
@@ -155,6 +166,7 @@ impl Proof {
         (proof, move || Box::new(Unopened::<M>::with(controls.clone(), opener.clone())))
     }
 
+    /// Returns the directory of the journal and of the program's description.
     fn folder(&self) -> DataPath {
         self.environment.files.locate(&self.data.join(FOLDER))
     }
@@ -164,8 +176,9 @@ impl Proof {
     /// # Errors
     /// The reason why this binary must not use the data directory.
     pub(crate) async fn loaded(&self) -> Result<(), String> {
-        let mut loaded = self.loaded.subscribe();
-        loaded.wait_for(Option::is_some).await.ok().and_then(|it| it.clone()).unwrap_or(Ok(()))
+        let mut receiver = self.loaded.subscribe();
+        let result = receiver.wait_for(Option::is_some).await.ok().and_then(|value| value.clone());
+        result.unwrap_or(Ok(()))
     }
 
     /// Drops the hashes that this binary has recorded, because its state differs from that of the
@@ -173,11 +186,18 @@ impl Proof {
     /// starts next counts as new, and must ask the other nodes for evidence.
     pub(crate) fn discard(&self) {
         let folder = self.folder();
-        let forget = |it| Program { fingerprint: None, skips: Vec::new(), ..it };
-        let program = Program::read(&folder).ok().flatten().map(forget);
-        let last = program.as_ref().map_or(0, |it| it.proven_up_to);
-        let written = program.map_or(Ok(()), |program| program.write(&folder));
-        if let Err(error) = written.and_then(|()| Journal::truncate(&folder, last)) {
+
+        // Erase the program's fingerprint, so that no binary matches it. Keep the hashes that the
+        // program had verified before it first served, and drop all later ones.
+        let result = match Program::read(&folder) {
+            Ok(Some(recorded)) => {
+                let program = Program { fingerprint: None, skips: Vec::new(), ..recorded };
+                let written = program.write(&folder);
+                written.and_then(|()| Journal::truncate(&folder, program.proven_up_to))
+            }
+            Ok(None) | Err(_) => Journal::truncate(&folder, 0),
+        };
+        if let Err(error) = result {
             // No finding: the node is stopping, so `doctor` reports it as down.
             log::warn!(
                 "cannot truncate the journal of state hashes in {}: {error}",
@@ -207,8 +227,9 @@ impl Proof {
         );
         // Finding: snapshot_fails
         log::error!("cannot take a snapshot: {reason}");
-        let failed = &mut *lock(&self.failed_snapshots);
-        *failed = (failed.0 + 1, reason.clone());
+        let (count, last_reason) = &mut *lock(&self.failed_snapshots);
+        *count += 1;
+        last_reason.clone_from(&reason);
         self.is_export_failing.store(true, SeqCst);
         reason
     }
@@ -253,6 +274,7 @@ impl Gate for Proof {
     }
 
     fn answer(&self, query: &Bytes) -> Option<Bytes> {
+        // Only a node that has started a new program asks for the state.
         if let Question::State(id) = Question::parse(query)? {
             self.rollout.expect_a_new_program(id);
         }

@@ -25,14 +25,16 @@ pub(super) struct Program {
     pub(super) fingerprint: Option<String>,
     /// The fingerprint of the program that this one has replaced. It is `None` after a rollback.
     pub(super) predecessor: Option<String>,
-    /// The last command that this program had verified when it first served from this directory.
+    /// The index of the last command that this program had replayed and verified when it first
+    /// served from this directory.
     pub(super) proven_up_to: u64,
-    /// The commands to skip. They are copied here so that no replay depends on the operator's file
-    /// `skip`.
+    /// The commands that an operator has told the node to skip, in the file `skip`. They are copied
+    /// here so that later replays skip them even if that file is removed.
     pub(super) skips: Vec<Skip>,
     pub(super) types: Types,
-    /// The newest edition that the directory's first program has supported, unless that is 1.
-    /// Release 0.1.2 ignores this field, and drops it.
+    /// The newest SQLite edition that was supported by the first program to serve from this
+    /// directory. `None` stands for edition 1. Release 0.1.2 ignores this field, and drops it when
+    /// it rewrites the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) first_edition: Option<u32>,
 }
@@ -60,10 +62,10 @@ impl Program {
     /// Reads the description in `folder`. Returns `None` if there is none.
     pub(super) fn read(folder: &DataPath) -> Result<Option<Self>, String> {
         let path = folder.join(FILE);
-        let read = path.read_to_string().and_then(|text| Ok(serde_json::from_str(&text)?));
-        match read {
+        let parsed = path.read_to_string().and_then(|text| Ok(serde_json::from_str(&text)?));
+        match parsed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(|error| {
+            parsed => parsed.map(Some).map_err(|error| {
                 format!(
                     "cannot read {}: {error}. If the file is corrupted, remove it: the node then \
                      learns the types of its data from the other nodes",
@@ -73,19 +75,20 @@ impl Program {
         }
     }
 
-    /// Returns the fingerprint of the predecessor of the program that is starting now, whose own
-    /// fingerprint is `own`.
-    pub(super) fn predecessor_of(&self, own: Option<&String>) -> Option<String> {
-        // After a rollback, a program has no predecessor. Otherwise two nodes could each take the
-        // other's program for the previous one.
-        let is_rollback = self.predecessor.as_ref() == own;
+    /// Returns the fingerprint of the program that the starting program replaces, if any. `self` is
+    /// the program that served last, and `starting` is the fingerprint of the starting program.
+    pub(super) fn predecessor_of(&self, starting: Option<&String>) -> Option<String> {
+        // After a rollback from B to A, A has no predecessor. Otherwise this node would regard B as
+        // the older program, while a node that still runs B regards A as the older one.
+        let is_rollback = self.predecessor.as_ref() == starting;
         if is_rollback {
             return None;
         }
 
-        // A restart of the same program keeps the recorded predecessor.
-        let replaced = self.fingerprint.as_ref().filter(|last| Some(*last) != own);
-        replaced.or(self.predecessor.as_ref()).cloned()
+        // Keep the recorded predecessor if the same program restarts, or if the fingerprint of the
+        // last program is unknown.
+        let is_replaced = self.fingerprint.is_some() && self.fingerprint.as_ref() != starting;
+        if is_replaced { self.fingerprint.clone() } else { self.predecessor.clone() }
     }
 
     pub(super) fn write(&self, folder: &DataPath) -> io::Result<()> {
@@ -94,15 +97,18 @@ impl Program {
 }
 
 /// Returns the fingerprint of this program: a hash of its executable and the type name of `M`.
+/// Returns `None` if the executable cannot be read.
 pub(super) fn fingerprint<M>(environment: &Environment) -> Option<String> {
     let executable = environment.files.executable_hash()?;
     Some(blake3::keyed_hash(executable.as_bytes(), type_name::<M>().as_bytes()).to_string())
 }
 
 impl Types {
-    /// Traces the types of `M` at the active version `in_force`. The `fallback` is kept only if its
-    /// version lies between that version and this program's. Otherwise this program becomes the
-    /// fallback.
+    /// Determines the shapes of the types of `M` at the active version `in_force`. The `examples`
+    /// are encoded values, for types whose shape cannot be discovered without a valid value.
+    ///
+    /// The `fallback` is kept only if its version lies between `in_force` and this program's
+    /// version. Otherwise this program becomes the fallback.
     pub(super) fn of<M: AnyMachine>(
         in_force: u32,
         examples: Vec<Vec<u8>>,
@@ -116,8 +122,9 @@ impl Types {
         Self { in_force, version, shapes, fallback }
     }
 
-    /// Returns the types as the next program sees them. The program that wrote them becomes the
-    /// target of a rollback, unless its version never took effect.
+    /// Adapts the types for a new program that takes them over. The program that wrote them becomes
+    /// the fallback. If that program's version never became active, the fallback of an earlier
+    /// version stays.
     pub(super) fn for_a_successor(mut self) -> Self {
         if self.fallback.version == self.version {
             self.fallback.command = self.shapes.command().clone();
@@ -125,8 +132,8 @@ impl Types {
         self
     }
 
-    /// Checks that `M` can read data that was written with these types. `source` tells the reader
-    /// of the error where that data is.
+    /// Checks that `M` can read data that was written with these types. `source` says where that
+    /// data is, for the error message, as in "in /var/lib/bank" or "that S2 has".
     pub(super) fn check<M: AnyMachine>(&self, source: &str) -> Result<(), String> {
         check_version::<M>(self.in_force)?;
         self.shapes.check_read_by::<M>(self.in_force).map_err(|difference| {

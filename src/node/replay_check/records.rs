@@ -1,9 +1,16 @@
-//! [`Records`] is what a node knows about its earlier states and binaries, from its data directory
-//! and from the evidence of other nodes.
+//! Before a node serves clients, it verifies that replaying its log reproduces the acknowledged
+//! results. [`Records`] holds the data for that check on the state machine's thread. It is loaded
+//! from the data directory, and extended with the *evidence* that other nodes report. It contains:
 //!
-//! It holds the *marks*, the state hashes that the replay must reproduce. It also holds the
-//! description of the *program*, which is the binary with its type of state machine. The [parent
-//! module](super) describes the replay check and its other terms.
+//! - The *marks*, which are the hashes of the state after an entry. The replay must reproduce them.
+//!   A node keeps its own marks in a file, the *journal*.
+//! - The description of the last *program* that served here. A program is a binary together with
+//!   its type of state machine.
+//! - The *shapes* of the types with which the cluster's data was written. A shape describes how a
+//!   type is serialized, and is discovered by *tracing* the type's `Deserialize`. Some types can be
+//!   traced only with a real value, called an *example*.
+//!
+//! The [parent module](super) describes the whole check.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,24 +35,31 @@ use super::{Proof, skip_file};
 
 /// The part of the replay check that survives when a snapshot replaces the state.
 pub(super) struct Records<M> {
+    /// The settings and counters that the state machine shares with its server.
     pub(super) controls: Arc<Controls>,
+    /// The part of the replay check that is shared with the server's thread.
     pub(super) proof: Arc<Proof>,
     /// The file of this node's marks. It is `None` if the disk was full at the start, or a write
     /// has failed.
     pub(super) journal: Option<Journal>,
     /// The program that last served here, according to the data directory.
     pub(super) program: Option<Program>,
-    /// The types that the cluster is known to have, which may be newer than that program's.
+    /// The types with which the cluster's data was written. They may come from another node, and
+    /// so be newer than the types in `program`.
     pub(super) types: Option<Types>,
-    /// The hashes of this binary's migrations, which other nodes ask for all the time.
+    /// The hashes of this binary's migrations. They are cached because every report to another node
+    /// contains them.
     pub(super) migrations: Vec<u64>,
-    /// Completes the shape of the command, if a part of it cannot be traced without a real one.
+    /// Collects examples from the applied commands, if the command type cannot be traced without
+    /// them.
     pub(super) commands: Collector,
-    /// The marks that the state has not reached yet.
+    /// The marks that the replay has yet to reproduce, by log index, each with its origin.
     pub(super) expected: BTreeMap<u64, Vec<(Mark, HashSource)>>,
-    /// The last command that was applied, or the entry at which the state was opened or restored.
+    /// The index of the last applied command, or the index at which the state was opened or
+    /// restored.
     pub(super) at: u64,
-    /// The last entry that was applied. It is kept only while the gate is closed.
+    /// The last entry that was applied, for the error message about a mismatch. It is updated only
+    /// while the replay is being verified.
     pub(super) last_entry: Option<Bytes>,
     /// The last entry after which the hash of the whole state matched its mark.
     pub(super) same_until: u64,
@@ -56,6 +70,7 @@ pub(super) struct Records<M> {
     /// Whether the directory comes from a salvage, and `Context::index` must still jump past the
     /// numbers that lost entries may have used.
     pub(super) is_salvaged: bool,
+    /// Computes the marks of the current state.
     pub(super) marker: Marker,
     pub(super) machine: PhantomData<fn() -> M>,
 }
@@ -64,9 +79,11 @@ impl<M: AnyMachine> Records<M> {
     /// Reads the data directory, and refuses a program whose types cannot read the data.
     pub(super) fn load(controls: &Arc<Controls>, proof: &Arc<Proof>) -> Result<Self, String> {
         let folder = proof.folder();
-        let skip_file = proof.data.join(skip_file::FILE);
-        controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
-        controls.skips.set_file(skip_file);
+
+        // Read the commands that the operator has told the node to skip.
+        let skip_path = proof.data.join(skip_file::FILE);
+        controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_path)?);
+        controls.skips.set_file(skip_path);
 
         check_own_types::<M>()?;
 
@@ -86,10 +103,11 @@ impl<M: AnyMachine> Records<M> {
 
         let (journal, marks) = open_journal(&folder, controls)?;
 
-        // Until the proof is complete, other nodes get this report about the data directory.
+        // Until the replay is verified, other nodes get this report about the data directory. It
+        // has the last mark with a hash of the whole state, and the very last mark.
         let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
         let migrations = M::migration_hashes();
-        let own = StateReport {
+        let own_report = StateReport {
             version: M::VERSION,
             in_force: types.as_ref().map_or(1, |it| it.in_force),
             is_proven: false,
@@ -103,16 +121,22 @@ impl<M: AnyMachine> Records<M> {
             scan: None,
         };
 
-        // Tell the rollout and the inquiry which program this is.
+        // Tell the server's thread which program this is. `rollout` tracks the programs of the
+        // other voters, and `inquiry` collects their evidence.
         let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
         proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
-        let first_edition = program.as_ref().map_or(M::EDITION, |it| it.first_edition.unwrap_or(1));
+        let first_edition = match &program {
+            Some(program) => program.first_edition.unwrap_or(1),
+            None => M::EDITION,
+        };
         proof.rollout.first_edition.get_or_init(|| first_edition);
+        // Until the other voters have responded, assume that they still run the first program that
+        // served here, and support only its edition.
         controls.set_editions_of_voters([first_edition].into_iter());
         if !is_same_program {
             proof.rollout.begin();
         }
-        lock(&proof.inquiry).begin(own, is_same_program);
+        lock(&proof.inquiry).begin(own_report, is_same_program);
 
         let mut records = Self {
             controls: controls.clone(),
@@ -146,12 +170,18 @@ impl<M: AnyMachine> Records<M> {
     pub(super) fn take_evidence(&mut self) -> Result<bool, String> {
         let (evidence, has_enough) = lock(&self.proof.inquiry).take();
         for (from, evidence) in evidence {
-            let old_release = HashSource { node: Some(from), version: 1, is_same_program: false };
             match evidence {
-                Evidence::Hash(mark) => self.expect([mark], old_release),
+                Evidence::Hash(mark) => {
+                    // Only a node of release 0.1.0 sends a bare hash. It counts as version 1.
+                    let source =
+                        HashSource { node: Some(from), version: 1, is_same_program: false };
+                    self.expect([mark], source);
+                }
                 Evidence::StateReport(report) => self.take_report(from, *report)?,
             }
         }
+
+        // With all evidence at hand, the commands beyond the end of the journal may be applied.
         if has_enough {
             lock(&self.proof.inquiry).release();
         }
@@ -179,7 +209,8 @@ impl<M: AnyMachine> Records<M> {
         }
     }
 
-    /// Adopts the types from the data directory or another node, which this program can read.
+    /// Merges in the `types` from the data directory or from another node. The caller has checked
+    /// that this program can read them. `is_same_program` says whether this program wrote them.
     fn adopt(&mut self, types: Types, is_same_program: bool) {
         let types = if is_same_program { types } else { types.for_a_successor() };
         for example in &types.shapes.examples {
@@ -187,10 +218,11 @@ impl<M: AnyMachine> Records<M> {
         }
         self.commands = self.controls.examples.in_commands::<M>();
 
-        // Keep the types with the latest version in force. Among those, prefer the earliest
-        // fallback program, because it knows the fewest commands.
-        let rank = |it: &Types| (it.in_force, Reverse(it.fallback.version));
-        if self.types.as_ref().is_none_or(|own| rank(&types) > rank(own)) {
+        // Keep the types with the highest active version. The fallback is the program to which the
+        // cluster may be rolled back, and a leader refuses commands that it could not read. So on a
+        // tie, prefer the earliest fallback, which knows the fewest commands.
+        let rank = |types: &Types| (types.in_force, Reverse(types.fallback.version));
+        if self.types.as_ref().is_none_or(|known| rank(&types) > rank(known)) {
             self.controls.succeed(types.fallback.version, &types.fallback.command);
             self.types = Some(types);
         }
@@ -209,7 +241,7 @@ impl<M: AnyMachine> Records<M> {
         }
     }
 
-    /// Returns whether the version in force, the examples or the skipped commands have changed
+    /// Returns whether the active version, the examples or the skipped commands have changed
     /// since the types were recorded.
     pub(super) fn are_types_outdated(&self) -> bool {
         let current = (self.controls.version(), self.controls.examples.count());
@@ -229,9 +261,10 @@ impl<M: AnyMachine> Records<M> {
             self.types.as_ref().map(|it| it.fallback.clone()),
         );
 
-        // A program that cannot trace its types keeps the known shapes, for the next program that
-        // can.
-        if let Some(known) = self.types.take()
+        // Without `CHECKS_TYPES`, this program cannot trace its types. Keep the known shapes, so
+        // that a later program can still be checked against them, and update only the examples.
+        let known_types = self.types.take();
+        if let Some(known) = known_types
             && !M::CHECKS_TYPES
             && known.in_force == types.in_force
         {
@@ -242,14 +275,16 @@ impl<M: AnyMachine> Records<M> {
         let (fingerprint, predecessor) =
             proof.rollout.fingerprints.get().cloned().unwrap_or_default();
         let first_edition = proof.rollout.first_edition.get().copied().filter(|it| *it > 1);
-        let same_program = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
-        let proven_up_to = same_program.map_or(self.at, |it| it.proven_up_to);
-        let skips = controls.skips.all();
+        // `proven_up_to` is set when a program first serves, and does not change afterwards.
+        let proven_up_to = match &self.program {
+            Some(recorded) if recorded.fingerprint == fingerprint => recorded.proven_up_to,
+            _ => self.at,
+        };
         let program = Program {
             fingerprint,
             predecessor,
             proven_up_to,
-            skips,
+            skips: controls.skips.all(),
             types: types.clone(),
             first_edition,
         };
@@ -290,6 +325,8 @@ fn check_own_types<M: AnyMachine>() -> Result<(), String> {
         );
     }
 
+    // `Since` and `Before` add or remove a field at a given version. If the shapes still change
+    // after `M::VERSION`, some field names a version that this binary does not have.
     if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
         return Err(format!(
             "a `Since` or a `Before` in the state of `{}` names a version above the state \
@@ -310,8 +347,8 @@ fn open_journal(
     controls: &Controls,
 ) -> Result<(Option<Journal>, BTreeMap<u64, Mark>), String> {
     let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(folder));
-    if let Ok(Some(last)) = prepared {
-        controls.renumber_after(Index(last));
+    if let Ok(Some(last_salvaged)) = prepared {
+        controls.renumber_after(Index(last_salvaged));
     }
 
     match prepared.and_then(|_| Journal::open(folder)) {

@@ -1,19 +1,27 @@
 //! This module protects acknowledged replies during a rolling upgrade, while the nodes of a cluster
 //! run different binaries.
 //!
-//! If no replayed command exercises a change in behavior, the change shows only when a new command
-//! does. Servers normally compare their states a few heartbeats after the leader has replied, which
-//! is too late. So while binaries differ, a leader holds each reply back until a majority of the
-//! voters has the same hash. If an *elder* responds, its hash must match too. An elder is a node
-//! that still runs the leader's previous binary. This confirmation takes two more round trips, and
-//! no disk write.
+//! A new binary may apply some command differently from the old one. If the log has no such
+//! command, the replay at the start cannot detect this, and the difference appears only when a
+//! client sends one. Servers normally compare their states a few heartbeats after the leader has
+//! replied, which is too late for that client.
 //!
-//! If the hashes differ, the upgraded node stops. It does not stop for an elder that has been
-//! unreachable, because clients may have received the new binary's replies meanwhile.
+//! So while binaries differ, a leader holds each reply back until it is *confirmed*: a majority of
+//! the voters reports the same state hash. If an *elder* responds, its hash must match too. An
+//! elder is a node that still runs the binary that this node has replaced. The confirmation takes
+//! two more round trips, and no disk write.
 //!
-//! A *program* is a binary together with its type of state machine, and a *mark* holds the hashes
-//! of the state after one entry. A node *yields to* another if it is the one that stops when their
-//! hashes differ.
+//! If the hashes differ, the upgraded node stops: it *yields to* the elder. It does not yield if
+//! the elders have been unreachable, because clients may have received unconfirmed replies from the
+//! new binary meanwhile.
+//!
+//! Two tasks run on the server's thread:
+//!
+//! - `follow_programs` polls the voters to learn which binaries they run.
+//! - `confirm_replies` collects the hashes that confirm a leader's replies.
+//!
+//! A *program* is a binary together with its type of state machine, and is identified by its
+//! *fingerprint*. A *mark* holds the hashes of the state after one entry.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -35,10 +43,10 @@ use super::Proof;
 use super::journal::Mark;
 use super::state_report::{Answer, Question, ask};
 
-/// How often the voters are asked which program they run, and how long each may take to respond.
-/// They are asked ten times as often while a program is unknown or differs, and at once when a node
-/// asks for evidence.
+/// How often the voters are asked which program they run. They are asked ten times as often while a
+/// program is unknown or differs, and at once when a node turns out to have a new program.
 const POLL_EVERY: Duration = Duration::from_secs(1);
+/// How long a voter may take to respond to a poll.
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a reply that a majority has confirmed waits for an elder. After a timeout, later
 /// replies do not wait.
@@ -51,21 +59,24 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct Rollout {
     /// The fingerprints of this program, and of the one that it has replaced.
     pub(super) fingerprints: OnceLock<(Option<String>, Option<String>)>,
-    /// The edition of this node's first program. A voter that has not responded may still run that.
+    /// The SQLite edition of the first program that served from this data directory. It is assumed
+    /// for a voter that has not responded, because that voter may still run the same program.
     pub(super) first_edition: OnceLock<u32>,
+    /// The settings through which the state machine learns the results of the polls.
     pub(super) controls: OnceLock<Arc<Controls>>,
     /// The last known program of each other voter.
     others: Mutex<BTreeMap<ServerId, Relation>>,
-    elders: Mutex<Elders>,
+    /// Whether replies wait for an elder, and whether this node yields to one.
+    elder_status: Mutex<ElderStatus>,
     /// Whether every voter was last seen with this node's program or with release 0.1.0. Replies
     /// then need no confirmation.
     is_uniform: AtomicBool,
     /// Starts the next poll early.
-    has_news: Notify,
+    wake_poller: Notify,
     /// The hashes after the last applied command.
     latest: Mutex<Option<Mark>>,
     /// Wakes the task that confirms replies.
-    has_applied: Notify,
+    wake_confirmer: Notify,
     /// The last entry that a majority has confirmed.
     confirmed: AtomicU64,
     /// The entry at which an elder's hash differs, and that elder. It is set only if this node must
@@ -76,33 +87,40 @@ pub(super) struct Rollout {
 /// How the program of another node relates to this node's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
+    /// The node runs the same program as this node.
     Same,
-    /// The node runs the program that this node has replaced.
+    /// The node is an elder: it runs the program that this node has replaced.
     Predecessor,
     /// The node has replaced the program that this node runs.
     Successor,
     /// The node runs release 0.1.0 (2026-12-26), and cannot confirm anything.
     OldRelease,
+    /// The node runs an unrelated program, or a new one that is not identified yet.
     Other,
 }
 
-/// Whether an elder has confirmed every reply that clients have received.
+/// Tracks whether an elder has confirmed every reply that clients have received.
+///
+/// Each matching hash from an elder advances the status by one step, from `Away` through `Back` to
+/// `InStep`. The status returns to `Away` when no elder responds.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-enum Elders {
+enum ElderStatus {
     /// Replies are sent without waiting for an elder.
     #[default]
     Away,
-    /// An elder has agreed again, so replies wait for the elders. Some replies may have been sent
-    /// while that elder was asked.
+    /// An elder has reported a matching hash, so replies wait for an elder again. But replies that
+    /// were sent while that elder was being asked are not confirmed yet.
     Back,
-    /// Replies wait for the elders, and no reply has been sent without an elder's confirmation.
+    /// Replies wait for an elder, and an elder has confirmed every reply that was sent. Only in
+    /// this status does this node stop if an elder's hash differs.
     InStep,
 }
 
 impl Rollout {
-    /// Notes that this program is new to the node, and so has acknowledged nothing here.
+    /// Records that this program is new to the node. It has sent no reply yet, so no reply lacks an
+    /// elder's confirmation.
     pub(super) fn begin(&self) {
-        *lock(&self.elders) = Elders::InStep;
+        *lock(&self.elder_status) = ElderStatus::InStep;
     }
 
     /// Returns the last entry whose reply may be sent.
@@ -110,26 +128,29 @@ impl Rollout {
         Index(if self.is_uniform.load(SeqCst) { u64::MAX } else { self.confirmed.load(SeqCst) })
     }
 
-    /// Notes that a node has asked for evidence, which shows that its program has changed.
+    /// Records that the node `id` has asked for this node's state hash, which a node does only
+    /// after its program has changed. Replies need confirmation until a poll shows otherwise.
     pub(super) fn expect_a_new_program(&self, id: ServerId) {
         let others = &mut *lock(&self.others);
         others.insert(id, Relation::Other);
         self.is_uniform.store(false, SeqCst);
-        self.has_news.notify_one();
+        self.wake_poller.notify_one();
     }
 
-    /// Notes the mark of the state after a command.
+    /// Records the mark of the state after a command, and starts its confirmation if that is
+    /// needed.
     pub(super) fn applied(&self, mark: Mark) {
         *lock(&self.latest) = Some(mark);
         if !self.is_uniform.load(SeqCst) {
-            self.has_applied.notify_one();
+            self.wake_confirmer.notify_one();
         }
     }
 
     /// Returns whether this node counts as wrong if its state differs from that of the node `id`.
     pub(super) fn yields_to(&self, id: ServerId) -> bool {
         self.has_relation(id, Relation::OldRelease)
-            || (self.has_relation(id, Relation::Predecessor) && self.elders() == Elders::InStep)
+            || (self.has_relation(id, Relation::Predecessor)
+                && self.elder_status() == ElderStatus::InStep)
     }
 
     /// Returns whether the node `id` has upgraded from the binary that this node runs.
@@ -137,6 +158,7 @@ impl Rollout {
         self.has_relation(id, Relation::Successor)
     }
 
+    /// Returns whether every voter was last seen with this node's program or with release 0.1.0.
     pub(super) fn is_uniform(&self) -> bool {
         self.is_uniform.load(SeqCst)
     }
@@ -150,16 +172,19 @@ impl Rollout {
         lock(&self.others).get(&id) == Some(&relation)
     }
 
-    fn elders(&self) -> Elders {
-        *lock(&self.elders)
+    fn elder_status(&self) -> ElderStatus {
+        *lock(&self.elder_status)
     }
 
-    /// Notes that an elder has reported the same hash. `asked` is the state of the elders when the
-    /// question was sent; if that has changed since, the response is ignored.
-    fn note_agreement(&self, asked: Elders) {
-        let elders = &mut *lock(&self.elders);
-        if *elders == asked {
-            *elders = if asked == Elders::Away { Elders::Back } else { Elders::InStep };
+    /// Advances the elder status, because an elder has reported a matching hash. If the status has
+    /// changed since the elder was asked, the response is outdated, and is ignored.
+    fn note_agreement(&self, status_when_asked: ElderStatus) {
+        let status = &mut *lock(&self.elder_status);
+        if *status == status_when_asked {
+            *status = match status_when_asked {
+                ElderStatus::Away => ElderStatus::Back,
+                ElderStatus::Back | ElderStatus::InStep => ElderStatus::InStep,
+            };
         }
     }
 
@@ -180,19 +205,21 @@ impl Rollout {
             && lock(&self.others).values().any(|it| *it == Relation::Predecessor)
     }
 
-    /// Decides whether the binaries of the voters differ, in which case replies need confirmation.
-    /// Returns whether the binaries of all voters are known, and none differs.
+    /// Updates `is_uniform` from the last known programs of the `voters`. Returns whether the
+    /// programs of all voters are known, and none differs.
     fn update_uniformity(&self, voters: &[ServerId], handle: &ReplicaHandle) -> bool {
         let mut others = lock(&self.others);
         others.retain(|id, _| voters.contains(id));
         let is_uniform =
             others.values().all(|it| matches!(it, Relation::Same | Relation::OldRelease));
+        // `others` does not include this node.
         let knows_all = others.len() + 1 >= voters.len();
         let was_uniform = self.is_uniform.swap(is_uniform, SeqCst);
         drop(others);
 
+        // Replies now need confirmation, or no longer do. Wake everything that handles them.
         if is_uniform != was_uniform {
-            self.has_applied.notify_one();
+            self.wake_confirmer.notify_one();
             handle.request_state_check();
         }
         is_uniform && knows_all
@@ -201,29 +228,29 @@ impl Rollout {
     /// Classifies the program of the node that has sent `answer`, by its fingerprints.
     fn relation_to(&self, answer: &Answer) -> Relation {
         let (own, predecessor) = self.fingerprints.get().cloned().unwrap_or_default();
-        match answer {
-            Answer::Old(_) => Relation::OldRelease,
-            Answer::StateReport(it) if it.fingerprint == own => Relation::Same,
-            Answer::StateReport(it) if predecessor.is_some() && it.fingerprint == predecessor => {
-                Relation::Predecessor
-            }
-            Answer::StateReport(it) if own.is_some() && it.predecessor == own => {
-                Relation::Successor
-            }
-            Answer::StateReport(_) => Relation::Other,
+        let Answer::StateReport(report) = answer else { return Relation::OldRelease };
+        if report.fingerprint == own {
+            Relation::Same
+        } else if predecessor.is_some() && report.fingerprint == predecessor {
+            Relation::Predecessor
+        } else if own.is_some() && report.predecessor == own {
+            Relation::Successor
+        } else {
+            Relation::Other
         }
     }
 }
 
-/// Polls the voters for their programs and their scans, until the server stops.
+/// Polls the voters for their programs, until the server stops. The responses also carry the
+/// voters' scans, which are the hashes that the `audit` module compares.
 pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
     let mut editions = BTreeMap::new();
-    while let Some(seen) = handle.observe().await {
-        let voters = seen.raft.configuration.voters();
-        let was_open = proof.is_open();
+    while let Some(observation) = handle.observe().await {
+        let voters = observation.raft.configuration.voters();
+        let was_serving = proof.is_open();
         let elders = poll_voters(&proof, &handle, &voters, &mut editions).await;
-        let is_complete = rollout.update_uniformity(&voters, &handle);
+        let is_known_uniform = rollout.update_uniformity(&voters, &handle);
 
         // Tell the state machine whether there is an elder, and which editions the voters support.
         editions.retain(|id, _| voters.contains(id));
@@ -234,22 +261,24 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             controls.set_editions_of_voters(others.filter_map(edition_of));
         }
 
-        // Once this node is verified, compare its state with an elder's, preferably the leader's.
-        if was_open && let Some(leader) = seen.raft.leader {
+        // Once this node serves clients, compare its state with an elder's, preferably the
+        // leader's.
+        if was_serving && let Some(leader) = observation.raft.leader {
             let leads = leader == handle.id();
             if rollout.has_relation(leader, Relation::Predecessor) {
-                compare_with(leader, /* one_leads */ true, rollout, &handle).await;
+                compare_with(leader, /* either_is_leader */ true, rollout, &handle).await;
             } else if let Some(elder) = elders.first() {
                 compare_with(*elder, leads, rollout, &handle).await;
             } else if !(leads && rollout.has_elder()) {
-                // A leader notices a silent elder in `is_confirmed`, when it replies without one.
-                *lock(&rollout.elders) = Elders::Away;
+                // No elder has responded. A leader that knows of an elder keeps its status here:
+                // `is_confirmed` changes it when a reply is actually sent without an elder.
+                *lock(&rollout.elder_status) = ElderStatus::Away;
             }
         }
 
         sleep(PAUSE).await;
-        let wait = if is_complete { POLL_EVERY } else { POLL_EVERY / 10 };
-        let _ = timeout(wait, rollout.has_news.notified()).await;
+        let wait = if is_known_uniform { POLL_EVERY } else { POLL_EVERY / 10 };
+        let _ = timeout(wait, rollout.wake_poller.notified()).await;
     }
 }
 
@@ -283,7 +312,9 @@ async fn poll_voters(
         }
         if let Answer::StateReport(report) = answer {
             editions.insert(id, report.editions.supported);
-            scans.extend(report.scan.map(|scan| (id, scan)));
+            if let Some(scan) = report.scan {
+                scans.insert(id, scan);
+            }
         }
     }
 
@@ -291,15 +322,30 @@ async fn poll_voters(
     elders
 }
 
-/// Compares this node's state with that of an elder. A difference counts only if one of the two is
-/// the leader. The routine comparison among servers would notice a difference that no reply shows
-/// only many commands later, when this node may have written it to a snapshot.
-async fn compare_with(elder: ServerId, one_leads: bool, rollout: &Rollout, handle: &ReplicaHandle) {
-    let (Some(own), elders) = (*lock(&rollout.latest), rollout.elders()) else { return };
-    let answer = timeout(POLL_TIMEOUT, ask(handle, elder, Question::Hash(own.index))).await;
-    match answer.ok().flatten().and_then(|answer| agrees(&answer, own)) {
-        Some(true) => rollout.note_agreement(elders),
-        Some(false) if one_leads => _ = rollout.note_difference(own.index, elder, handle),
+/// Compares this node's state with that of an elder. A difference counts only if `either_is_leader`
+/// is set, that is, if this node or the elder is the leader.
+///
+/// The states may differ although all replies match. The routine comparison among servers notices
+/// that only many commands later, when this node may already have saved the wrong state in a
+/// snapshot.
+async fn compare_with(
+    elder: ServerId,
+    either_is_leader: bool,
+    rollout: &Rollout,
+    handle: &ReplicaHandle,
+) {
+    let (Some(own_mark), status_when_asked) = (*lock(&rollout.latest), rollout.elder_status())
+    else {
+        return;
+    };
+    let response = timeout(POLL_TIMEOUT, ask(handle, elder, Question::Hash(own_mark.index))).await;
+    let Ok(Some(answer)) = response else { return };
+
+    match agrees(&answer, own_mark) {
+        Some(true) => rollout.note_agreement(status_when_asked),
+        Some(false) if either_is_leader => {
+            rollout.note_difference(own_mark.index, elder, handle);
+        }
         _ => {}
     }
 }
@@ -309,8 +355,9 @@ async fn compare_with(elder: ServerId, one_leads: bool, rollout: &Rollout, handl
 fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
     match answer {
         Answer::Old(_) => Some(true),
-        Answer::StateReport(it) if !it.is_proven => None,
-        Answer::StateReport(it) => it.marks.first().map(|it| !it.contradicts(&own)),
+        // The node has not verified its own replay yet.
+        Answer::StateReport(report) if !report.is_proven => None,
+        Answer::StateReport(report) => report.marks.first().map(|mark| !mark.contradicts(&own)),
     }
 }
 
@@ -318,22 +365,29 @@ fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
 /// replies can be sent.
 pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
-    let own = handle.id();
-    // `awaited` keeps its value when this node loses the leadership, so that its pending replies
-    // are still confirmed and sent.
-    let mut awaited = 0;
+    let own_id = handle.id();
+    // The last entry that this node has applied as the leader. The value stays when the node loses
+    // the leadership, so that its pending replies are still confirmed and sent.
+    let mut last_applied_as_leader = 0;
     loop {
         let latest = *lock(&rollout.latest);
-        if handle.cluster_view().leader == Some(own) {
-            awaited = latest.map_or(0, |mark| mark.index);
+        if handle.cluster_view().leader == Some(own_id) {
+            last_applied_as_leader = latest.map_or(0, |mark| mark.index);
         }
-        let Some(mark) = latest.filter(|_| rollout.confirmed().0 < awaited) else {
-            rollout.has_applied.notified().await;
-            continue;
+
+        // Sleep until a reply is waiting for confirmation.
+        let has_pending_reply = rollout.confirmed().0 < last_applied_as_leader;
+        let mark = match latest {
+            Some(mark) if has_pending_reply => mark,
+            _ => {
+                rollout.wake_confirmer.notified().await;
+                continue;
+            }
         };
 
-        let Some(seen) = handle.observe().await else { return };
-        if is_confirmed(mark, &seen.raft.configuration, rollout, &handle).await {
+        // Confirming the latest mark releases the replies of all entries up to it.
+        let Some(observation) = handle.observe().await else { return };
+        if is_confirmed(mark, &observation.raft.configuration, rollout, &handle).await {
             rollout.confirmed.store(mark.index, SeqCst);
             handle.request_state_check();
         } else {
@@ -342,18 +396,18 @@ pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
     }
 }
 
-/// Asks the voters once for their hash after an entry. Returns whether the entry's reply may be
-/// sent.
+/// Asks each voter once for its hash after the entry of `mark`, and compares the hashes with
+/// `mark`. Returns whether the entry's reply may be sent.
 async fn is_confirmed(
     mark: Mark,
     cluster: &Configuration,
     rollout: &Rollout,
     handle: &ReplicaHandle,
 ) -> bool {
-    let own = handle.id();
-    let elders = rollout.elders();
+    let own_id = handle.id();
+    let status_when_asked = rollout.elder_status();
     let mut asking = JoinSet::new();
-    for id in cluster.voters().into_iter().filter(|id| *id != own) {
+    for id in cluster.voters().into_iter().filter(|id| *id != own_id) {
         let handle = handle.clone();
         asking.spawn_local(async move { (id, ask(&handle, id, Question::Hash(mark.index)).await) });
     }
@@ -361,40 +415,51 @@ async fn is_confirmed(
     // Collect responses until a quorum agrees. Then wait for an elder until the deadline, unless
     // the elders are already considered away.
     let is_elder = |id: &ServerId| rollout.has_relation(*id, Relation::Predecessor);
-    let mut silent = cluster.voters();
-    let mut agree = vec![own];
-    let mut differ = Vec::new();
+    let mut pending = cluster.voters();
+    let mut agreeing = vec![own_id];
+    let mut differing = Vec::new();
     let deadline = Instant::now() + ELDER_TIMEOUT;
     loop {
-        let awaits_elder =
-            elders != Elders::Away && silent.iter().any(is_elder) && !agree.iter().any(is_elder);
-        let next = if !cluster.reached_by_quorum(|id| agree.contains(&id)) {
+        let awaits_elder = status_when_asked != ElderStatus::Away
+            && pending.iter().any(is_elder)
+            && !agreeing.iter().any(is_elder);
+        let next_response = if !cluster.reached_by_quorum(|id| agreeing.contains(&id)) {
             asking.join_next().await
         } else if awaits_elder {
             timeout_at(deadline, asking.join_next()).await.ok().flatten()
         } else {
             None
         };
-        let Some(Ok((id, answer))) = next else { break };
-        silent.retain(|it| *it != id);
+        let Some(Ok((id, answer))) = next_response else { break };
+
+        pending.retain(|voter| *voter != id);
         let Some(answer) = answer else { continue };
         lock(&rollout.others).insert(id, rollout.relation_to(&answer));
         match agrees(&answer, mark) {
-            Some(true) => agree.push(id),
-            Some(false) => differ.push(id),
+            Some(true) => agreeing.push(id),
+            Some(false) => differing.push(id),
             None => {}
         }
     }
 
-    // One agreeing elder is enough. Otherwise a differing elder may stop this node, and if only the
-    // quorum has agreed, later replies no longer wait for the elders.
-    let has_majority = cluster.reached_by_quorum(|id| agree.contains(&id));
-    if agree.iter().any(is_elder) {
-        rollout.note_agreement(elders);
-    } else if differ.into_iter().any(|id| rollout.note_difference(mark.index, id, handle)) {
-        return false;
-    } else if has_majority && elders != Elders::Away {
-        *lock(&rollout.elders) = Elders::Away;
+    let has_majority = cluster.reached_by_quorum(|id| agreeing.contains(&id));
+    if agreeing.iter().any(is_elder) {
+        // One agreeing elder is enough, even if another elder differs.
+        rollout.note_agreement(status_when_asked);
+    } else {
+        // No elder agrees. If one differs, this node may have to stop.
+        for id in differing {
+            let must_stop = rollout.note_difference(mark.index, id, handle);
+            if must_stop {
+                return false;
+            }
+        }
+
+        // If a majority agrees, the reply is sent without an elder's confirmation. Later replies
+        // then no longer wait for an elder.
+        if has_majority && status_when_asked != ElderStatus::Away {
+            *lock(&rollout.elder_status) = ElderStatus::Away;
+        }
     }
     has_majority && rollout.refuted.get().is_none()
 }

@@ -1,5 +1,6 @@
-//! An operator lists the commands that make the state machine fail in the file `skip` of the data
-//! directory. This module reads that file when the node starts.
+//! If a command makes the state machine fail, it would fail again in every replay of the log. An
+//! operator can list such commands in the file `skip` of the data directory, and the node then does
+//! not apply them. This module reads that file when the node starts.
 
 use std::io::ErrorKind;
 use std::path::Path;

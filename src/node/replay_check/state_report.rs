@@ -1,5 +1,9 @@
-//! A state report is what a node tells another about its binary and the hashes of its state. It
-//! travels as the answer to a query, in JSON, to which later releases may add fields.
+//! Nodes ask each other which binary they run, and what the hashes of their state are. They need
+//! this to verify a log replay, to detect a rolling upgrade, and to compare their databases. This
+//! module defines the `Question`, the `StateReport` that answers it, and `ask`, which sends it.
+//!
+//! A question travels as a query with a reserved prefix, which the node answers itself instead of
+//! passing it to the state machine. The report is JSON, so that later releases can add fields.
 //!
 //! A *program* is a binary together with its type of state machine. A node is *proven* once it has
 //! verified its log replay. The [parent module](super) describes that check.
@@ -24,8 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Question {
     /// Asks for the node's program and versions. It is answered at once.
     Version,
-    /// Asks for the hash of the whole state, which a proven node gives as a linearizable read. The
-    /// ID is that of the asking node, which has restarted with a new program.
+    /// Asks for the hash of the whole state. A proven node answers as in a linearizable read. A
+    /// node asks this after it has restarted with a new program, and includes its own ID.
     State(ServerId),
     /// Asks, as a linearizable read, for the hash that the state has had after this entry.
     Hash(u64),
@@ -40,15 +44,15 @@ pub(crate) struct StateReport {
     pub(crate) version: u32,
     /// The cluster's active version, as far as the node knows.
     pub(crate) in_force: u32,
-    /// Whether the node has proven its replay. If not, the other fields are from its directory, as
-    /// the last proven program has left it.
+    /// Whether the node has verified its replay. If not, the report describes its data directory as
+    /// the last proven program has left it, and not its current state.
     pub(crate) is_proven: bool,
     /// Identifies the node's program. It is `None` if the executable could not be read.
     pub(crate) fingerprint: Option<String>,
     /// The fingerprint of the binary that this one has replaced. Release 0.1.1 omits it.
     #[serde(default)]
     pub(crate) predecessor: Option<String>,
-    /// The hashes of all migrations of its binary.
+    /// The hashes of all migrations in the node's binary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) migrations: Vec<u64>,
     #[serde(default, skip_serializing_if = "Editions::are_first")]
@@ -64,7 +68,8 @@ pub(crate) struct StateReport {
     pub(super) scan: Option<Scan>,
 }
 
-/// The editions of a node's state machine. Releases up to 0.1.2 know only the first.
+/// The editions of a node's state machine. An edition is the set of rules by which a SQLite
+/// database applies entries. Releases up to 0.1.2 know only edition 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Editions {
     /// The newest edition that the node's binary supports.
@@ -81,6 +86,7 @@ impl Default for Editions {
 }
 
 impl Editions {
+    /// Returns whether the binary supports only edition 1. The report then omits the editions.
     fn are_first(&self) -> bool {
         self.supported == 1
     }
@@ -89,11 +95,14 @@ impl Editions {
 /// The decoded response to a [`Question`].
 pub(crate) enum Answer {
     StateReport(Box<StateReport>),
-    /// The node is of release 0.1.0 (2026-12-26), and has applied this entry.
+    /// The node runs release 0.1.0 (2026-12-26), which sends no reports. It has applied the log up
+    /// to this index.
     Old(Index),
 }
 
 impl Question {
+    /// Decodes a question: the prefix `FOR_THE_NODE`, a byte for the variant, and the variant's
+    /// number, if it has one. Returns `None` for any other query.
     pub(super) fn parse(query: &[u8]) -> Option<Self> {
         match query.strip_prefix(&FOR_THE_NODE)? {
             [0] => Some(Self::Version),
@@ -147,7 +156,7 @@ pub(crate) async fn ask(
 /// default value means that there was no scan since the node started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Scan {
-    /// The log entry as of which the records are hashed.
+    /// The scan hashes the records as they were after the log entry with this index.
     pub(super) index: u64,
     pub(super) is_running: bool,
     /// The hash of the records, unless the scan is running or has failed.

@@ -3,7 +3,8 @@
 //!
 //! A *mark* holds both hashes of the state after one entry. The *running hash* is the cheap one
 //! that servers compare routinely, and every mark has it. Marks are made for the node's own
-//! journal, and for its reports to other nodes. Each of these two uses has its own time budget.
+//! journal, which is the file of marks that its next log replay must reproduce, and for its reports
+//! to other nodes. Each of these two uses has its own time budget.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,25 +14,26 @@ use tokio::time::Instant;
 
 use super::journal::Mark;
 
-/// Hashing for the journal takes at most 1/N of the time, averaged over the given period.
-const JOURNAL_SHARE: (u32, Duration) = (50, Duration::from_secs(1));
+/// Hashing for the journal takes at most 1/N of the time, averaged over `JOURNAL_PERIOD`.
+const JOURNAL_SHARE: u32 = 50;
+const JOURNAL_PERIOD: Duration = Duration::from_secs(1);
 /// Hashing for other nodes takes at most 1/N of the time.
 const REPORT_SHARE: u32 = 10;
 
-/// Makes the marks of a state.
+/// Computes the marks of a state, and keeps track of the two time budgets.
 pub(super) struct Marker {
     /// The last mark for which the whole state was hashed.
     latest: Cell<Option<Mark>>,
     /// The earliest time at which the budget allows the next whole hash for the journal.
-    for_journal: Instant,
+    next_for_journal: Instant,
     /// The earliest time at which the budget allows the next whole hash for another node.
-    for_report: Cell<Instant>,
+    next_for_report: Cell<Instant>,
 }
 
 impl Marker {
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self { latest: Cell::new(None), for_journal: now, for_report: Cell::new(now) }
+        Self { latest: Cell::new(None), next_for_journal: now, next_for_report: Cell::new(now) }
     }
 
     /// Returns whether the whole state has been hashed after the entry `index`.
@@ -39,7 +41,8 @@ impl Marker {
         self.latest.get().is_some_and(|mark| mark.index == index)
     }
 
-    /// Returns the mark of the state after an entry, without hashing the whole state for it.
+    /// Returns the mark of the current state, whose last entry is `index`. This never hashes the
+    /// whole state, so the mark has that hash only if it was computed earlier.
     pub(super) fn at_hand(&self, machine: &dyn OpenMachine, index: u64) -> Mark {
         let latest = self.latest.get().filter(|mark| mark.index == index);
         latest.unwrap_or_else(|| Mark { index, running: machine.state_hash(), whole: None })
@@ -54,13 +57,15 @@ impl Marker {
         needs_whole: bool,
     ) -> Mark {
         let began = Instant::now();
-        let (parts, period) = JOURNAL_SHARE;
-        if needs_whole || began >= self.for_journal {
+        if needs_whole || began >= self.next_for_journal {
             self.hash(machine, index);
 
-            // Charge the time to the budget, which saves up unused time for at most one period.
-            let spent = began.checked_sub(period).unwrap_or(began).max(self.for_journal);
-            self.for_journal = spent + began.elapsed() * parts;
+            // Charge the time to the budget: a hash that took 1 ms moves `next_for_journal` forward
+            // by 50 ms. Count from at most one period ago, so that a long idle time does not allow
+            // an equally long burst of hashing.
+            let period_ago = began.checked_sub(JOURNAL_PERIOD).unwrap_or(began);
+            let charged_from = period_ago.max(self.next_for_journal);
+            self.next_for_journal = charged_from + began.elapsed() * JOURNAL_SHARE;
         }
         self.at_hand(machine, index)
     }
@@ -69,10 +74,13 @@ impl Marker {
     /// hash and asks again, it gets the same hash at once.
     pub(super) fn state_report(&self, machine: &dyn OpenMachine, index: u64) -> Vec<Mark> {
         let began = Instant::now();
-        if began >= self.for_report.get() {
+        if began >= self.next_for_report.get() {
             self.hash(machine, index);
-            self.for_report.set(began + began.elapsed() * REPORT_SHARE);
+            self.next_for_report.set(began + began.elapsed() * REPORT_SHARE);
         }
+
+        // If the budget allows no whole hash of the current state, also send the last mark that has
+        // one.
         let earlier = self.latest.get().filter(|mark| mark.index < index);
         earlier.into_iter().chain([self.at_hand(machine, index)]).collect()
     }

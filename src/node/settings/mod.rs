@@ -22,12 +22,17 @@ pub(crate) type Nodes = Vec<(ServerId, String)>;
 #[derive(Clone, Debug)]
 pub(crate) struct GivenSettings {
     pub(crate) id: ServerId,
+    /// The data directory.
     pub(crate) data: PathBuf,
+    /// The name or UUID of the cluster.
     pub(crate) cluster: Option<String>,
+    /// The initial members of the cluster.
     pub(crate) members: Option<Nodes>,
+    /// The nodes through which to join an existing cluster.
     pub(crate) join: Option<Nodes>,
     /// The other settings, by the names that they have in `jangada serve`.
     pub(crate) settings: BTreeMap<String, String>,
+    /// A configuration file in the format of `jangada serve`.
     pub(crate) file: Option<PathBuf>,
 }
 
@@ -41,8 +46,10 @@ impl GivenSettings {
         let has_tls = ["tls", "tls-ca", "tls-cert"].iter().any(|it| layers.given(it).is_some());
         let only_loopback = !has_tls && layers.given("insecure") != Some("true");
         if only_loopback {
+            // Let the server run without TLS. The addresses are checked below.
             layers.set_default("insecure", "true");
         }
+
         // If there is a certificate, tokens must not cross a network in plain text.
         if has_tls && layers.given("http").is_some_and(|admin| !is_loopback(admin)) {
             layers.set_default("https", "true");
@@ -65,8 +72,8 @@ impl GivenSettings {
                 check_loopback(address)?;
             }
         }
-        let is_guarded = settings.tokens.is_some() || settings.http_settings.open;
-        if !is_guarded && !is_loopback(&settings.http) {
+        let may_expose_admin_port = settings.tokens.is_some() || settings.http_settings.open;
+        if !may_expose_admin_port && !is_loopback(&settings.http) {
             return Err(Invalid(format!(
                 "anyone who reaches the admin port at {} could change the members: add \
                  `.tokens(file)` (`jangada token` creates tokens), or keep the port on 127.0.0.1",
@@ -84,6 +91,8 @@ impl GivenSettings {
                     .to_owned(),
             ));
         }
+
+        // Create a missing data directory even if there are no initial members.
         config.joins = true;
         Ok((config, only_loopback))
     }
@@ -108,7 +117,8 @@ impl GivenSettings {
         }
         let mut nodes = founders;
         nodes.extend(check_nodes(self.join.iter().flatten())?);
-        let own = nodes.get(&id).cloned();
+        let own_address = nodes.get(&id).cloned();
+        // A node at port 0 cannot be dialed, so it is left out of `peers`.
         nodes.retain(|_, address| !is_any_port(address));
         if !nodes.is_empty() {
             given.insert("peers".to_owned(), PeerAddresses(nodes).to_string());
@@ -118,23 +128,25 @@ impl GivenSettings {
 
         // Add the defaults that differ from those of a file server.
         let mut layers = Layers::of_program(&given, self.file.as_deref())?;
-        if let Some(own) = own {
-            layers.set_default("listen", &own);
-            if !is_any_port(&own) {
-                layers.set_default("advertise", &own);
+        if let Some(address) = own_address {
+            layers.set_default("listen", &address);
+            if !is_any_port(&address) {
+                layers.set_default("advertise", &address);
             }
         }
         if layers.effective("listen").is_some_and(is_any_port) {
             layers.set_default("http", "127.0.0.1:0");
         }
-        // Only operators use the admin port, and the limit on open files is shared with the
-        // application.
+
+        // Keep the admin port small: only operators use it, and its connections count towards the
+        // application's limit on open files.
         layers.set_default("http-workers", "1");
         layers.set_default("http-connections", "64");
         Ok(layers)
     }
 }
 
+/// Converts the IDs and addresses that an application has passed into `Nodes`, without checks.
 pub(crate) fn collect(
     nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
 ) -> Nodes {
@@ -157,6 +169,7 @@ pub(crate) fn check_id(id: ServerId) -> Result<ServerId, NodeError> {
     })
 }
 
+/// Validates the ID and the address of a node, and returns the parsed address.
 pub(crate) fn check_address(id: ServerId, address: &str) -> Result<String, NodeError> {
     check_id(id)?;
     parse_address(address)
@@ -173,7 +186,9 @@ pub(crate) fn check_nodes<'a>(
         let address = check_address(*id, address)?;
         let same_address =
             checked.iter().find(|(_, other)| **other == address && !is_any_port(&address));
-        if let Some((other, _)) = same_address.filter(|(other, _)| *other != id) {
+        if let Some((other, _)) = same_address
+            && other != id
+        {
             return Err(Invalid(format!("{other} and {id} cannot both be at {address}")));
         }
         if checked.insert(*id, address).is_some() {
@@ -200,14 +215,18 @@ pub(crate) fn parse_cluster(name: &str) -> Result<Uuid, NodeError> {
     cluster_uuid(name).map_err(|why| Invalid(format!("invalid cluster name `{name}`: {why}")))
 }
 
-/// Returns the UUID of the cluster that is `named`, or else the one in the certificate. Fails if
-/// the two differ, or if there is neither.
+/// Returns the UUID of the cluster, from the configured name or else from the certificate in `tls`.
+/// `named` holds the configured name, for error messages, and the UUID that it stands for. Fails if
+/// the two sources differ, or if there is neither.
 pub(crate) fn cluster_of(
     named: Option<(&str, Uuid)>,
     tls: Option<&TlsFiles>,
 ) -> Result<Uuid, NodeError> {
-    let certified = tls.map(TlsFiles::cluster).transpose();
-    match (named, certified.map_err(|error| Invalid(error.to_string()))?.flatten()) {
+    let in_certificate = match tls {
+        Some(files) => files.cluster().map_err(|error| Invalid(error.to_string()))?,
+        None => None,
+    };
+    match (named, in_certificate) {
         (Some((name, uuid)), Some(other)) if uuid != other => Err(Invalid(format!(
             "the certificate is for cluster {other}, but {name} is cluster {uuid}: use that uuid \
              as the name, or create the certificates with `jangada cert ca DIR --cluster {uuid}`"

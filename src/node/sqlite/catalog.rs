@@ -5,9 +5,10 @@ use rusqlite::{Connection, Result, Row};
 
 /// jangada's own table, which stores the checkpoint and the edition. Applications cannot use it.
 pub(super) const OWN_TABLE: &str = "_jangada";
-/// The table in which SQLite keeps the `AUTOINCREMENT` counters, and the SQL that creates or
-/// empties that table.
+/// The table in which SQLite keeps the `AUTOINCREMENT` counters.
 pub(super) const SEQUENCES: &str = "sqlite_sequence";
+/// The SQL that creates `sqlite_sequence` if necessary, and empties it. That table cannot be
+/// created directly, so this creates and drops a table with an `AUTOINCREMENT` column.
 pub(super) const RESET_SEQUENCES: &str = "CREATE TABLE _jangada_sequence (id INTEGER PRIMARY KEY \
     AUTOINCREMENT); DROP TABLE _jangada_sequence; DELETE FROM sqlite_sequence";
 
@@ -15,8 +16,9 @@ pub(super) const RESET_SEQUENCES: &str = "CREATE TABLE _jangada_sequence (id INT
 pub(super) struct Object {
     pub(super) kind: Kind,
     pub(super) name: String,
-    /// The table of an index or a trigger. For other objects, it is their own name.
+    /// The table to which an index or a trigger belongs. For a table or a view, it equals `name`.
     pub(super) table: String,
+    /// The `CREATE` statement.
     pub(super) sql: String,
 }
 
@@ -31,12 +33,14 @@ pub(super) enum Kind {
 
 /// Returns the application's objects, in an order in which they can be created.
 pub(super) fn objects(db: &Connection) -> Result<Vec<Object>> {
-    let mut objects = db.prepare(
+    // `instr` sorts tables first, then indexes, views and triggers. Objects of one type stay in the
+    // order of their `rowid`.
+    let mut statement = db.prepare(
         "SELECT type, name, tbl_name, sql FROM main.sqlite_schema \
          WHERE sql IS NOT NULL AND name NOT IN (?, ?) \
          ORDER BY instr('table index view trigger', type), rowid",
     )?;
-    let object = |row: &Row<'_>| {
+    let to_object = |row: &Row<'_>| {
         let sql: String = row.get(3)?;
         let kind = match row.get_ref(0)?.as_str()? {
             "table" if sql.starts_with("CREATE VIRTUAL") => Kind::VirtualTable,
@@ -47,7 +51,7 @@ pub(super) fn objects(db: &Connection) -> Result<Vec<Object>> {
         };
         Ok(Object { kind, name: row.get(1)?, table: row.get(2)?, sql })
     };
-    objects.query_map([OWN_TABLE, SEQUENCES], object)?.collect()
+    statement.query_map([OWN_TABLE, SEQUENCES], to_object)?.collect()
 }
 
 /// Returns the names of the virtual tables, which are the tables without a root page.
@@ -76,6 +80,7 @@ impl Column {
     }
 }
 
+/// How a column gets its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Storage {
     Ordinary,
@@ -120,9 +125,10 @@ pub(super) fn shadow_tables(virtual_table: &str) -> [String; 5] {
     ["config", "content", "data", "docsize", "idx"].map(|it| format!("{virtual_table}_{it}"))
 }
 
+/// Returns whether `name` is a shadow table of one of the `virtual_tables`.
 pub(super) fn is_shadow_table(name: &str, virtual_tables: &[String]) -> bool {
-    let mut all = virtual_tables.iter().flat_map(|it| shadow_tables(it));
-    all.any(|it| it.eq_ignore_ascii_case(name))
+    let mut shadow_names = virtual_tables.iter().flat_map(|table| shadow_tables(table));
+    shadow_names.any(|shadow_name| shadow_name.eq_ignore_ascii_case(name))
 }
 
 pub(super) fn has_table(db: &Connection, table: &str) -> Result<bool> {

@@ -4,8 +4,8 @@
 use rusqlite::ffi;
 use rusqlite::types::{Null, ToSql, ValueRef};
 
-/// Returns a value in a form that every version can bind. Text that is not valid UTF-8 becomes a
-/// blob, which its [`placeholder`] converts back.
+/// Returns a value in a form that every version of rusqlite can bind. Text that is not valid UTF-8
+/// is bound as a blob, and the SQL from [`placeholder`] casts it back to text.
 pub(super) fn parameter<'a>(value: ValueRef<'a>) -> Box<dyn ToSql + 'a> {
     match value {
         ValueRef::Null => Box::new(Null),
@@ -19,7 +19,7 @@ pub(super) fn parameter<'a>(value: ValueRef<'a>) -> Box<dyn ToSql + 'a> {
     }
 }
 
-/// Returns the SQL that stands for a [`parameter`].
+/// Returns the SQL placeholder to which the result of [`parameter`] for this value must be bound.
 pub(super) fn placeholder(value: ValueRef<'_>) -> &'static str {
     match value {
         ValueRef::Text(bytes) if str::from_utf8(bytes).is_err() => "CAST(? AS TEXT)",
@@ -27,6 +27,7 @@ pub(super) fn placeholder(value: ValueRef<'_>) -> &'static str {
     }
 }
 
+/// Returns the extended result code of an error, as an `i32` in every version of rusqlite.
 #[allow(clippy::useless_conversion, reason = "later versions have another type")]
 pub(super) fn extended_code(error: ffi::Error) -> i32 {
     error.extended_code.into()
@@ -35,6 +36,7 @@ pub(super) fn extended_code(error: ffi::Error) -> i32 {
 /// Unifies the return types of a method that returns a `Result` in some versions of rusqlite, and a
 /// plain value in earlier ones.
 pub(super) trait MayFail {
+    /// Discards the value, and returns the error if there is one.
     fn checked(self) -> rusqlite::Result<()>;
 }
 
@@ -56,14 +58,14 @@ impl MayFail for i32 {
     }
 }
 
-/// Whether SQLite can report on its write-ahead log without running a checkpoint. Earlier versions
-/// treat the checkpoint mode `NOOP` as `PASSIVE`.
+/// Returns whether SQLite can report on its write-ahead log without running a checkpoint. Versions
+/// before 3.51.0 treat the checkpoint mode `NOOP` as `PASSIVE`.
 pub(super) fn has_noop_checkpoint() -> bool {
     rusqlite::version_number() >= 3_051_000
 }
 
-/// Whether `printf` fails if its result exceeds the limit on values. In an earlier version, it
-/// returns `NULL`.
+/// Returns whether `printf` fails if its result exceeds the size limit for values. Before SQLite
+/// 3.53.2, it returns `NULL`.
 pub(super) fn has_strict_printf() -> bool {
     rusqlite::version_number() >= 3_053_002
 }

@@ -7,6 +7,7 @@ use rusqlite::{Connection, Result};
 
 struct Count;
 
+/// Replaces the built-in `count(*)`, which is `count` with no arguments, on this connection.
 pub(super) fn install(db: &Connection) -> Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
     db.create_window_function("count", 0, flags, Count)

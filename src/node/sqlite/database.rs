@@ -1,4 +1,11 @@
-//! A [`Database`] is how an application sends SQL to its cluster.
+//! A [`Database`] is the handle through which an application sends SQL to its cluster.
+//!
+//! A node applies one transaction at a time, so slow SQL would delay all other clients. `Database`
+//! therefore first sends everything with a small budget of work. If the SQL exceeds the budget:
+//!
+//! - A transaction gets a *trial*: one node runs it under a time limit, and rolls it back. If the
+//!   trial succeeds, the transaction is proposed again without the small budget.
+//! - A query is repeated as a *long query*, which runs on a separate thread.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +19,7 @@ use crate::Client;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node may answer a long query with "busy". The query is not retried if less time than this is
 /// left.
-const LAST_RETRY: Duration = Duration::from_millis(250);
+const MIN_TIME_FOR_RETRY: Duration = Duration::from_millis(250);
 
 /// Executes statements on a replicated SQLite database. It is `Clone + Send + Sync`, and retries
 /// across leader changes as its [`Client`] does, so each transaction takes effect once.
@@ -69,26 +76,31 @@ impl<S: Schema> Database<S> {
         }
     }
 
-    /// Runs a large transaction on one node first. Once it is in the log, no clock may interrupt it,
-    /// and a mistake in it could block every node or fill every disk.
+    /// Runs a trial of a large transaction on one node, and proposes the transaction if the trial
+    /// succeeds. `began` is the start of the call, from which the timeout counts.
+    ///
+    /// Once the transaction is in the log, no timeout may interrupt it, because all nodes must get
+    /// the same result. Without a trial, a mistake in it could block every node or fill every disk.
     async fn try_and_commit(
         &self,
         statements: Vec<Statement>,
         began: Instant,
     ) -> Result<Vec<Rows>, Error> {
-        let left = || self.timeout.saturating_sub(began.elapsed());
-        // The other half of the time is for the transaction itself.
-        let trial = Statement::trial_of(&statements).with_timeout(left() / 2);
-        self.client.with_timeout(left()).query(trial).await??;
-        Ok(self.client.with_timeout(left()).propose(statements).await??)
+        let time_left = || self.timeout.saturating_sub(began.elapsed());
+
+        // The trial gets half of the time, and leaves the other half to the transaction itself.
+        let trial = Statement::trial_of(&statements).with_timeout(time_left() / 2);
+        self.client.with_timeout(time_left()).query(trial).await??;
+        Ok(self.client.with_timeout(time_left()).propose(statements).await??)
     }
 
     /// Runs a read-only statement, which sees every transaction that was acknowledged before this
     /// call. A statement that takes more than a few milliseconds is started again as a
     /// [long query](Client::long_query), so that transactions do not wait for it.
     ///
-    /// A new cluster runs its migrations at its first transaction. If they write the time or a random
-    /// value, a query of a table first sends an empty transaction.
+    /// A new cluster runs its migrations at its first transaction. If they write the time or a
+    /// random value, the contents of the tables are unknown until then. In that case, this method
+    /// sends an empty transaction before it reads a table.
     ///
     /// # Errors
     /// If the statement fails or writes, or the cluster does not respond.
@@ -106,13 +118,16 @@ impl<S: Schema> Database<S> {
         // while the node is busy.
         let mut needs_long_query = answer.as_ref().is_err_and(SqlError::exceeds_budget);
         while needs_long_query {
-            let left = self.timeout.saturating_sub(began.elapsed());
-            let client = self.client.with_timeout(left);
+            let time_left = self.timeout.saturating_sub(began.elapsed());
+            let client = self.client.with_timeout(time_left);
+
             // The query must time out before the client does, or its error would look like an
             // outage.
-            let limit = left - (left / 10).min(LAST_RETRY);
-            answer = client.long_query(statement.clone().with_timeout(limit)).await?;
-            needs_long_query = answer.as_ref().is_err_and(SqlError::is_busy) && left > LAST_RETRY;
+            let margin = (time_left / 10).min(MIN_TIME_FOR_RETRY);
+            answer = client.long_query(statement.clone().with_timeout(time_left - margin)).await?;
+
+            let is_busy = answer.as_ref().is_err_and(SqlError::is_busy);
+            needs_long_query = is_busy && time_left > MIN_TIME_FOR_RETRY;
         }
         Ok(answer?)
     }

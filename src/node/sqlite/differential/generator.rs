@@ -35,8 +35,10 @@ impl Generator {
             }
         }
 
+        // The width of each range is the probability of the action, in percent.
         match self.rng.random_range(0..100) {
             0..66 => {
+                // Most entries have one transaction, and some have two or four.
                 let count = [1, 1, 1, 2, 4][self.rng.random_range(0..5)];
                 Action::Write((0..count).map(|_| self.transaction(tables)).collect())
             }
@@ -64,6 +66,7 @@ impl Generator {
     }
 
     fn grammar<'a>(&'a mut self, tables: &[Table]) -> Grammar<'a> {
-        Grammar::new(&mut self.rng, tables, self.left_in_first_edition.is_some())
+        let is_first_edition = self.left_in_first_edition.is_some();
+        Grammar::new(&mut self.rng, tables, is_first_edition)
     }
 }

@@ -2,10 +2,18 @@
 //! expands templates, in which `<rule>` stands for one of the alternatives of that rule. An
 //! alternative that is listed twice is twice as likely.
 //!
+//! The grammar remembers a *current table*, so that the columns in a statement belong to its table.
+//! Some placeholders are not rules, but are computed by `Grammar::fill`:
+//!
 //! | placeholder | meaning |
 //! |---|---|
-//! | `<table>`, `<own table>`, `<search table>` | chooses the current table, and names it |
-//! | `<this>`, `<column>`, `<columns>`, `<row>` | its name, one or all of its columns, and a value for each |
+//! | `<table>` | makes a random table or view the current table, and expands to its name |
+//! | `<own table>`, `<search table>` | the same, but only for a generated table, or an FTS5 table |
+//! | `<choose own table>` | like `<own table>`, but expands to nothing |
+//! | `<column of table>` | chooses the current table, and expands to one of its columns |
+//! | `<this>` | the name of the current table |
+//! | `<column>`, `<columns>` | one column, or all columns, of the current table |
+//! | `<row>` | a value for each column of the current table |
 //! | `<new table>`, `<new column>` | begins a table, and adds a column to the current one |
 //! | `<name>` | the name of an index or a trigger |
 //! | `<?>`, `<long>` | a parameter, and a text of more than 64 KiB |
@@ -278,11 +286,14 @@ impl<'a> Grammar<'a> {
         self.statement(&text)
     }
 
+    /// Creates a statement, and binds the oldest unbound parameters to its `?` placeholders.
     fn statement(&mut self, text: &str) -> Statement {
         let parameters = self.parameters.drain(..text.matches('?').count());
         parameters.fold(sql(text), Statement::bind)
     }
 
+    /// Replaces each `<placeholder>` in `template`, from left to right. `depth` counts the rules
+    /// that are being expanded around this template.
     fn expand(&mut self, template: &str, depth: u32) -> String {
         let mut text = String::new();
         let mut rest = template;
@@ -299,7 +310,8 @@ impl<'a> Grammar<'a> {
     fn fill(&mut self, placeholder: &str, depth: u32) -> String {
         // The generator may alter only the tables that it has created, and not those of the
         // migrations.
-        let is_own = |it: &Table| !["ports", "boats"].contains(&&*it.name) && it.kind != "view";
+        let is_own =
+            |table: &Table| !["ports", "boats"].contains(&&*table.name) && table.kind != "view";
         match placeholder {
             "table" => self.choose_table(|_| true),
             "own table" => self.choose_table(is_own),
@@ -325,7 +337,7 @@ impl<'a> Grammar<'a> {
             "new table" => {
                 let free = TABLE_NAMES
                     .iter()
-                    .filter(|name| self.tables.iter().all(|it| it.name != **name));
+                    .filter(|name| self.tables.iter().all(|table| table.name != **name));
                 let name = self.pick(&Vec::from_iter(free)).unwrap_or(&"a");
                 self.current = Table {
                     name: (*name).to_owned(),
@@ -337,13 +349,14 @@ impl<'a> Grammar<'a> {
             "new column" => {
                 let free = COLUMN_NAMES
                     .iter()
-                    .filter(|name| !self.current.columns.iter().any(|it| it == *name));
+                    .filter(|name| !self.current.columns.iter().any(|column| column == *name));
                 let name = self.pick(&Vec::from_iter(free)).unwrap_or(&"k");
                 self.current.columns.push((*name).to_owned());
                 self.quote(name)
             }
             "name" => format!("o{}", self.rng.random_range(0..30)),
             "?" => self.parameter(),
+            // Leave out the SQL that triggers known bugs of edition 1.
             "hazard" if self.is_first_edition => "SELECT 1".to_owned(),
             "long" | "deferral" | "page" | "duplicates" if self.is_first_edition => String::new(),
             "long" => "x".repeat(self.pick(&[70_000, 140_000]).unwrap()),
@@ -356,8 +369,12 @@ impl<'a> Grammar<'a> {
         }
     }
 
-    fn pick<T: Clone>(&mut self, all: &[T]) -> Option<T> {
-        (!all.is_empty()).then(|| all[self.rng.random_range(0..all.len())].clone())
+    /// Returns a random one of the `choices`, or `None` if there are none.
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
+        if choices.is_empty() {
+            return None;
+        }
+        Some(choices[self.rng.random_range(0..choices.len())].clone())
     }
 
     /// Picks a random table that satisfies `fits`, makes it the current table, and returns its
@@ -371,15 +388,17 @@ impl<'a> Grammar<'a> {
 
     /// Quotes a name in one of SQLite's styles, chosen at random.
     fn quote(&mut self, name: &str) -> String {
-        let is_bare = name.len() <= 2 || name == "rowid";
+        // Of the generated names, these are the ones that are valid without quotes.
+        let may_be_unquoted = name.len() <= 2 || name == "rowid";
         match self.rng.random_range(0..5) {
             0 => format!("[{name}]"),
             1 => format!("`{name}`"),
-            2.. if is_bare => name.to_owned(),
+            2.. if may_be_unquoted => name.to_owned(),
             _ => format!("\"{}\"", name.replace('"', "\"\"")),
         }
     }
 
+    /// Draws a value, queues it for `statement` to bind, and returns its placeholder.
     fn parameter(&mut self) -> String {
         let value = match self.rng.random_range(0..30) {
             0 => "z".repeat(100_000).into(),

@@ -1,6 +1,13 @@
-//! A differential test of the SQLite state machine. A seeded generator writes schemas and statements,
-//! which run on plain SQLite and on three replicas with different histories. All four must give the
-//! same replies and the same dump, unless jangada refuses a statement with a documented error.
+//! A differential test of the SQLite state machine. A seeded generator writes schemas and
+//! statements, which run on plain SQLite and on three replicas with different histories. All four
+//! must give the same replies and the same dump, unless jangada refuses a statement with a
+//! documented error.
+//!
+//! The replicas apply the same log, but are treated differently:
+//!
+//! - Replica 0 is never restarted, and is the reference for the other two.
+//! - Replica 1 crashes and restarts, and runs the queries and the trials of transactions.
+//! - Replica 2 is rebuilt from snapshots.
 //!
 //! `JANGADA_SEEDS=FROM..TO` chooses the seeds of the ignored test. A failure is shrunk and printed.
 //!
@@ -52,19 +59,21 @@ impl Schema for Harbor {
 enum Action {
     /// One log entry with these transactions.
     Write(Vec<Vec<Statement>>),
+    /// The cluster moves from edition 1 to edition 2.
     RaiseEdition,
+    /// The cluster runs the second migration of `Harbor`.
     Migrate,
-    /// The second replica answers a query.
+    /// Replica 1 answers a query.
     Query(Statement),
-    /// The second replica runs a transaction as a trial, and rolls it back.
+    /// Replica 1 runs a transaction as a trial, and rolls it back.
     Try(Vec<Statement>),
-    /// The second replica commits its open SQLite transaction.
+    /// Replica 1 commits its open SQLite transaction.
     Commit,
-    /// The second replica restarts, and applies the entries after its last commit again.
+    /// Replica 1 restarts, and applies the entries after its last commit again.
     Crash,
-    /// The third replica is rebuilt from the snapshot of the replica with this number.
+    /// Replica 2 is rebuilt from the snapshot of the replica with this number.
     Rebuild(usize),
-    /// The dumps are compared.
+    /// The contents of all four databases are compared.
     Compare,
     /// A replica's database is exported to a file, and the file of plain SQLite is imported.
     ConvertFiles,
@@ -83,9 +92,9 @@ fn run_seeds(seeds: Range<u64>) -> Coverage {
         for number in 1..=ACTIONS_PER_SEED {
             let is_last = number == ACTIONS_PER_SEED;
             let action = if is_last { Action::Compare } else { generator.action(&run.tables()) };
-            let taken = run.take(&action);
+            let result = run.take(&action);
             actions.push(action);
-            if let Err(failure) = taken {
+            if let Err(failure) = result {
                 let (actions, failure) = shrink(actions, failure);
                 panic!("seed {seed} fails after\n{}{failure:.3000}", describe(&actions));
             }
@@ -97,15 +106,19 @@ fn run_seeds(seeds: Range<u64>) -> Coverage {
     coverage
 }
 
+/// Executes the actions in a new run, and returns the first failure.
 fn replay(actions: &[Action]) -> Result<(), String> {
     let mut run = Run::new();
     actions.iter().try_for_each(|action| run.take(action))
 }
 
-/// Removes actions, transactions and statements for as long as the run still fails. The edition is
-/// always raised, so that a failure does not turn into one of edition 1.
+/// Removes actions, transactions and statements for as long as the run still fails. Returns the
+/// remaining actions and their failure.
+///
+/// `RaiseEdition` is never removed. The run would stay in edition 1, and might then fail because of
+/// one of that edition's known bugs instead.
 fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String) {
-    // Keeps the candidate if it still fails, and returns whether it does.
+    // Replaces `actions` with `candidate` if the candidate still fails. Returns whether it did so.
     let mut adopt = |actions: &mut Vec<Action>, candidate: Vec<Action>| {
         let Err(new_failure) = replay(&candidate) else { return false };
         *actions = candidate;
@@ -117,23 +130,27 @@ fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String
     for length in [32, 8, 2, 1, 1] {
         let mut start = 0;
         while start < actions.len() {
-            let is_kept = |(place, action): &(usize, &Action)| {
-                !(start..start + length).contains(place) || matches!(action, Action::RaiseEdition)
+            let is_kept = |(position, action): &(usize, &Action)| {
+                !(start..start + length).contains(position)
+                    || matches!(action, Action::RaiseEdition)
             };
-            let rest =
-                Vec::from_iter(actions.iter().enumerate().filter(is_kept).map(|it| it.1.clone()));
-            if rest.len() == actions.len() || !adopt(&mut actions, rest) {
+            let kept = actions.iter().enumerate().filter(is_kept);
+            let candidate = Vec::from_iter(kept.map(|(_, action)| action.clone()));
+
+            // After a removal, other actions have moved to `start`, so try the same range again.
+            let has_shrunk = candidate.len() < actions.len() && adopt(&mut actions, candidate);
+            if !has_shrunk {
                 start += length;
             }
         }
     }
 
     // Make each remaining action as small as possible.
-    for place in 0..actions.len() {
+    for position in 0..actions.len() {
         loop {
-            let has_shrunk = smaller(&actions[place]).into_iter().any(|action| {
+            let has_shrunk = smaller(&actions[position]).into_iter().any(|action| {
                 let mut candidate = actions.clone();
-                candidate[place] = action;
+                candidate[position] = action;
                 adopt(&mut actions, candidate)
             });
             if !has_shrunk {
@@ -144,14 +161,15 @@ fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String
     (actions, failure)
 }
 
-/// Returns each form of an action that lacks one of its statements.
+/// Returns all variants of a `Write` action from which one statement is removed. Other actions have
+/// no smaller variants.
 fn smaller(action: &Action) -> Vec<Action> {
     let Action::Write(transactions) = action else { return Vec::new() };
     let mut forms = Vec::new();
     for (number, transaction) in transactions.iter().enumerate() {
-        for place in 0..transaction.len() {
+        for position in 0..transaction.len() {
             let mut rest = transactions.clone();
-            drop(rest[number].remove(place));
+            drop(rest[number].remove(position));
             rest.retain(|it| !it.is_empty());
             forms.push(Action::Write(rest));
         }
@@ -159,22 +177,27 @@ fn smaller(action: &Action) -> Vec<Action> {
     forms
 }
 
+/// Formats the actions as a list, for the message of a failure. Long SQL and values are truncated.
 fn describe(actions: &[Action]) -> String {
-    let statements = |all: &[Statement]| {
-        let each =
-            |it: &Statement| format!("{:.600} {:.100}", it.text, format!("{:?}", it.parameters));
-        Vec::from_iter(all.iter().map(each)).join(";\n      ")
+    let describe_statements = |statements: &[Statement]| {
+        let describe_one = |statement: &Statement| {
+            format!("{:.600} {:.100}", statement.text, format!("{:?}", statement.parameters))
+        };
+        Vec::from_iter(statements.iter().map(describe_one)).join(";\n      ")
     };
     let mut text = String::new();
     for action in actions {
         let line = match action {
-            Action::Write(all) => {
-                Vec::from_iter(all.iter().map(|it| statements(it))).join("\n  and ")
+            Action::Write(transactions) => {
+                Vec::from_iter(transactions.iter().map(|it| describe_statements(it)))
+                    .join("\n  and ")
             }
             Action::RaiseEdition => "raise the edition".to_owned(),
             Action::Migrate => "migrate".to_owned(),
-            Action::Query(query) => format!("query {}", statements(std::slice::from_ref(query))),
-            Action::Try(all) => format!("try {}", statements(all)),
+            Action::Query(query) => {
+                format!("query {}", describe_statements(std::slice::from_ref(query)))
+            }
+            Action::Try(statements) => format!("try {}", describe_statements(statements)),
             Action::Commit => "commit".to_owned(),
             Action::Crash => "crash".to_owned(),
             Action::Rebuild(source) => format!("rebuild from replica {source}"),

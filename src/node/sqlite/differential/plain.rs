@@ -24,14 +24,16 @@ pub(super) struct Table {
     pub(super) kind: String,
 }
 
-/// The definition and the rows of each object.
+/// The contents of a database as text. It maps the type and the name of each schema object to its
+/// rows and its definition.
 pub(super) type Dump = BTreeMap<String, String>;
 
 impl Plain {
     pub(super) fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let db = Connection::open(directory.path().join("plain.sqlite")).unwrap();
-        // A node's database always has the table of sequences.
+        // A node's database always has `sqlite_sequence`, so create it by means of the table `t`.
+        // The table `scratch.own` is for `transaction`.
         let setup = "PRAGMA foreign_keys = ON; PRAGMA synchronous = OFF; PRAGMA journal_mode = WAL;
             CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE t;
             ATTACH ':memory:' AS scratch; CREATE TABLE scratch.own (a)";
@@ -45,15 +47,16 @@ impl Plain {
 
     /// Runs a transaction as a new connection would.
     pub(super) fn transaction(&self, statements: &[Statement]) -> Result<Vec<Rows>, SqlError> {
-        // Reset `last_insert_rowid()` and `changes()` through a scratch table, and reload the
-        // schema.
+        // Reset `last_insert_rowid()` to 0 by inserting rowid 0 into a scratch table, and
+        // `changes()` to 0 by deleting no rows. Then reload the schema.
         let reset = "REPLACE INTO own (rowid) VALUES (0); DELETE FROM own WHERE 0;
             PRAGMA writable_schema = RESET";
         self.db.execute_batch(reset).unwrap();
         self.atomically(|| statements.iter().map(|it| self.execute(it)).collect())
     }
 
-    /// Runs a migration as SQLite's manual recommends for `ALTER TABLE`.
+    /// Runs a migration as SQLite's manual recommends for schema changes: with foreign keys
+    /// switched off, and checked once at the end.
     pub(super) fn migrate(&self, sql: &str, version: u32) -> Result<(), SqlError> {
         self.db.execute_batch("PRAGMA foreign_keys = OFF").unwrap();
         let migrated = self.atomically(|| {
@@ -80,38 +83,42 @@ impl Plain {
         Ok(Rows { changes: 0, last_insert_rowid: 0, ..rows })
     }
 
-    /// Whether SQLite itself finds nothing wrong with the database.
+    /// Returns whether the database passes SQLite's checks of its integrity and its foreign keys.
     pub(super) fn is_sound(&self) -> bool {
         let report = |pragma: &str| self.query(&crate::sqlite::sql(pragma)).map(|it| it.rows);
         report("PRAGMA main.integrity_check") == Ok(vec![vec!["ok".into()]])
             && report("PRAGMA main.foreign_key_check") == Ok(Vec::new())
     }
 
+    /// Returns the tables and views that generated SQL may use.
     pub(super) fn tables(&self) -> Vec<Table> {
-        let names = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' \
+        let list_tables = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' \
             AND type != 'shadow' AND name NOT LIKE 'sqlite%' AND name != 'noise' ORDER BY name";
         let mut tables = Vec::new();
-        for row in select(&self.db, names).unwrap() {
+        for row in select(&self.db, list_tables).unwrap() {
             let [Value::Text(name), Value::Text(kind)] = &row[..] else { unreachable!() };
-            let columns =
+            let list_columns =
                 format!("SELECT name FROM pragma_table_info('{}')", name.replace('\'', "''"));
-            let columns = select(&self.db, &columns).unwrap_or_default().concat();
-            let columns = Vec::from_iter(columns.into_iter().filter_map(|it| match it {
-                Value::Text(column) => Some(column),
-                _ => None,
-            }));
+            let column_names = select(&self.db, &list_columns).unwrap_or_default().concat();
+            let columns =
+                Vec::from_iter(column_names.into_iter().filter_map(|value| match value {
+                    Value::Text(column) => Some(column),
+                    _ => None,
+                }));
             tables.push(Table { name: name.clone(), columns, kind: kind.clone() });
         }
         tables
     }
 
+    /// Runs `work` in a transaction, which is rolled back if `work` or the commit fails.
     fn atomically<T>(&self, work: impl FnOnce() -> rusqlite::Result<T>) -> Result<T, SqlError> {
         self.db.execute_batch("BEGIN").unwrap();
-        let done = work().and_then(|it| self.db.execute_batch("COMMIT").map(|()| it));
+        let result = work().and_then(|value| self.db.execute_batch("COMMIT").map(|()| value));
+        // Some errors end the transaction by themselves, and others leave it open.
         if !self.db.is_autocommit() {
             self.db.execute_batch("ROLLBACK").unwrap();
         }
-        done.map_err(SqlError::of)
+        result.map_err(SqlError::of)
     }
 
     fn execute(&self, statement: &Statement) -> rusqlite::Result<Rows> {
@@ -128,7 +135,7 @@ impl Plain {
 }
 
 fn values(row: &rusqlite::Row<'_>) -> rusqlite::Result<Vec<Value>> {
-    Ok((0..).map_while(|place| row.get_ref(place).ok()).map(Value::of).collect())
+    Ok((0..).map_while(|column| row.get_ref(column).ok()).map(Value::of).collect())
 }
 
 fn select(db: &Connection, sql: &str) -> rusqlite::Result<Vec<Vec<Value>>> {
@@ -149,6 +156,7 @@ pub(super) fn dump(file: &Path) -> Dump {
         let table = format!("\"{}\"", name.replace('"', "\"\""));
         let mut rows = Vec::new();
         if kind == "table" || kind == "virtual" {
+            // The first query fails for a `WITHOUT ROWID` table.
             let with_rowid = select(&db, &format!("SELECT _rowid_, * FROM {table} ORDER BY 1"));
             rows.push(with_rowid.or_else(|_| select(&db, &format!("SELECT * FROM {table}"))).ok());
         }

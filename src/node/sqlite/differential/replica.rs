@@ -20,6 +20,7 @@ use crate::sqlite::{Rows, Schema, SqlError, Sqlite, Statement};
 pub(super) struct Replica {
     machine: Box<dyn OpenMachine>,
     directory: TempDir,
+    /// The index of the last applied entry.
     applied: Index,
 }
 
@@ -34,7 +35,7 @@ impl Replica {
         Ok(Self { applied: machine.checkpoint().index, machine, directory })
     }
 
-    /// Builds a replica from a snapshot as of this entry.
+    /// Builds a replica from the chunks of a snapshot whose last entry is `applied`.
     pub(super) fn restore(snapshot: &[Bytes], applied: Index) -> Result<Self, String> {
         let mut replica = Self { applied, ..Self::new() };
         for chunk in snapshot {
@@ -48,7 +49,7 @@ impl Replica {
         self.directory.path().join("state/database.sqlite")
     }
 
-    /// Applies the rest of the log, and returns the outcomes.
+    /// Applies the rest of the log, and returns the encoded outcome of each newly applied entry.
     pub(super) fn catch_up(&mut self, log: &[Bytes]) -> Result<Vec<Bytes>, String> {
         let mut outcomes = Vec::new();
         for entry in &log[self.applied.0 as usize..] {
@@ -66,12 +67,16 @@ impl Replica {
     ) -> Result<Result<Rows, SqlError>, String> {
         let query = wire::query(Harbor::NAME, Some(&encode(statement)?));
         let answer: Result<Rows, SqlError> = results(&self.machine.query(&query)?)?.remove(0);
-        if !answer.as_ref().is_err_and(SqlError::exceeds_budget) || statement.trial().is_some() {
+
+        // The trial of a transaction is sent as a query too, but is never repeated.
+        let exceeds_budget = answer.as_ref().is_err_and(SqlError::exceeds_budget);
+        if !exceeds_budget || statement.trial().is_some() {
             return Ok(answer);
         }
 
         self.commit()?;
-        Ok(results(&self.machine.detach_query(&query)?())?.remove(0))
+        let run_long_query = self.machine.detach_query(&query)?;
+        Ok(results(&run_long_query())?.remove(0))
     }
 
     pub(super) fn commit(&mut self) -> Result<(), String> {
@@ -89,7 +94,8 @@ impl Replica {
         self.machine.export()?.collect()
     }
 
-    /// Describes the committed records that the audit compares in edition 2.
+    /// Returns the committed records as text, to show where two replicas differ. These are the
+    /// records that `audit` hashes in edition 2.
     pub(super) fn contents(&self) -> Vec<String> {
         let db = rusqlite::Connection::open(self.file()).unwrap();
         crate::sqlite::contents::read(db.into()).map(|it| format!("{it:?}")).collect()
@@ -99,20 +105,23 @@ impl Replica {
     pub(super) fn audit(&mut self) -> Result<u64, String> {
         self.machine.begin_scan(self.applied)?;
         loop {
-            if let Some(hash) = self.machine.continue_scan().ok_or("there is no scan")?? {
+            // Each step hashes some records. Only the last step returns the hash.
+            let step = self.machine.continue_scan().ok_or("there is no scan")?;
+            if let Some(hash) = step? {
                 return Ok(hash);
             }
         }
     }
 }
 
-/// Returns the replies or the answer in an outcome.
+/// Decodes the state machine's response: one reply for each command of an entry, or the single
+/// answer to a query.
 pub(super) fn results<T: DeserializeOwned>(outcome: &[u8]) -> Result<Vec<T>, String> {
     let unexpected = || format!("the outcome is {}", outcome.escape_ascii());
     let Some(Outcome::Done { results, .. }) = Outcome::parse(outcome) else {
         return Err(unexpected());
     };
     results
-        .map(|it| if let Item::Value(it) = it { decode(it) } else { Err(unexpected()) })
+        .map(|item| if let Item::Value(bytes) = item { decode(bytes) } else { Err(unexpected()) })
         .collect()
 }

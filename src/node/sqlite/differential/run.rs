@@ -50,6 +50,7 @@ pub(super) const KINDS: [&str; 20] = [
     "json_each",
     "sqlite_sequence",
     "sqlite_schema",
+    // Part of the grammar's very long text literal.
     "xxxxxxxx",
 ];
 /// The events that must each occur at least once, when the test has run a few seeds.
@@ -58,11 +59,11 @@ pub(super) const EVENTS: [&str; 6] =
 
 pub(super) struct Run {
     plain: Plain,
-    /// The first is never restarted. The second crashes, and gets the queries and the trials. The
-    /// third is rebuilt from snapshots.
+    /// Replica 0 is never restarted. Replica 1 crashes, and runs the queries and the trials of
+    /// transactions. Replica 2 is rebuilt from snapshots.
     replicas: Vec<Replica>,
     log: Vec<Bytes>,
-    /// The first replica's outcome of each entry.
+    /// The outcome of each entry on replica 0, which the other replicas must reproduce.
     outcomes: Vec<Bytes>,
     is_first_edition: bool,
     pub(super) coverage: Coverage,
@@ -80,6 +81,8 @@ impl Run {
             coverage: Coverage::new(),
         };
         run.plain.migrate(Harbor::MIGRATIONS[0], 1).unwrap();
+
+        // Open a session. Then send an empty transaction, at which the replicas run the migration.
         run.append(&wire::open(Harbor::NAME)).unwrap();
         run.propose(&[Vec::new()]).unwrap();
         run
@@ -89,13 +92,17 @@ impl Run {
         self.plain.tables()
     }
 
+    /// Executes an action. An error describes a mismatch between the databases, or a failure of a
+    /// replica.
     pub(super) fn take(&mut self, action: &Action) -> Result<(), String> {
         match action {
             Action::Write(transactions) => self.write(transactions),
             Action::RaiseEdition => self.raise_edition(),
             Action::Migrate => self.migrate(),
             Action::Query(query) => self.query(query),
-            Action::Try(all) => self.replicas[1].query(&Statement::trial_of(all)).map(drop),
+            Action::Try(statements) => {
+                self.replicas[1].query(&Statement::trial_of(statements)).map(drop)
+            }
             Action::Commit => self.replicas[1].commit(),
             Action::Crash => {
                 let restarted = self.replicas.remove(1).crash()?;
@@ -112,6 +119,7 @@ impl Run {
         }
     }
 
+    /// Adds to the coverage counter of `kind`. A kind that has never occurred gets no counter.
     fn count(&mut self, kind: &'static str, times: usize) {
         if times > 0 {
             *self.coverage.entry(kind).or_default() += times as u64;
@@ -120,6 +128,7 @@ impl Run {
 
     /// Has all replicas apply an entry, and returns its outcome.
     fn append(&mut self, entry: &[u8]) -> Result<Bytes, String> {
+        // The leader's clock starts at an arbitrary date, and advances by 77 ms for each entry.
         let milliseconds = 1_800_000_000_000 + 77 * self.log.len() as u64;
         self.log.push(wire::timed(milliseconds, entry));
         let outcome = self.replicas[0].catch_up(&self.log)?.remove(0);
@@ -134,21 +143,23 @@ impl Run {
     fn catch_up(&mut self, number: usize) -> Result<(), String> {
         let outcomes = self.replicas[number].catch_up(&self.log)?;
         let expected = &self.outcomes[self.outcomes.len() - outcomes.len()..];
-        match outcomes.iter().zip(expected).find(|(own, first)| own != first) {
-            Some((own, first)) => Err(format!(
+        match outcomes.iter().zip(expected).find(|(actual, reference)| actual != reference) {
+            Some((actual, reference)) => Err(format!(
                 "replica {number} replies {:.1000}, and replica 0 {:?}",
-                format!("{:?}", results::<Reply>(own)),
-                results::<Reply>(first)
+                format!("{:?}", results::<Reply>(actual)),
+                results::<Reply>(reference)
             )),
             None => Ok(()),
         }
     }
 
-    /// Logs one entry with these commands. If their replies are large, only the first are applied.
+    /// Logs one entry with these commands, and returns their replies. If the replies grow large,
+    /// the state machine does not apply the remaining commands, so there may be fewer replies.
     fn propose(&mut self, commands: &[Vec<Statement>]) -> Result<Vec<Reply>, String> {
         let commands = commands.iter().map(encode).collect::<Result<Vec<_>, _>>()?;
         let serial = self.log.len() as u64;
-        let entry = wire::request(1, serial, commands.iter().map(|it| Item::Value(it)));
+        let entry =
+            wire::request(/* session */ 1, serial, commands.iter().map(|it| Item::Value(it)));
         results(&self.append(&entry)?)
     }
 
@@ -162,7 +173,7 @@ impl Run {
             if reply.as_ref().is_err_and(SqlError::exceeds_budget) {
                 large.push(statements);
             } else {
-                self.judge(statements, reply)?;
+                self.check_reply(statements, reply)?;
             }
         }
 
@@ -170,7 +181,7 @@ impl Run {
             self.count("needed a trial", 1);
             self.take(&Action::Try(statements.clone()))?;
             let reply = self.propose(std::slice::from_ref(statements))?.remove(0);
-            self.judge(statements, reply)?;
+            self.check_reply(statements, reply)?;
         }
         Ok(())
     }
@@ -181,11 +192,12 @@ impl Run {
         REFUSALS.iter().any(|it| error.message.contains(it))
             || error.code == ffi::SQLITE_TOOBIG
             || error.is_interrupt()
-            || self.is_first_edition && error.code == ffi::SQLITE_AUTH
+            || (self.is_first_edition && error.code == ffi::SQLITE_AUTH)
     }
 
-    /// Compares the replicas' reply to a transaction with that of plain SQLite.
-    fn judge(&mut self, statements: &[Statement], mut reply: Reply) -> Result<(), String> {
+    /// Runs a transaction on plain SQLite, and compares the result with the replicas' `reply`. If
+    /// the replicas have refused the transaction, plain SQLite does not run it either.
+    fn check_reply(&mut self, statements: &[Statement], mut reply: Reply) -> Result<(), String> {
         self.count("statements", statements.len());
         if reply.as_ref().is_err_and(|it| self.is_refusal(it)) {
             self.count("refused", 1);
@@ -197,16 +209,16 @@ impl Run {
             for (rows, statement) in results.iter_mut().zip(statements) {
                 // Normalize `changes`. Plain SQLite keeps the previous count after a statement that
                 // is not DML, and counts nothing for a view.
-                let is_counted =
+                let is_dml =
                     ["INSERT", "REPLACE", "UPDATE", "DELETE"].contains(&&statement.text[..6]);
-                rows.changes =
-                    if is_counted { rows.changes.max(rows.rows.len() as u64) } else { 0 };
+                rows.changes = if is_dml { rows.changes.max(rows.rows.len() as u64) } else { 0 };
             }
         }
         if reply != expected {
             return Err(format!("the reply is {:.1400}, not {expected:?}", format!("{reply:?}")));
         }
 
+        // Record which features and events the transaction has covered.
         match reply {
             Ok(_) => {
                 self.count("committed", 1);
@@ -231,6 +243,8 @@ impl Run {
         self.append(&wire::raise_edition(2)).map(drop)
     }
 
+    /// Runs the second migration, unless the run is in edition 1 or has migrated already. The
+    /// replicas and plain SQLite must either both succeed or both fail.
     fn migrate(&mut self) -> Result<(), String> {
         if self.is_first_edition || self.coverage.contains_key("migrated") {
             return Ok(());
@@ -259,16 +273,20 @@ impl Run {
         Ok(())
     }
 
-    /// Checks that every replica has the same dump as plain SQLite, and the same audit hash as
-    /// replica 0.
+    /// Checks that every replica has the same dump as plain SQLite, and the same hash of its
+    /// records as replica 0.
     fn compare(&mut self) -> Result<(), String> {
-        let first = self.replicas[0].audit()?;
+        let reference_hash = self.replicas[0].audit()?;
         for number in 0..self.replicas.len() {
             let hash = self.replicas[number].audit()?;
             self.compare_dump(&format!("replica {number}"), &self.replicas[number].file())?;
-            if hash != first {
-                let [first, other] = [0, number].map(|it| self.replicas[it].contents());
-                let difference = first.iter().zip(&other).find(|(first, other)| first != other);
+            if hash != reference_hash {
+                let reference_records = self.replicas[0].contents();
+                let records = self.replicas[number].contents();
+                let difference = reference_records
+                    .iter()
+                    .zip(&records)
+                    .find(|(expected, actual)| expected != actual);
                 return Err(format!(
                     "the audit finds that replicas 0 and {number} differ: {difference:?}"
                 ));
@@ -277,6 +295,8 @@ impl Run {
         Ok(())
     }
 
+    /// Checks that the database in `file` has the same contents as plain SQLite. `what` names that
+    /// database in the error.
     fn compare_dump(&self, what: &str, file: &std::path::Path) -> Result<(), String> {
         let found = dump(file);
         let expected = dump(&self.plain.file());
@@ -306,6 +326,7 @@ impl Run {
         });
         match read {
             Ok(()) => {}
+            // The import rightly refuses a database that fails SQLite's own checks.
             Err(_) if !self.plain.is_sound() => return Ok(()),
             Err(error) => return Err(format!("the import fails: {error}")),
         }

@@ -55,7 +55,8 @@ pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) ->
 /// writers. Returns a connection to the copy.
 fn copy_database(source: &Path, copy: &Path) -> DiskResult<Connection> {
     let source = open_source(source)?;
-    // The read transaction keeps a writer from restarting the copy.
+    // Hold a read transaction. Without it, SQLite would restart the copy whenever another
+    // connection writes to the source.
     match source.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema") {
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::ReadOnly) => {
             let why = "its journal has an unfinished transaction, or its folder is read-only: copy \
@@ -69,11 +70,13 @@ fn copy_database(source: &Path, copy: &Path) -> DiskResult<Connection> {
     }
 
     let mut db = Connection::open(copy)?;
+    // Copy all pages in one step, without pauses.
     Backup::new(&source, &mut db)?.run_to_completion(i32::MAX, Duration::ZERO, None)?;
     drop(db);
     Ok(Connection::open(copy)?)
 }
 
+/// Opens the file to import, in such a way that the file is not changed.
 fn open_source(path: &Path) -> DiskResult<Connection> {
     if !path.metadata()?.is_file() {
         return Err("it is not a regular file".into());
@@ -100,8 +103,10 @@ fn check_module(object: &Object) -> DiskResult {
     if object.kind != Kind::VirtualTable {
         return Ok(());
     }
-    let module = tokens(&object.sql).skip_while(|it| !it.is("USING")).nth(1);
-    if module.is_some_and(|it| MODULES.iter().any(|name| it.names(name))) {
+
+    // The module's name follows `USING` in `CREATE VIRTUAL TABLE t USING fts5(...)`.
+    let module = tokens(&object.sql).skip_while(|token| !token.is("USING")).nth(1);
+    if module.is_some_and(|token| MODULES.iter().any(|allowed| token.names(allowed))) {
         return Ok(());
     }
     Err(format!("`{}` is a virtual table, but only FTS5 is replicated: drop it", object.name)
@@ -109,10 +114,12 @@ fn check_module(object: &Object) -> DiskResult {
 }
 
 /// Returns the number of migrations that were applied to a file, according to its `user_version`.
-/// The schema alone cannot tell, because a migration may change only rows.
+/// The schema alone cannot tell, because a migration may change only rows. `migrations` is the
+/// number of migrations that this binary has.
 fn version_of(db: &Connection, migrations: usize) -> DiskResult<u32> {
     let version: i32 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
     match u32::try_from(version) {
+        // With a single migration there is only one possible version, so it need not be set.
         Ok(0) if migrations == 1 => Ok(1),
         Ok(version @ 1..) if version as usize <= migrations => Ok(version),
         _ => Err(format!(
@@ -128,9 +135,11 @@ fn version_of(db: &Connection, migrations: usize) -> DiskResult<u32> {
 fn check_matches_migrations(objects: &[Object], migrations: &[&str]) -> DiskResult {
     let normalized = |sql| Vec::from_iter(tokens(sql).map(|it| it.normalized()));
     let version = migrations.len();
-    let empty = with_schema(migrations)?.db;
-    let search_tables = catalog::virtual_tables(&empty)?;
-    for expected in &catalog::objects(&empty)? {
+
+    // Run the migrations on an empty database, to learn which objects they create.
+    let reference = with_schema(migrations)?.db;
+    let search_tables = catalog::virtual_tables(&reference)?;
+    for expected in &catalog::objects(&reference)? {
         let name = &expected.name;
         if catalog::is_shadow_table(name, &search_tables) {
             continue;
@@ -155,8 +164,9 @@ fn check_matches_migrations(objects: &[Object], migrations: &[&str]) -> DiskResu
     Ok(())
 }
 
-/// Builds the indexes of a table again if they depend on an expression. The program that wrote the file
-/// may have rounded or formatted a number differently.
+/// Rebuilds the indexes of a table if they may depend on an expression: through a virtual column,
+/// an indexed expression, or the condition of a partial index. The program that wrote the file may
+/// have rounded or formatted a number differently.
 fn recompute_indexes(db: &Connection, object: &Object) -> DiskResult {
     /// The column number by which `index_info` marks an expression.
     const EXPRESSION: i64 = -2;
@@ -167,8 +177,9 @@ fn recompute_indexes(db: &Connection, object: &Object) -> DiskResult {
     let table = &object.name;
     let is_computed = |it: &catalog::Column| it.storage == Storage::Virtual;
     let mut has_expression = catalog::columns(db, table)?.iter().any(is_computed);
-    let index = |row: &Row<'_>| Ok((row.get::<_, String>("name")?, row.get::<_, bool>("partial")?));
-    for (name, is_partial) in catalog::describe(db, "index_list", table, index)? {
+    let read_index =
+        |row: &Row<'_>| Ok((row.get::<_, String>("name")?, row.get::<_, bool>("partial")?));
+    for (name, is_partial) in catalog::describe(db, "index_list", table, read_index)? {
         let keys: Vec<i64> = catalog::describe(db, "index_info", &name, |it| it.get("cid"))?;
         has_expression |= is_partial || keys.contains(&EXPRESSION);
     }
@@ -179,6 +190,8 @@ fn recompute_indexes(db: &Connection, object: &Object) -> DiskResult {
     Ok(())
 }
 
+/// Rejects a database with a row of more than `MAX_VALUE_BYTES`. In `dbstat`, `mx_payload` is the
+/// size of the largest row of a table or an index.
 fn check_row_sizes(db: &Connection) -> DiskResult {
     let sql = "SELECT name FROM dbstat WHERE aggregate = TRUE AND mx_payload > ?";
     let too_large = db.query_row(sql, [MAX_VALUE_BYTES as i64], |row| row.get::<_, String>(0));

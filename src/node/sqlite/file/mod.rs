@@ -1,6 +1,10 @@
 //! These methods of a [`Node`] import and export the database as an ordinary SQLite file. They use
 //! the node's import and export of backups. A state machine in a temporary directory converts
 //! between the backup and the file.
+//!
+//! A backup is a sequence of *frames*: a description, the *parts* of the state, and an empty frame
+//! that marks the end. It passes through a channel in *pieces*, from which `FrameReader`
+//! reassembles the frames.
 
 mod check;
 mod scratch;
@@ -36,12 +40,13 @@ impl<S: Schema> Node<Sqlite<S>> {
     pub async fn export_database(&self, file: impl AsRef<Path>) -> Result<(), NodeError> {
         let path = file.as_ref().to_owned();
         let backup = self.operator.export(self.server(), Consistency::Linearizable);
-        let written = on_thread(move || {
+        let write = move || {
             write_file::<S>(backup, &path).map_err(|why| format!("{}: {why}", path.display()))
-        });
-        let written = written.await;
+        };
+        let written = on_thread(write).await;
 
-        // If the export failed because the node has ended, report why the node has ended.
+        // If the export failed because the node has ended, pass `None` to `unless_ended`, which
+        // then reports why the node has ended.
         let is_aborted = written.is_err() && self.server().has_ended();
         let result = if is_aborted { None } else { Some(written) };
         self.unless_ended(result).await?
@@ -52,8 +57,8 @@ impl<S: Schema> Node<Sqlite<S>> {
     /// system's temporary directory first.
     ///
     /// The file must have the schema of as many migrations as its `user_version` says, and the
-    /// cluster then runs the later ones. If there is only one migration, the `user_version` may be 0.
-    /// The file may have further tables, indexes, views and triggers.
+    /// cluster then runs the later ones. If there is only one migration, the `user_version` may be
+    /// 0. The file may have further tables, indexes, views and triggers.
     ///
     /// # Errors
     /// [`Refused`](NodeError::Refused), with the state unchanged, if the file is not a database, is
@@ -63,8 +68,8 @@ impl<S: Schema> Node<Sqlite<S>> {
         self.restore_file(file.as_ref(), false).await
     }
 
-    /// Imports a file as [`import_database`](Self::import_database) does, even if the cluster already
-    /// has a database. That database is lost.
+    /// Imports a file as [`import_database`](Self::import_database) does, even if the cluster
+    /// already has a database. That database is lost.
     ///
     /// # Errors
     /// Fails for the same reasons as [`import_database`](Self::import_database).
@@ -75,15 +80,19 @@ impl<S: Schema> Node<Sqlite<S>> {
         self.restore_file(file.as_ref(), true).await
     }
 
+    /// Imports the SQLite file at `path`. With `replace`, it may overwrite an existing database.
     async fn restore_file(&self, path: &Path, replace: bool) -> Result<Restored, NodeError> {
         let path = path.to_owned();
         let send = move |pieces: &mpsc::Sender<Bytes>| {
             let mut writer = FrameWriter::default();
-            let send = |part: &[u8]| pieces.blocking_send(writer.frame(part)).is_ok();
-            read_file::<S>(&path, send).map_err(|why| {
+            let send_frame = |part: &[u8]| pieces.blocking_send(writer.frame(part)).is_ok();
+            read_file::<S>(&path, send_frame).map_err(|why| {
                 format!("{} cannot be imported: {why}. The state was not changed", path.display())
             })
         };
+
+        // A refusal may advise calling `import_replacing`. Name the method for SQLite files
+        // instead.
         self.restore_from(send, replace).await.map_err(|error| match error {
             NodeError::Refused(why) => {
                 NodeError::Refused(why.replace("import_replacing", "import_database_replacing"))
@@ -93,14 +102,15 @@ impl<S: Schema> Node<Sqlite<S>> {
     }
 }
 
-/// Converts a database file to the frames of a backup, and passes them to `send` while that returns
-/// true.
+/// Converts a database file to the frames of a backup, and passes each frame to `send`. Stops
+/// early, without an error, if `send` returns false.
 pub(super) fn read_file<S: Schema>(path: &Path, mut send: impl FnMut(&[u8]) -> bool) -> DiskResult {
     let directory = Scratch::new_in(&env::temp_dir()).map_err(|error| {
         format!("cannot use {}: {error}; set `TMPDIR` to another folder", env::temp_dir().display())
     })?;
     let version = check::copy_and_check(path, &directory.path().join(FILE), S::MIGRATIONS)?;
 
+    // Open the copy as a state machine of the newest edition, which can then be exported.
     let mut machine = SqliteMachine::<S>::open(directory.path())?;
     machine.raise_edition()?;
     machine.commit(&[])?;
@@ -139,6 +149,8 @@ pub(super) fn write_parts<S: Schema>(
     path: &Path,
 ) -> DiskResult {
     check_replaceable(path)?;
+
+    // Build the database in the directory of `path`, so that it can be renamed into place.
     let directory = Scratch::new_in(&path.with_file_name("."))?;
     let mut machine = SqliteMachine::<S>::open(directory.path())?;
     from_backup(&mut machine, parts)?;
@@ -154,6 +166,7 @@ pub(super) fn write_parts<S: Schema>(
     db.execute_batch(&format!("DROP TABLE {}", catalog::OWN_TABLE))?;
     drop(db);
 
+    // Check again, because a program may have opened the old file in the meantime.
     check_replaceable(path)?;
     if let Ok(replaced) = path.metadata() {
         fs::set_permissions(&copy, replaced.permissions())?;

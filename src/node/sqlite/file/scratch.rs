@@ -15,13 +15,14 @@ const PREFIX: &str = ".jangada-sqlite-";
 /// A directory that is deleted when this is dropped.
 pub(super) struct Scratch {
     directory: TempDir,
-    /// The directory is locked while its process uses it.
+    /// A lock on the directory, which shows other processes that it is still in use.
     _lock: File,
 }
 
 impl Scratch {
     /// Deletes the abandoned scratch directories in `parent`, and creates and locks a new one.
     pub(super) fn new_in(parent: &Path) -> io::Result<Self> {
+        // The cleanup is best effort, so skip whatever cannot be listed.
         for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
             if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
                 // Ignore errors: the directory may belong to another user.
@@ -44,7 +45,8 @@ impl Scratch {
 
 /// Deletes a scratch directory, unless a process holds its lock.
 fn remove_if_abandoned(path: &Path) -> io::Result<()> {
-    // A directory without a database may be so new that it is not locked yet.
+    // Leave a directory that has no database yet. Another process may just have created it, and be
+    // about to lock it.
     if !path.symlink_metadata()?.is_dir() || !path.join(FILE).try_exists()? {
         return Ok(());
     }
