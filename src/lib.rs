@@ -62,11 +62,11 @@
 //!
 //! **Runtime.** Clients work in any tokio runtime, such as that of `#[tokio::main]`, and a
 //! [`daemon::Server`] has threads of its own. The servers of a [`Sandbox`](actors::Sandbox) or a
-//! [`Replica`](actors::Replica) are actors of the thread that starts them, inside [`actors::run`] or
-//! a tokio `LocalSet`; other threads reach a replica through its
+//! [`Replica`](actors::Replica) are actors of the thread that starts them, inside [`actors::run`]
+//! or a tokio `LocalSet`; other threads reach a replica through its
 //! [`ReplicaHandle`](actors::ReplicaHandle). A call that starts a runtime, such as `actors::run` or
-//! [`sim::run`], belongs outside any other, or in `spawn_blocking`. In the wrong place, each returns
-//! an error that says so.
+//! [`sim::run`], must be made outside any other runtime, or in `spawn_blocking`. If one of these
+//! calls is made in the wrong place, it returns an error that says so.
 //!
 //! **Other crates** whose types are part of the API: `bytes` 1 and `uuid` 1. Only a
 //! [`Transport`](net::Transport) of your own needs more: `tokio` 1.
@@ -82,13 +82,14 @@
 //! use: `machine`, `files`, `net`, `raft` and `storage`. The others are public for the command
 //! `jangada` and for its tests.
 //!
-//! The modules re-export the crates of the workspace. A program that needs less depends on one of
-//! those: [`jangada_raft`] is the protocol alone, and [`jangada_actors`] the sandbox without disks
-//! and TCP. `src/README.md` is a map of the crates.
+//! The modules re-export the crates of the workspace. A program that needs only a part of jangada
+//! can depend on one of those crates instead: [`jangada_raft`] is the protocol alone, and
+//! [`jangada_actors`] the sandbox without disks and TCP. `src/README.md` is a map of the crates.
 
 #![forbid(unsafe_code)]
 
-// Names are listed, never `*`: the crates share more with each other than is promised to programs.
+// Every re-export lists its names instead of using `*`. The crates also export items that are meant
+// only for each other, and those must not become part of this stable API.
 
 /// The actors that run a cluster, and the commands that control them. No other module has actors.
 ///
@@ -295,7 +296,7 @@ pub mod replay {
     };
 }
 
-/// The language of the console and of the scenarios: text in, typed statements out.
+/// Parses and runs the language of the console and of the scenarios.
 ///
 /// [`jangada_script`] has the introduction.
 pub mod script {
@@ -332,7 +333,8 @@ pub mod storage {
     };
 }
 
-/// Explains a symptom: which commands caused it, and how it came about.
+/// Explains a symptom of a run, such as the lack of a leader: which commands caused it, and how it
+/// came about.
 ///
 /// [`jangada_why`] has the introduction.
 pub mod why {
@@ -340,12 +342,12 @@ pub mod why {
     pub use jangada_why::{Answer, Cause, ChainLink, Verdict};
 }
 
-/// Tests the programs in README.md, as those in this crate's documentation are.
+/// Makes rustdoc run the code examples in README.md as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-/// The entry points of the fuzz targets, which are not promised to programs.
+/// The entry points of the fuzz targets. They are not a stable API.
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod internal {

@@ -12,7 +12,8 @@ mod pairs;
 pub use log::*;
 pub use pairs::{PairsInText, leave_pairs_to_the_logger, pairs_as_text};
 
-/// These modules have moved since a release, and keep the targets that they had in it.
+/// Pairs of a module path and its log target, for modules that have moved since a release. They
+/// keep the targets that they had in that release, so that operators' filters still match.
 const MOVED: &[(&str, &str)] = &[
     ("jangada_daemon::api::download", "jangada::http::content"),
     ("jangada_daemon::replicated_tokens", "jangada::daemon::serve::replicated_tokens"),
@@ -42,7 +43,8 @@ const MOVED: &[(&str, &str)] = &[
     ("jangada_node::replay_check::tasks", "jangada::node::proof::attend"),
 ];
 
-/// Every other module gets its target by replacing the first of these prefixes that matches.
+/// Pairs of a path prefix and its replacement. A module that is not in `MOVED` gets its target from
+/// the first prefix that matches, so more specific prefixes must come first.
 const PREFIXES: &[(&str, &str)] = &[
     ("jangada_console::fleet", "jangada::fleet"),
     ("jangada_daemon::api", "jangada::http"),
@@ -55,16 +57,21 @@ const PREFIXES: &[(&str, &str)] = &[
     ("jangada_", "jangada::"),
 ];
 
-/// Returns the target of the module with this path.
+/// Returns the log target of the module with this path. A path outside jangada is returned
+/// unchanged.
 pub fn target_of(module: &str) -> String {
     if let Some((_, target)) = MOVED.iter().find(|(moved, _)| *moved == module) {
         return (*target).to_owned();
     }
-    let replaced = |(from, to): &(&str, &str)| Some(format!("{to}{}", module.strip_prefix(from)?));
-    PREFIXES.iter().find_map(replaced).unwrap_or_else(|| module.to_owned())
+    for &(prefix, replacement) in PREFIXES {
+        if let Some(rest) = module.strip_prefix(prefix) {
+            return format!("{replacement}{rest}");
+        }
+    }
+    module.to_owned()
 }
 
-/// The target of the calling module.
+/// Expands to the log target of the calling module. The target is computed once for each call site.
 #[macro_export]
 macro_rules! target {
     () => {{

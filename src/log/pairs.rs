@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use log::kv::{self, Key, Value, VisitSource};
 use log::{Log, Metadata, Record};
 
+/// Whether the installed logger prints key-value pairs itself, as jangada's own logger does.
 static LOGGER_SHOWS_PAIRS: AtomicBool = AtomicBool::new(false);
 
 /// Declares that the process's logger shows the pairs itself, so they need not be appended to the
@@ -39,21 +40,23 @@ impl Log for PairsInText {
     fn flush(&self) {}
 }
 
-/// Returns the pairs of a record for its line, as in ` term=4 error="connection refused"`.
+/// Formats the key-value pairs of a record as the suffix of a log line, as in ` term=4
+/// error="connection refused"`.
 pub fn pairs_as_text(record: &Record<'_>) -> String {
-    let mut text = Text(String::new());
-    let _ = record.key_values().visit(&mut text);
-    text.0
+    let mut writer = PairWriter(String::new());
+    let _ = record.key_values().visit(&mut writer);
+    writer.0
 }
 
-struct Text(String);
+/// A visitor that appends each pair to a string, as ` key=value`.
+struct PairWriter(String);
 
-impl<'kvs> VisitSource<'kvs> for Text {
+impl<'kvs> VisitSource<'kvs> for PairWriter {
     fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
         let text = value.to_string();
         // The value may be untrusted, such as a peer's address, and may be shown in a terminal. So
         // quote and escape it unless it is plain.
-        let is_plain = |it: char| it.is_alphanumeric() || (it.is_ascii_graphic() && it != '"');
+        let is_plain = |c: char| c.is_alphanumeric() || (c.is_ascii_graphic() && c != '"');
         let pair = if !text.is_empty() && text.chars().all(is_plain) {
             format!(" {key}={text}")
         } else {

@@ -1,6 +1,10 @@
 //! These faults of the simulation take several coordinated orders. They depose a leader without its
 //! knowledge while clients still use it, deliver responses after a restart, and crash servers
 //! during snapshots.
+//!
+//! Each method only adds timed orders to the scenario that is being generated. `at` is when the
+//! fault begins, and `until` is when it is repaired. "TRAPS 25" refers to a numbered mistake in
+//! `docs/traps.md`, which the fault is meant to expose.
 
 use std::time::Duration;
 
@@ -13,31 +17,36 @@ use super::Fault;
 use super::faults::{FaultInjector, on_disk};
 use super::random::ms;
 
-/// The most clients in bursts at a time, because the number of background jobs is limited.
+/// The most clients that all bursts together may run at one time. Each client is a background job,
+/// and a scenario may have only a limited number of those.
 const MAX_BURST_CLIENTS: u64 = 48;
 /// How long a client that uses only one server may keep waiting for an answer after its burst has
 /// ended.
-const LINGERS: Duration = Duration::from_secs(6);
+const MAX_LINGER: Duration = Duration::from_secs(6);
 
 impl FaultInjector<'_> {
-    /// Adds many clients for a short time, because a state that is wrong only briefly must be read
-    /// at that moment. The clients use any server that responds, or only the server `at`.
+    /// Adds a *burst*: `count` clients that call rapidly for a short time. Some bugs make a server
+    /// return wrong results only briefly, and are detected only if a client calls at that moment.
+    /// The clients use only `server`, or any server that responds if that is `None`.
     fn add_client_burst(
         &mut self,
         count: u64,
-        at: Option<ServerId>,
-        from: Duration,
-        time: Duration,
+        server: Option<ServerId>,
+        start: Duration,
+        duration: Duration,
     ) {
         // Skip the burst if too many clients would run at once. Clients that try one server after
         // another may keep running until the end of the world.
-        let ends = if at.is_some() { from + time + LINGERS } else { Duration::MAX };
-        let overlapping = self.bursts.iter().filter(|(start, end, _)| *start < ends && from < *end);
+        let end = if server.is_some() { start + duration + MAX_LINGER } else { Duration::MAX };
+        let overlapping = self
+            .bursts
+            .iter()
+            .filter(|(other_start, other_end, _)| *other_start < end && start < *other_end);
         let running: u64 = overlapping.map(|(_, _, count)| count).sum();
         if running + count > MAX_BURST_CLIENTS {
             return;
         }
-        self.bursts.push((from, ends, count));
+        self.bursts.push((start, end, count));
 
         let every = self.rng.millis(4, 16);
         let reading = if self.leases && self.rng.below(4) > 0 {
@@ -45,14 +54,13 @@ impl FaultInjector<'_> {
         } else {
             Consistency::Linearizable
         };
-        let at = at.map(OneServer::Number);
         self.script.add(
-            from,
+            start,
             Statement::Clients(Clients {
                 count,
-                time,
+                time: duration,
                 every,
-                at,
+                at: server.map(OneServer::Number),
                 reading,
                 workload: Workload::Files,
             }),
@@ -60,89 +68,91 @@ impl FaultInjector<'_> {
     }
 
     /// Deposes a leader without its knowledge, while clients use it and a possible successor; then
-    /// reconnects it (TRAPS 25, 26 and 29). With late answers, the leader receives replies that
-    /// were sent before it was deposed, or in an earlier term (TRAPS 19 and 23).
+    /// reconnects it (TRAPS 25, 26 and 29). With `Fault::LateAnswers`, the leader also receives
+    /// replies that were sent before it was deposed, or in an earlier term (TRAPS 19 and 23).
     pub(super) fn depose(&mut self, fault: Fault, at: Duration) {
         // Make a known server the leader, so that the later orders can name it.
-        // `heir` is its possible successor.
-        let old = ServerId(self.rng.within(1, self.founders));
-        let others: Vec<_> = (1..=self.founders).map(ServerId).filter(|id| *id != old).collect();
-        let heir = if others.is_empty() { old } else { *self.rng.choose(&others) };
-        self.script.order(at, Order::Transfer(Some(old)));
-        let leads = at + self.rng.millis(50, 200);
+        let leader = ServerId(self.rng.within(1, self.founders));
+        let others: Vec<_> = (1..=self.founders).map(ServerId).filter(|id| *id != leader).collect();
+        let successor = if others.is_empty() { leader } else { *self.rng.choose(&others) };
+        self.script.order(at, Order::Transfer(Some(leader)));
+        let leads_at = at + self.rng.millis(50, 200);
 
-        // Decide when the leader is cut off, and whether it cannot receive (`deaf`) or cannot send
-        // (`mute`).
-        let mut lost = leads + self.rng.millis(20, 150);
-        let mut deaf = true;
-        let mut mute = self.rng.below(2) == 0;
+        // Decide when the leader is cut off, and in which directions.
+        let mut cut_at = leads_at + self.rng.millis(20, 150);
+        let mut cuts_incoming = true;
+        let mut cuts_outgoing = self.rng.below(2) == 0;
         if fault == Fault::LateAnswers {
-            // The late answers reach the leader in the same term, or after the servers that answer
-            // in time have elected it again.
-            deaf = others.len() > 1 && self.rng.below(2) == 0;
-            mute |= deaf;
-            let (from, latency) = if deaf {
-                let few = others[..self.minority() as usize].to_vec();
-                (Servers::Only(few), self.rng.millis(200, 900))
+            // There are two variants. In the first, only a minority's replies are delayed. The
+            // other servers elect the leader again and it is then cut off, so the late replies
+            // belong to an earlier term. In the second, all replies are delayed instead of cut off,
+            // and reach the leader in the same term.
+            let is_reelected = others.len() > 1 && self.rng.below(2) == 0;
+            cuts_incoming = is_reelected;
+            cuts_outgoing |= is_reelected;
+            let (from, latency) = if is_reelected {
+                let minority = others[..self.minority() as usize].to_vec();
+                (Servers::Only(minority), self.rng.millis(200, 900))
             } else {
                 (Servers::All, self.rng.millis(150, 320))
             };
-            let to = old.into();
-            let jitter = Duration::ZERO;
-            self.script.add_fault(leads, fault, Order::Delay { from, to, latency, jitter });
-            if deaf {
-                lost += self.rng.millis(100, 300);
-                self.script.order(lost, Order::Timeout(old.into()));
-                lost += self.rng.millis(5, 50);
+            let delay = Order::Delay { from, to: leader.into(), latency, jitter: Duration::ZERO };
+            self.script.add_fault(leads_at, fault, delay);
+            if is_reelected {
+                cut_at += self.rng.millis(100, 300);
+                self.script.order(cut_at, Order::Timeout(leader.into()));
+                cut_at += self.rng.millis(5, 50);
             } else {
-                lost += latency;
+                cut_at += latency;
             }
         }
 
-        if deaf {
-            self.script.add_fault(lost, fault, Order::Cut { from: Servers::All, to: old.into() });
+        if cuts_incoming {
+            let cut = Order::Cut { from: Servers::All, to: leader.into() };
+            self.script.add_fault(cut_at, fault, cut);
         }
-        if mute {
-            self.script.order(lost, Order::Cut { from: old.into(), to: Servers::All });
+        if cuts_outgoing {
+            self.script.order(cut_at, Order::Cut { from: leader.into(), to: Servers::All });
         }
 
         // Keep clients busy until the leader is reconnected.
-        let time = self.rng.millis(200, 700);
-        let back = lost + time;
-        self.add_client_burst(4, Some(old), leads, back - leads);
+        let cut_duration = self.rng.millis(200, 700);
+        let reconnect_at = cut_at + cut_duration;
+        self.add_client_burst(4, Some(leader), leads_at, reconnect_at - leads_at);
         match self.rng.below(3) {
             // The entries that the old leader accepts but cannot commit make its log the longest.
-            0 => self.add_client_burst(12, Some(old), lost, ms(200)),
-            _ => self.add_client_burst(4, Some(heir), lost, time),
+            0 => self.add_client_burst(12, Some(leader), cut_at, ms(200)),
+            _ => self.add_client_burst(4, Some(successor), cut_at, cut_duration),
         }
 
-        // The successor starts an election during a round of heartbeats, or just after it.
-        let soon = lost + self.rng.millis(0, 60);
+        // Bring about an election in one of several ways, during the leader's current round of
+        // heartbeats or just after it. Otherwise, an election timeout starts one later.
+        let soon = cut_at + self.rng.millis(0, 60);
         match self.rng.below(5) {
-            0 if !mute => self.script.order(soon, Order::Transfer(Some(heir))),
-            0 | 1 => self.script.order(soon, Order::Timeout(heir.into())),
+            0 if !cuts_outgoing => self.script.order(soon, Order::Transfer(Some(successor))),
+            0 | 1 => self.script.order(soon, Order::Timeout(successor.into())),
             2 if !others.is_empty() => {
                 self.script.order(soon, Order::Crash(others.clone().into()));
                 self.script.order(soon, Order::Recover(others.into()));
-                self.script.order(soon + self.rng.millis(1, 20), Order::Timeout(heir.into()));
+                self.script.order(soon + self.rng.millis(1, 20), Order::Timeout(successor.into()));
             }
             3 => {
-                self.script.order(soon, Order::Pause(old.into()));
-                self.script.order(back, Order::Resume(old.into()));
+                self.script.order(soon, Order::Pause(leader.into()));
+                self.script.order(reconnect_at, Order::Resume(leader.into()));
             }
             _ => {}
         }
 
-        self.return_to_the_others(old, back);
+        self.reconnect(leader, reconnect_at);
     }
 
-    /// Heals all links. The server that was cut off stands for election at once, misses some of the
-    /// messages to it, or restarts.
-    fn return_to_the_others(&mut self, server: ServerId, at: Duration) {
+    /// Heals all links. In three of four cases, the server that was cut off also starts an election
+    /// at once, loses some of its incoming messages, or restarts.
+    fn reconnect(&mut self, server: ServerId, at: Duration) {
         let kind = self.rng.below(4);
         if kind == 0 {
-            // The server stands both before and after the healing, in case the others have reached
-            // a later term meanwhile.
+            // Start an election both before and after the links are healed. That raises the
+            // server's term twice, in case the other servers have reached a later term meanwhile.
             self.script.order(at, Order::Timeout(server.into()));
         }
         self.script.order(at, Order::Heal);
@@ -150,9 +160,8 @@ impl FaultInjector<'_> {
             0 => self.script.order(at, Order::Timeout(server.into())),
             1 => {
                 let probability = self.rng.within(20, 60) as f64 / 100.0;
-                let from = Servers::All;
-                let to = server.into();
-                self.script.order(at, Order::Loss { from, to, probability });
+                let loss = Order::Loss { from: Servers::All, to: server.into(), probability };
+                self.script.order(at, loss);
                 self.script.order(at + self.rng.millis(100, 400), Order::Heal);
             }
             2 => {
@@ -168,25 +177,29 @@ impl FaultInjector<'_> {
     /// processes have sent about the same number of requests, and an old answer may seem to match a
     /// new request.
     pub(super) fn restart_before_answers(&mut self, at: Duration, until: Duration) {
-        let asks = self.server();
+        // Slow down both directions between the server and the leader.
+        let server = self.server();
         let latency = self.rng.millis(120, 250);
         let jitter = Duration::ZERO;
-        for (from, to) in [(asks.into(), Servers::Leader), (Servers::Leader, asks.into())] {
+        for (from, to) in [(server.into(), Servers::Leader), (Servers::Leader, server.into())] {
             self.script.order(at, Order::Delay { from, to, latency, jitter });
         }
-        self.script.order(at, Order::Crash(asks.into()));
-        let first = at + self.rng.millis(0, 10);
-        self.script.order(first, Order::Recover(asks.into()));
-        self.add_client_burst(28, None, first, 3 * latency);
-        // By the second crash, the server has heard from the leader again.
-        let second = first + latency + self.rng.millis(10, 100);
-        self.script.add_fault(second, Fault::Outlived, Order::Crash(asks.into()));
-        self.script.order(second + self.rng.millis(0, 5), Order::Recover(asks.into()));
-        self.script.order(until.max(second + 3 * latency), Order::Heal);
+
+        // Restart the server for the first time, and start clients that make it send requests.
+        self.script.order(at, Order::Crash(server.into()));
+        let first_restart = at + self.rng.millis(0, 10);
+        self.script.order(first_restart, Order::Recover(server.into()));
+        self.add_client_burst(28, None, first_restart, 3 * latency);
+
+        // Restart the server again, once it has had time to receive a message from the leader.
+        let second_crash = first_restart + latency + self.rng.millis(10, 100);
+        self.script.add_fault(second_crash, Fault::Outlived, Order::Crash(server.into()));
+        self.script.order(second_crash + self.rng.millis(0, 5), Order::Recover(server.into()));
+        self.script.order(until.max(second_crash + 3 * latency), Order::Heal);
     }
 
-    /// Crashes a server while it takes a snapshot, or after it has received one of a different
-    /// history.
+    /// Crashes a server while it takes a snapshot, or after it has received a snapshot that
+    /// conflicts with its own log.
     pub(super) fn break_snapshot(&mut self, at: Duration, until: Duration) {
         let all = || Servers::All;
         // In half of the cases, slow a server's disk and crash the server during its own snapshot.
@@ -207,8 +220,8 @@ impl FaultInjector<'_> {
             return;
         }
 
-        // Otherwise, isolate the leader. Its log keeps growing, while that of the new leader is
-        // compacted.
+        // Otherwise, isolate the leader. Its log keeps growing with entries that cannot commit,
+        // while the other servers elect a new leader and compact their logs.
         self.add_client_burst(12, None, at, ms(500));
         self.script.order(at, Order::Cut { from: all(), to: Servers::Leader });
         self.script.order(at, Order::Cut { from: Servers::Leader, to: all() });

@@ -1,5 +1,9 @@
 //! The [`FaultInjector`] turns each kind of fault into the timed orders that begin and end it. The
 //! [`ScenarioBuilder`] collects these orders, and sorts them into the scenario of a world.
+//!
+//! Nothing runs here: `world.rs` uses both types to generate a scenario from a seed. Throughout,
+//! `at` is the time at which a fault begins, and `until` is the time at which it is repaired.
+//! `deposed.rs` and `operator.rs` add further faults to the injector.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +23,10 @@ use super::random::SimRng;
 /// Builds a scenario from statements and their times.
 #[derive(Default)]
 pub(super) struct ScenarioBuilder {
-    /// The statements, ordered by their times and then by when they were added.
+    /// The statements, each with the fault that it begins, if any. The key is the statement's time
+    /// and a sequence number, so statements with the same time keep the order in which they came.
     timed: BTreeMap<(Duration, usize), (Statement, Option<Fault>)>,
+    /// How many statements have been added, which is the next sequence number.
     added: usize,
 }
 
@@ -28,21 +34,22 @@ pub(super) struct ScenarioBuilder {
 pub(super) struct FaultInjector<'a> {
     /// How many servers the cluster starts with.
     pub(super) founders: u64,
-    /// How many servers may exist by now.
+    /// How many servers may exist, including those that the orders so far try to add.
     pub(super) servers: u64,
     /// Whether some servers may lose durable data.
     pub(super) losses: bool,
     /// Whether the members may change.
     pub(super) changes: bool,
-    /// Whether clients may read by leases.
+    /// Whether clients may use lease reads, because none of the world's faults makes them unsafe.
     pub(super) leases: bool,
-    /// The start, the end and the size of each burst of clients.
+    /// The start time, the end time and the number of clients of each short burst of extra clients.
     pub(super) bursts: Vec<(Duration, Duration, u64)>,
     pub(super) rng: &'a mut SimRng,
     pub(super) script: ScenarioBuilder,
 }
 
 impl ScenarioBuilder {
+    /// Adds a statement that is executed at the time `at`.
     pub(super) fn add(&mut self, at: Duration, statement: Statement) {
         self.insert(at, statement, None);
     }
@@ -52,6 +59,7 @@ impl ScenarioBuilder {
         self.insert(at, Statement::Try(order), Some(fault));
     }
 
+    /// Like `add_fault`, for a fault that begins with an `Intervention` instead of an `Order`.
     fn add_intervention(&mut self, at: Duration, fault: Fault, order: Intervention) {
         self.insert(at, Statement::TryIntervene(order), Some(fault));
     }
@@ -66,7 +74,9 @@ impl ScenarioBuilder {
         self.add(at, Statement::Try(order));
     }
 
-    /// Begins an empty script at one feature level, and tries to raise it within `time`.
+    /// Starts the cluster at the feature level `from`, and adds attempts to raise it to `to` within
+    /// `time`. The script must still be empty, because only a scenario's first step sets the
+    /// initial level.
     pub(super) fn raise_level(
         &mut self,
         from: FeatureLevel,
@@ -75,7 +85,7 @@ impl ScenarioBuilder {
         rng: &mut SimRng,
     ) {
         self.add(Duration::ZERO, Statement::Level(from));
-        // An attempt may fail, or take effect much later.
+        // Try three times, because an attempt may fail, or take effect much later.
         for _ in 0..3 {
             let at = rng.duration_around(time / 3);
             let line = Box::new(Statement::Level(to));
@@ -99,8 +109,8 @@ impl ScenarioBuilder {
         self.timed.last_key_value().map_or(Duration::ZERO, |((at, _), _)| *at)
     }
 
-    /// Returns the statements before `end`, with waits between them, and the indexes of those that
-    /// begin a fault.
+    /// Returns the statements before the time `end`, in order and with waits between them. Also
+    /// returns each fault, with the position in that list of the statement that begins it.
     pub(super) fn finish(self, end: Duration) -> (Vec<Statement>, Vec<(usize, Fault)>) {
         let mut statements = Vec::new();
         let mut faults_by_step = Vec::new();
@@ -114,7 +124,9 @@ impl ScenarioBuilder {
         let timed = self.timed.into_iter().take_while(|((at, _), _)| *at < end);
         for ((at, _), (statement, fault)) in timed {
             wait(&mut statements, &mut now, at);
-            faults_by_step.extend(fault.map(|fault| (statements.len(), fault)));
+            if let Some(fault) = fault {
+                faults_by_step.push((statements.len(), fault));
+            }
             statements.push(statement);
         }
         wait(&mut statements, &mut now, end);
@@ -122,30 +134,36 @@ impl ScenarioBuilder {
     }
 }
 
-/// Whether lease reads are safe under these faults. They are safe only while clocks run at the same
-/// rate and all servers have the same timeouts.
+/// Returns whether lease reads are safe under these faults. They are safe only while clocks run at
+/// the same rate and all servers have the same timeouts.
 pub(super) fn leases_hold(kinds: &[Fault]) -> bool {
-    let wrong = [Fault::ClockRate, Fault::ClockJump, Fault::Retime];
-    !kinds.iter().any(|fault| wrong.contains(fault))
+    let lease_breakers = [Fault::ClockRate, Fault::ClockJump, Fault::Retime];
+    !kinds.iter().any(|fault| lease_breakers.contains(fault))
 }
 
+/// Returns the order that injects `fault` into the disks of these servers.
 pub(super) fn on_disk(servers: Servers, fault: DiskFault) -> Order {
     Order::DiskFault { servers, fault }
 }
 
 impl<'a> FaultInjector<'a> {
+    /// Creates an injector for a world with `founders` initial members and these kinds of faults.
     pub(super) fn new(
         founders: u64,
         kinds: &[Fault],
         rng: &'a mut SimRng,
         script: ScenarioBuilder,
     ) -> Self {
-        let losses = founders > 2 && kinds.iter().any(|fault| fault.loses_data());
-        let changes = kinds.iter().any(|fault| fault.changes_members());
-        let leases = leases_hold(kinds);
-        let servers = founders;
-        let bursts = Vec::new();
-        Self { founders, servers, losses, changes, leases, bursts, rng, script }
+        Self {
+            founders,
+            servers: founders,
+            losses: founders > 2 && kinds.iter().any(|fault| fault.loses_data()),
+            changes: kinds.iter().any(|fault| fault.changes_members()),
+            leases: leases_hold(kinds),
+            bursts: Vec::new(),
+            rng,
+            script,
+        }
     }
 
     /// Adds the orders that begin a fault at `at`, and usually those that end it a random time
@@ -224,11 +242,8 @@ impl<'a> FaultInjector<'a> {
             _ => Duration::ZERO,
         };
         let (from, to) = self.link();
-        let order = |latency, jitter| {
-            let from = from.clone();
-            let to = to.clone();
-            Order::Delay { from, to, latency, jitter }
-        };
+        let order =
+            |latency, jitter| Order::Delay { from: from.clone(), to: to.clone(), latency, jitter };
         self.script.add_fault(at, fault, order(latency, jitter));
         self.script.order(until, order(Duration::ZERO, Duration::ZERO));
     }
@@ -250,7 +265,8 @@ impl<'a> FaultInjector<'a> {
         self.script.order(until, order(0.0));
     }
 
-    /// Limits the rate of a link: to less than heartbeats need, or so that only uploads notice.
+    /// Limits the bandwidth of a link. The lowest limits are too low even for heartbeats, and the
+    /// highest ones affect only uploads.
     fn narrow(&mut self, at: Duration, until: Duration) {
         let (from, to) = self.link();
         let links = LinkSet { from, to, both_ways: self.rng.below(2) == 0 };
@@ -297,8 +313,8 @@ impl<'a> FaultInjector<'a> {
     fn interrupt(&mut self, fault: Fault, at: Duration, until: Duration) {
         if fault == Fault::CrashAll {
             self.script.add_fault(at, fault, Order::Crash(Servers::All));
-            let first = Servers::Only(self.random_subset());
-            self.script.order(at + self.rng.millis(0, 300), Order::Recover(first));
+            let recovered_early = Servers::Only(self.random_subset());
+            self.script.order(at + self.rng.millis(0, 300), Order::Recover(recovered_early));
             self.script.order(until, Order::Recover(Servers::All));
             return;
         }
@@ -306,11 +322,11 @@ impl<'a> FaultInjector<'a> {
         match fault {
             Fault::Crash => {
                 self.script.add_fault(at, fault, Order::Crash(servers.clone()));
-                self.come_back(servers, at, until);
+                self.schedule_recovery(servers, at, until);
             }
             Fault::Stop => {
                 self.script.add_fault(at, fault, Order::Stop(servers.clone()));
-                self.come_back(servers, at, until);
+                self.schedule_recovery(servers, at, until);
             }
             _ => {
                 self.script.add_fault(at, fault, Order::Pause(servers));
@@ -322,28 +338,35 @@ impl<'a> FaultInjector<'a> {
     /// Slows down or stalls servers, their state machines or their disks.
     fn slow_down(&mut self, fault: Fault, at: Duration, until: Duration) {
         let servers = self.random_servers();
-        let slow = |servers, latency| match fault {
+        let set_latency = |servers, latency| match fault {
             Fault::Speed => Order::Speed { servers, latency },
             Fault::SlowApply | Fault::StalledApply => Order::ApplyLatency { servers, latency },
             _ => Order::DiskLatency { servers, latency },
         };
+
+        // Build the orders that begin and end the fault. Setting a latency also ends a stall.
         let (begin, end) = match fault {
-            Fault::StalledApply => (Order::ApplyStall(servers), slow(Servers::All, Duration::ZERO)),
+            Fault::StalledApply => {
+                (Order::ApplyStall(servers), set_latency(Servers::All, Duration::ZERO))
+            }
             Fault::StalledDisk => {
-                (Order::DiskStall(servers), slow(Servers::All, self.rng.millis(0, 10)))
+                (Order::DiskStall(servers), set_latency(Servers::All, self.rng.millis(0, 10)))
             }
             _ => {
-                let most = match fault {
+                let max_millis = match fault {
                     Fault::Speed => 800,
                     Fault::SlowApply => 100,
                     _ => 200,
                 };
-                let latency = self.rng.millis(1, most);
-                (slow(servers.clone(), latency), slow(servers, Duration::ZERO))
+                let latency = self.rng.millis(1, max_millis);
+                (set_latency(servers.clone(), latency), set_latency(servers, Duration::ZERO))
             }
         };
+
         self.script.add_fault(at, fault, begin);
-        if fault != Fault::SlowDisk || self.rng.below(2) == 0 {
+        // In half of the cases, a slow disk stays slow.
+        let is_repaired = fault != Fault::SlowDisk || self.rng.below(2) == 0;
+        if is_repaired {
             self.script.order(until, end);
         }
     }
@@ -362,24 +385,26 @@ impl<'a> FaultInjector<'a> {
         self.script.add_fault(at, Fault::Retime, order);
     }
 
-    /// Crashes a server while it writes, or all of them, as a power failure does, and tears what
-    /// was not synced.
+    /// Simulates a power failure: crashes one server or all servers in the middle of a write, so
+    /// that each unsynced write is lost, kept, or kept in part.
     fn tear(&mut self, at: Duration, until: Duration) {
         let servers = match self.rng.below(4) {
             0 => Servers::All,
             _ => self.server().into(),
         };
-        let slow = |latency| Order::DiskLatency { servers: servers.clone(), latency };
+        let set_latency = |latency| Order::DiskLatency { servers: servers.clone(), latency };
+
         // Only a write in flight can be torn, so slow the disk down. During the first slow write,
         // more data accumulates for the next one.
         let latency = self.rng.millis(50, 200);
-        self.script.order(at, slow(latency));
+        self.script.order(at, set_latency(latency));
         self.script.add_fault(at, Fault::TornWrite, on_disk(servers.clone(), DiskFault::Tear));
         let crash = at + latency + self.rng.duration_around(latency / 2);
         self.script.order(crash, Order::Crash(servers.clone()));
-        let back = until.max(crash);
-        self.script.order(back, slow(Duration::ZERO));
-        self.script.order(back, Order::Recover(servers));
+
+        let restart = until.max(crash);
+        self.script.order(restart, set_latency(Duration::ZERO));
+        self.script.order(restart, Order::Recover(servers));
     }
 
     /// Changes the rate of clocks for a while, or sets them forward or back.
@@ -393,16 +418,17 @@ impl<'a> FaultInjector<'a> {
         }
         let rate = *self.rng.choose(&[0.5, 0.8, 0.9, 1.1, 1.25, 2.0, 5.0]);
         self.script.add_fault(at, fault, Order::ClockRate { servers, rate });
-        let servers = Servers::All;
-        let rate = 1.0;
-        self.script.order(until, Order::ClockRate { servers, rate });
+        self.script.order(until, Order::ClockRate { servers: Servers::All, rate: 1.0 });
     }
 
     /// Corrupts the disk of a server that the cluster can permanently do without, and restarts the
     /// server, so that it detects the corruption.
     fn corrupt_disk(&mut self, fault: Fault, at: Duration, until: Duration) {
         let Some(server) = self.expendable().map(Servers::from) else { return };
-        let (crashes_first, harm) = match fault {
+
+        // Crash the server before or after the corruption. A disk can be destroyed only while its
+        // server is down.
+        let (crashes_first, disk_fault) = match fault {
             Fault::BitFlip => (self.rng.below(2) == 0, DiskFault::Flip),
             Fault::LostWrite => (self.rng.below(2) == 0, DiskFault::Lose),
             Fault::MisdirectedWrite => (self.rng.below(2) == 0, DiskFault::Misdirect),
@@ -412,14 +438,17 @@ impl<'a> FaultInjector<'a> {
         if crashes_first {
             self.script.order(at, crash());
         }
-        self.script.add_fault(at, fault, on_disk(server.clone(), harm));
+        self.script.add_fault(at, fault, on_disk(server.clone(), disk_fault));
         if !crashes_first {
             self.script.order(at + self.rng.millis(0, 2000), crash());
         }
-        let found_out = until.max(at + Duration::from_secs(2));
-        self.script.order(found_out, Order::Recover(server.clone()));
+
+        // Restart the server after the latest possible crash. In half of the cases, also let it
+        // rejoin with an empty disk.
+        let restart = until.max(at + Duration::from_secs(2));
+        self.script.order(restart, Order::Recover(server.clone()));
         if self.rng.below(2) == 0 {
-            self.script.order(found_out + self.rng.millis(0, 1000), Order::Rejoin(server));
+            self.script.order(restart + self.rng.millis(0, 1000), Order::Rejoin(server));
         }
     }
 
@@ -445,15 +474,18 @@ impl<'a> FaultInjector<'a> {
     /// Returns a random server that may lose its data, if the cluster is large enough to have one.
     fn expendable(&mut self) -> Option<ServerId> {
         let minority = self.minority();
-        (minority > 0).then(|| ServerId(self.rng.within(1, minority)))
+        if minority == 0 {
+            return None;
+        }
+        Some(ServerId(self.rng.within(1, minority)))
     }
 
-    /// Cuts links so that each server hears only its neighbours.
+    /// Cuts links so that each server is connected only to its neighbours: S1 - S2 - S3 and so on.
     fn chain(&mut self, at: Duration, until: Duration) {
         let mut begun = false;
         for from in 1..=self.founders {
-            let far = |to: &u64| to.abs_diff(from) > 1;
-            let to: Vec<_> = (1..=self.founders).filter(far).map(ServerId).collect();
+            let is_distant = |to: &u64| to.abs_diff(from) > 1;
+            let to: Vec<_> = (1..=self.founders).filter(is_distant).map(ServerId).collect();
             if to.is_empty() {
                 continue;
             }
@@ -470,19 +502,19 @@ impl<'a> FaultInjector<'a> {
     }
 
     /// Isolates a server until its log is behind, and then leaves only the links to and from it.
+    /// The only server that can reach a quorum then has an outdated log. This is the "constrained
+    /// election" of the Omni-Paxos paper.
     fn constrained(&mut self, at: Duration, until: Duration) {
         let hub = self.server();
-        let later = at + (until - at) / 2;
-        let from = Servers::from(hub);
-        let all = Servers::All;
-        self.script.order(at, Order::Cut { from: from.clone(), to: all.clone() });
-        self.script.order(at, Order::Cut { from: all, to: from });
-        self.script.order(later, Order::Heal);
-        self.only_through(hub, later, Fault::Constrained);
+        let halfway = at + (until - at) / 2;
+        self.script.order(at, Order::Cut { from: hub.into(), to: Servers::All });
+        self.script.order(at, Order::Cut { from: Servers::All, to: hub.into() });
+        self.script.order(halfway, Order::Heal);
+        self.only_through(hub, halfway, Fault::Constrained);
         self.script.order(until, Order::Heal);
     }
 
-    /// Cuts every link except those to and from one server.
+    /// Cuts every link between the initial members, except the links to and from `hub`.
     fn only_through(&mut self, hub: ServerId, at: Duration, fault: Fault) {
         let others = (1..=self.founders).map(ServerId).filter(|id| *id != hub).collect();
         let others = Servers::Only(others);
@@ -491,10 +523,11 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Recovers servers, usually at the end, sometimes at once or not at all.
-    fn come_back(&mut self, servers: Servers, at: Duration, until: Duration) {
+    /// Restarts servers that went down at `at`: usually at `until`, but sometimes immediately or
+    /// not at all.
+    fn schedule_recovery(&mut self, servers: Servers, at: Duration, until: Duration) {
         let servers = match servers {
-            // The leader may have changed by then.
+            // By the time of the restart, `leader` and `followers` may mean different servers.
             Servers::Leader | Servers::Followers => Servers::All,
             servers => servers,
         };
@@ -510,6 +543,7 @@ impl<'a> FaultInjector<'a> {
         ServerId(self.rng.within(1, self.servers))
     }
 
+    /// Returns a single server: the leader in a quarter of the cases, and otherwise a random one.
     fn random_target(&mut self) -> Servers {
         match self.rng.below(4) {
             0 => Servers::Leader,
@@ -520,17 +554,19 @@ impl<'a> FaultInjector<'a> {
     /// Returns a random non-empty set of servers. Half of the sets contain only initial members,
     /// because an order that names a server that does not exist has no effect.
     fn random_subset(&mut self) -> Vec<ServerId> {
-        let among = if self.rng.below(2) == 0 { self.servers } else { self.founders };
-        let always = ServerId(self.rng.within(1, among));
-        let mut some = Vec::new();
-        for id in (1..=among).map(ServerId) {
-            if id == always || self.rng.below(2) == 0 {
-                some.push(id);
+        let highest_id = if self.rng.below(2) == 0 { self.servers } else { self.founders };
+        let always_included = ServerId(self.rng.within(1, highest_id));
+        let mut subset = Vec::new();
+        for id in (1..=highest_id).map(ServerId) {
+            if id == always_included || self.rng.below(2) == 0 {
+                subset.push(id);
             }
         }
-        some
+        subset
     }
 
+    /// Returns the servers that a fault affects: usually a single random server, and sometimes the
+    /// leader, the followers, a random subset or all servers.
     pub(super) fn random_servers(&mut self) -> Servers {
         match self.rng.below(16) {
             0 => Servers::All,

@@ -2,7 +2,8 @@
 //! This module generates those last statements.
 //!
 //! Every cluster must first elect a leader, accept a write, and converge. Each world then runs one
-//! randomly chosen trial. It has tight time limits, because some bugs only cost time.
+//! randomly chosen *trial*, a short scripted test of availability. Trials have tight time limits,
+//! because some bugs make a cluster slow without making it wrong.
 //!
 //! In its trial, a cluster must do one of these things:
 //!
@@ -12,6 +13,8 @@
 //! - keep its leader while its own writes saturate slow links;
 //! - replace a removed leader without waiting for a timeout;
 //! - refuse a change of members that would leave too few running servers.
+//!
+//! Nothing runs here: each method appends statements to the scenario.
 
 use std::time::Duration;
 
@@ -36,9 +39,12 @@ pub(super) struct LivenessCheck<'a> {
     pub(super) voters: Vec<ServerId>,
     /// A server that does not exist yet.
     pub(super) new_server: ServerId,
+    /// The kinds of faults that the world has.
     pub(super) faults: &'a [Fault],
-    /// Whether the servers run Raft as in the paper, which passes fewer of the trials.
+    /// Whether the servers run Raft as in the paper, without extensions. Such a cluster would fail
+    /// some of the trials, so it gets none.
     pub(super) paper: bool,
+    /// Whether the world has clients that contend for locks.
     pub(super) has_locks: bool,
     pub(super) rng: &'a mut SimRng,
     /// The checks so far.
@@ -46,18 +52,19 @@ pub(super) struct LivenessCheck<'a> {
 }
 
 impl LivenessCheck<'_> {
+    /// Returns the statements that end the world's scenario.
     pub(super) fn generate(mut self) -> Vec<Statement> {
         // Once the faults are repaired, the cluster must elect a leader and make progress.
         self.repair_faults();
         self.expect(ClusterState::Leader(None).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
-        self.settle();
+        self.restore_membership();
 
         // Wait for the followers first. While a server recovers from the loss of its disk, the loss
         // of another disk may leave no quorum.
         self.expect(ClusterState::CaughtUp(Servers::Followers).within(WITHIN));
         // The leader may have detected corruption in what it sent to the followers, and failed.
-        self.replace_the_corrupted();
+        self.rejoin_corrupted_servers();
         self.expect(ClusterState::CaughtUp(self.required_servers()).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.wait(ms(100));
@@ -84,16 +91,15 @@ impl LivenessCheck<'_> {
     }
 
     fn repair_faults(&mut self) {
-        let all = || Servers::All;
-        let none = Duration::ZERO;
         self.order(Order::Heal);
-        self.order(Order::Speed { servers: all(), latency: none });
-        self.order(Order::DiskFault { servers: all(), fault: DiskFault::Mend });
-        self.order(Order::ApplyLatency { servers: all(), latency: none });
-        self.order(Order::ClockRate { servers: all(), rate: 1.0 });
-        self.order(Order::Resume(all()));
-        self.order(Order::Recover(all()));
-        self.replace_the_corrupted();
+        self.order(Order::Speed { servers: Servers::All, latency: Duration::ZERO });
+        self.order(Order::DiskFault { servers: Servers::All, fault: DiskFault::Mend });
+        self.order(Order::ApplyLatency { servers: Servers::All, latency: Duration::ZERO });
+        self.order(Order::ClockRate { servers: Servers::All, rate: 1.0 });
+        self.order(Order::Resume(Servers::All));
+        self.order(Order::Recover(Servers::All));
+        self.rejoin_corrupted_servers();
+
         // Reset the timings only if a fault has changed them. New timings start every election
         // timer, and would hide a bug that has left one stopped.
         if self.faults.contains(&Fault::Retime) {
@@ -114,14 +120,16 @@ impl LivenessCheck<'_> {
     }
 
     /// Lets the servers that have lost data rejoin with empty disks.
-    fn replace_the_corrupted(&mut self) {
+    fn rejoin_corrupted_servers(&mut self) {
         if self.faults.iter().any(|fault| fault.loses_data()) {
             self.order(Order::Rejoin(Servers::All));
         }
     }
 
-    /// Checks that a membership change in progress completes, and another one as well.
-    fn settle(&mut self) {
+    /// If faults may have changed the members, changes the voters to `self.voters`. This checks
+    /// that any change in progress completes, and that the cluster can then complete another
+    /// change.
+    fn restore_membership(&mut self) {
         if !self.faults.iter().any(|fault| fault.changes_members()) {
             return;
         }
@@ -133,7 +141,9 @@ impl LivenessCheck<'_> {
         self.expect(ClusterState::Members(voters).within(WITHIN));
     }
 
-    /// Adds a random trial. Some need several voters, or a leadership that priorities do not move.
+    /// Adds a random trial, or nothing if the cluster does not qualify for the chosen trial. Some
+    /// trials need several voters. Others expect a particular leader, so they need a world without
+    /// priorities, which would move the leadership.
     fn trial(&mut self) {
         let voters = self.voters.len();
         let leader_stays = !self.faults.contains(&Fault::Priority);
@@ -143,38 +153,40 @@ impl LivenessCheck<'_> {
             kind => kind,
         };
         match kind {
-            0 if voters > 2 => self.cut(Servers::All, Servers::Leader),
-            1 if voters > 2 => self.cut(Servers::Leader, Servers::All),
-            2 if voters > 2 => self.stall(Order::DiskStall(Servers::Leader)),
-            3 if voters > 1 => self.stall(Order::ApplyStall(Servers::Leader)),
-            4 if voters > 1 && leader_stays => self.hand_over(),
-            5 if voters > 2 && leader_stays => self.hand_over_in_vain(),
+            0 if voters > 2 => self.survive_cut(Servers::All, Servers::Leader),
+            1 if voters > 2 => self.survive_cut(Servers::Leader, Servers::All),
+            2 if voters > 2 => self.survive_stall(Order::DiskStall(Servers::Leader)),
+            3 if voters > 1 => self.survive_stall(Order::ApplyStall(Servers::Leader)),
+            4 if voters > 1 && leader_stays => self.transfer_under_load(),
+            5 if voters > 2 && leader_stays => self.transfer_to_unreachable_server(),
             6 if voters > 2 => self.remove_leader(),
             7 => self.add_stalled_server(),
             8 if voters > 2 => self.order_voters_that_are_down(),
-            9 if leader_stays => self.fill_the_links(),
+            9 if leader_stays => self.saturate_links(),
             _ => {}
         }
     }
 
-    /// A leader must not be deposed by its own writes, although its heartbeats wait behind them for
-    /// longer than an election timeout.
-    fn fill_the_links(&mut self) {
+    /// Checks that a leader stays in place while its own writes saturate slow links, although its
+    /// heartbeats queue behind the writes for longer than an election timeout.
+    fn saturate_links(&mut self) {
         let (leader, _) = self.two_voters();
         self.attempt(Order::Transfer(Some(leader)));
         self.expect(ClusterState::Leader(Some(leader)).within(WITHIN));
+
+        // Limit all links to 64 kbit/s, and start enough clients to saturate them.
         let narrow = Intervention::Rate { links: LinkSet::ALL, rate: Rate::new(64_000) };
         self.statements.push(Statement::Intervene(narrow));
-        let reading = Consistency::Linearizable;
         let clients = Clients {
             count: 32,
             time: ms(1500),
             every: ms(1),
             at: None,
-            reading,
+            reading: Consistency::Linearizable,
             workload: Workload::Files,
         };
         self.statements.push(Statement::Clients(clients));
+
         for _ in 0..3 {
             self.wait(ms(500));
             self.expect(ClusterState::Leader(Some(leader)).within(ms(1)));
@@ -182,42 +194,46 @@ impl LivenessCheck<'_> {
         self.order(Order::Heal);
     }
 
-    /// The cluster must make progress with one server less.
-    fn cut(&mut self, from: Servers, to: Servers) {
+    /// Checks that the cluster makes progress while the links to or from its leader are cut.
+    fn survive_cut(&mut self, from: Servers, to: Servers) {
         self.attempt(Order::Cut { from, to });
         self.expect(Expectation::Progress { within: WITHIN });
         self.order(Order::Heal);
     }
 
-    /// A leader that is stalled must give way to a server that works.
-    fn stall(&mut self, order: Order) {
+    /// Checks that the cluster makes progress after `order` has stalled the leader's disk or state
+    /// machine. The leader must give way to a server that works.
+    fn survive_stall(&mut self, order: Order) {
         self.attempt(order);
         self.expect(Expectation::Progress { within: WITHIN });
-        let servers = Servers::All;
-        let latency = Duration::ZERO;
-        self.order(Order::DiskLatency { servers: servers.clone(), latency });
-        self.order(Order::ApplyLatency { servers, latency });
+
+        // Setting the latencies ends the stall.
+        self.order(Order::DiskLatency { servers: Servers::All, latency: Duration::ZERO });
+        self.order(Order::ApplyLatency { servers: Servers::All, latency: Duration::ZERO });
     }
 
-    /// Leadership must move where it is ordered, even under a heavy load of writes.
-    fn hand_over(&mut self) {
-        let (from, to) = self.two_voters();
-        let side = || Servers::All;
-        let latency = ms(5);
-        let jitter = Duration::ZERO;
-        self.order(Order::Delay { from: side(), to: side(), latency, jitter });
-        let reading = Consistency::Linearizable;
+    /// Checks that two leadership transfers in a row succeed quickly, even under a heavy load of
+    /// writes.
+    fn transfer_under_load(&mut self) {
+        let (first, second) = self.two_voters();
+        self.order(Order::Delay {
+            from: Servers::All,
+            to: Servers::All,
+            latency: ms(5),
+            jitter: Duration::ZERO,
+        });
         let clients = Clients {
             count: 4,
             time: ms(800),
             every: ms(1),
             at: None,
-            reading,
+            reading: Consistency::Linearizable,
             workload: Workload::Files,
         };
         self.statements.push(Statement::Clients(clients));
-        for server in [from, to] {
-            // By then the leader has heard from everyone who answers.
+
+        for server in [first, second] {
+            // Give the current leader time to receive a response from every running follower.
             self.wait(ms(50));
             self.attempt(Order::Transfer(Some(server)));
             self.expect(ClusterState::Leader(Some(server)).within(ms(300)));
@@ -225,29 +241,32 @@ impl LivenessCheck<'_> {
         self.order(Order::Heal);
     }
 
-    /// A leader must keep leading if the target of a leadership transfer cannot receive its
+    /// Checks that a leader keeps leading if the target of a leadership transfer cannot receive its
     /// messages.
-    fn hand_over_in_vain(&mut self) {
-        let (leader, heir) = self.two_voters();
+    fn transfer_to_unreachable_server(&mut self) {
+        let (leader, target) = self.two_voters();
         self.attempt(Order::Transfer(Some(leader)));
         self.expect(ClusterState::Leader(Some(leader)).within(WITHIN));
-        self.order(Order::Cut { from: leader.into(), to: heir.into() });
-        self.attempt(Order::Transfer(Some(heir)));
+        self.order(Order::Cut { from: leader.into(), to: target.into() });
+        self.attempt(Order::Transfer(Some(target)));
         self.wait(ms(400));
         self.expect(ClusterState::Leader(Some(leader)).within(ms(1)));
         self.order(Order::Heal);
     }
 
-    /// A leader that is removed must hand over, so that nobody waits for an election timeout.
+    /// Checks that a leader that is removed transfers its leadership, so that the cluster has a
+    /// new leader sooner than an election timeout would allow.
     fn remove_leader(&mut self) {
         self.attempt(Order::Remove(Servers::Leader));
         self.wait(ms(20));
         self.expect(ClusterState::Leader(None).within(ms(50)));
-        // A client may first try many servers that are not members.
+        // Progress gets the usual generous limit, because a client may first try many servers that
+        // are not members.
         self.expect(Expectation::Progress { within: WITHIN });
     }
 
-    /// The cluster must not wait for a new server that has not caught up.
+    /// Checks that the cluster makes progress while a new server's disk is stalled: first with that
+    /// server as a learner, and then after the order to make it a voter.
     fn add_stalled_server(&mut self) {
         let server = self.new_server;
         self.attempt(Order::Add { server, learner: true });
@@ -260,9 +279,10 @@ impl LivenessCheck<'_> {
         self.order(Order::DiskLatency { servers: Servers::All, latency: Duration::ZERO });
     }
 
-    /// The cluster must keep making progress after it is ordered to change to voters of which too
-    /// many are down.
+    /// Checks that the cluster keeps making progress after it is ordered to change to a set of
+    /// voters that has no running quorum.
     fn order_voters_that_are_down(&mut self) {
+        // Crash a minority. Then ask for the crashed servers plus one running server as the voters.
         let down = self.voters[..(self.voters.len() - 1) / 2].to_vec();
         let mut wanted = down.clone();
         wanted.push(self.voters[down.len()]);
@@ -275,6 +295,7 @@ impl LivenessCheck<'_> {
         self.order(Order::Rejoin(Servers::All));
     }
 
+    /// Returns a random voter and the next one in the list. They are the same if there is only one.
     fn two_voters(&mut self) -> (ServerId, ServerId) {
         let first = self.rng.below(self.voters.len() as u64) as usize;
         let second = (first + 1) % self.voters.len();

@@ -13,13 +13,15 @@
 //! | `world.rs` | expands a seed to a world |
 //! | `faults.rs` | the orders of each fault, and how it ends |
 //! | `deposed.rs` | faults around deposed leaders that clients still use |
-//! | `operator.rs` | orders of operators |
-//! | `locks.rs` | clients that contend for locks, and what must expire |
+//! | `operator.rs` | an operator's actions: snapshots, membership changes, leadership transfers |
+//! | `locks.rs` | clients that contend for locks, and checks that abandoned locks expire |
 //! | `all_commands.rs` | clients that use every command of the store |
 //! | `liveness.rs` | what a cluster must be able to do once everything is repaired |
 //! | `run.rs` | runs a world |
 //! | `shrink.rs` | searches for a short scenario that fails in the same way |
 //! | `batch.rs` | runs many seeds on several threads |
+//! | `parallel.rs` | the threads of a batch, and the detection of runs that never end |
+//! | `random.rs` | the random numbers from which a world is generated |
 //! | `tally.rs` | counts what happened |
 //! | `custom_machine/` | all this for a custom state machine: [`Simulation`] |
 

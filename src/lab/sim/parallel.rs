@@ -8,14 +8,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-/// The stack of a thread is as large as that of the main thread, on which a failure is shrunk.
+/// The stack size of a worker thread. It matches the usual size for the main thread, which reruns a
+/// failed world to shrink it.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Calls `run` for each seed, on `jobs` threads, and `take` with each result on this thread. No
-/// further seed is begun once `take` has returned `false`.
+/// Calls `run` for each seed, on `jobs` worker threads, and passes each result to `on_result` on
+/// the calling thread. No further seed is begun once `on_result` has returned `false`.
 ///
-/// A run that loops cannot be stopped. If no run begins or ends within `timeout`, the threads are
-/// abandoned, and the seeds that they are running are returned.
+/// Returns the seeds whose runs are stuck, which is normally none. A run in an endless loop cannot
+/// be stopped. So if no run begins or ends within `timeout`, the threads are abandoned, and the
+/// seeds that they are running count as stuck.
 ///
 /// # Errors
 /// If a thread cannot be created, or a run fails.
@@ -24,23 +26,23 @@ pub fn run_seeds<T: Send + 'static>(
     jobs: usize,
     timeout: Duration,
     run: impl Fn(u64) -> io::Result<T> + Clone + Send + 'static,
-    mut take: impl FnMut(u64, T) -> bool,
+    mut on_result: impl FnMut(u64, T) -> bool,
 ) -> io::Result<BTreeSet<u64>> {
-    let next = Arc::new(AtomicU64::new(seeds.start));
+    let next_seed = Arc::new(AtomicU64::new(seeds.start));
     let end = seeds.end;
     // The queue is short, so that a slow receiver applies backpressure to the threads.
-    let (sender, news) = mpsc::sync_channel(2 * jobs);
+    let (sender, receiver) = mpsc::sync_channel(2 * jobs);
 
     // Each thread takes the next seed, and sends `None` when the run begins and the result when it
     // ends.
     let mut threads = Vec::new();
     for _ in 0..jobs {
         let sender = sender.clone();
-        let next = next.clone();
+        let next_seed = next_seed.clone();
         let run = run.clone();
         let work = move || {
             loop {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
+                let seed = next_seed.fetch_add(1, Ordering::Relaxed);
                 if seed >= end || sender.send((seed, None)).is_err() {
                     return;
                 }
@@ -57,12 +59,16 @@ pub fn run_seeds<T: Send + 'static>(
     // Collect the results until all threads have ended, or the remaining runs appear to be stuck.
     let mut running = BTreeSet::new();
     loop {
-        match wait_in_steps(timeout, |step| news.recv_timeout(step)) {
-            Ok((seed, None)) => drop(running.insert(seed)),
+        match wait_in_steps(timeout, |step| receiver.recv_timeout(step)) {
+            Ok((seed, None)) => {
+                running.insert(seed);
+            }
             Ok((seed, Some(result))) => {
                 running.remove(&seed);
-                if !take(seed, result?) {
-                    next.store(end, Ordering::Relaxed);
+                let keep_going = on_result(seed, result?);
+                if !keep_going {
+                    // Skip the remaining seeds. The runs in progress still finish.
+                    next_seed.store(end, Ordering::Relaxed);
                 }
             }
             Err(RecvTimeoutError::Timeout) if running.is_empty() => {}
@@ -77,8 +83,11 @@ pub fn run_seeds<T: Send + 'static>(
     }
 }
 
-/// Calls `wait` with a tenth of the timeout, up to ten times. If the process is suspended, as by
-/// Ctrl-Z, only one of these steps expires, rather than the whole timeout.
+/// Waits for up to `timeout`, by calling `wait` up to ten times with a tenth of it.
+///
+/// While the process is suspended, as by Ctrl-Z, the clock keeps running. A single long wait would
+/// then time out, and healthy runs would count as stuck. In steps, a suspension uses up only one
+/// step.
 fn wait_in_steps<T>(
     timeout: Duration,
     mut wait: impl FnMut(Duration) -> Result<T, RecvTimeoutError>,

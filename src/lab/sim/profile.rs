@@ -1,5 +1,7 @@
 //! [`Fault`] lists everything that can go wrong in a simulated world, and a [`Profile`] selects the
 //! faults that a simulation chooses from.
+//!
+//! "TRAPS 19" refers to a numbered mistake in `docs/traps.md`, which the fault is meant to expose.
 
 use std::fmt;
 
@@ -20,7 +22,8 @@ macro_rules! faults {
             /// Every kind.
             pub const ALL: &[Fault] = &[$(Fault::$fault),+];
 
-            fn about(self) -> (&'static str, Profile) {
+            /// Returns the fault's name in reports, and its profile.
+            fn name_and_profile(self) -> (&'static str, Profile) {
                 match self {
                     $(Fault::$fault => ($name, Profile::$profile),)+
                 }
@@ -34,10 +37,10 @@ faults! {
     Delay: "delay", Network;
     /// Messages on a link take longer, each by a different time.
     Jitter: "jitter", Network;
-    /// A link takes longer than an election timeout.
+    /// Messages on a link take longer than an election timeout.
     SlowLink: "slow-link", Network;
-    /// Answers reach the leader late, when it no longer leads, or leads another term (TRAPS 19,
-    /// 23).
+    /// Replies reach a leader late: after it has been deposed, or when it leads a later term
+    /// (TRAPS 19, 23).
     LateAnswers: "late-answers", Network;
     /// Messages are lost at random.
     Loss: "loss", Network;
@@ -47,15 +50,17 @@ faults! {
     Reorder: "reorder", Network;
     /// A link is cut one way.
     OneWayCut: "one-way-cut", Network;
-    /// A server hears nobody, or is heard by nobody.
+    /// All links to a server are cut, or all links from it.
     PartialCut: "partial-cut", Network;
-    /// Two groups do not hear each other.
+    /// Two groups of servers cannot reach each other.
     Partition: "partition", Network;
-    /// Each server hears only its neighbours.
+    /// Each server is connected only to the servers with the adjacent IDs.
     Chain: "chain", Network;
-    /// All servers hear only one, which was cut off before (Omni-Paxos, "constrained election").
+    /// Only the links to and from one server work, and that server's log is outdated because it was
+    /// cut off before (Omni-Paxos, "constrained election").
     Constrained: "constrained", Network;
-    /// All servers hear only one, which may not lead (Omni-Paxos, "quorum loss").
+    /// Only the links to and from one server work, and that server need not be the leader
+    /// (Omni-Paxos, "quorum loss").
     QuorumLoss: "quorum-loss", Network;
     /// A server handles messages late.
     Speed: "speed", Network;
@@ -69,10 +74,11 @@ faults! {
     Pause: "pause", Process;
     /// A server stands for election without a reason.
     Campaign: "campaign", Process;
-    /// The leader hears nobody, and another one is elected in one of several ways, while clients
-    /// use both (TRAPS 25, 26, 29).
+    /// The leader receives no messages, and a new leader is elected in one of several ways, while
+    /// clients use both leaders (TRAPS 25, 26, 29).
     OldLeader: "old-leader", Process;
-    /// A server restarts, and receives answers to its requests from before that (TRAPS 23).
+    /// A server restarts, and then receives replies to requests that it sent before the restart
+    /// (TRAPS 23).
     Outlived: "outlived", Process;
     /// A state machine is slow.
     SlowApply: "slow-apply", Process;
@@ -88,7 +94,7 @@ faults! {
     FullDisk: "full-disk", Disk;
     /// A sync fails, and the data that it was to cover is lost or kept at random.
     FailedSync: "failed-sync", Disk;
-    /// A crash tears what was not synced.
+    /// A crash leaves the unsynced writes partly on the disk.
     TornWrite: "torn-write", Disk;
     /// A bit on a disk is flipped.
     BitFlip: "bit-flip", Disk;
@@ -116,15 +122,17 @@ faults! {
     Remove: "remove", Operator;
     /// The voters are replaced.
     Members: "members", Operator;
-    /// The leader changes the members while it is cut off, and so does the next one.
+    /// The leader begins a membership change while it is cut off, and the next leader begins
+    /// another.
     RivalMembers: "rival-members", Operator;
-    /// The priority of a server as the leader changes.
+    /// A server's leadership priority changes.
     Priority: "priority", Operator;
     /// Leadership is transferred.
     Transfer: "transfer", Operator;
     /// Leadership is transferred, and something interferes.
     BrokenTransfer: "broken-transfer", Operator;
-    /// A link carries little, so that messages wait in its queue, or are dropped if that is short.
+    /// A link has little bandwidth, so messages wait in its queue, or are dropped if the queue is
+    /// full.
     NarrowLink: "narrow-link", Network;
     /// The next message of one kind is lost, duplicated, or held back for long.
     SingleMessage: "single-message", Network;
@@ -143,7 +151,7 @@ pub enum Profile {
     Disk,
     /// Faults of clocks.
     Clock,
-    /// Orders of operators: snapshots, other members, other leaders.
+    /// An operator's actions: snapshots, membership changes and leadership transfers.
     Operator,
     /// All faults.
     #[default]
@@ -153,13 +161,13 @@ pub enum Profile {
 impl Fault {
     /// Returns the fault's name in reports.
     pub fn name(self) -> &'static str {
-        let (name, _) = self.about();
+        let (name, _) = self.name_and_profile();
         name
     }
 
     /// Returns the profile that the fault belongs to, other than `everything`.
     pub fn profile(self) -> Profile {
-        let (_, profile) = self.about();
+        let (_, profile) = self.name_and_profile();
         profile
     }
 
@@ -173,7 +181,7 @@ impl Fault {
         }
     }
 
-    /// Whether a server loses durable data.
+    /// Returns whether the fault makes a server lose durable data.
     pub(super) fn loses_data(self) -> bool {
         matches!(
             self,
@@ -185,7 +193,7 @@ impl Fault {
         )
     }
 
-    /// Whether the fault may change the cluster's membership.
+    /// Returns whether the fault may change the cluster's membership.
     pub(super) fn changes_members(self) -> bool {
         matches!(
             self,
@@ -222,7 +230,7 @@ impl Profile {
         Profile::Everything,
     ];
 
-    /// Returns its name.
+    /// Returns the profile's name.
     pub fn name(self) -> &'static str {
         match self {
             Profile::Calm => "calm",

@@ -1,4 +1,7 @@
 //! The random numbers from which a simulated world is generated.
+//!
+//! A ChaCha generator has many independent *streams* for one seed. Each purpose uses its own
+//! stream, so that taking more numbers for one purpose does not change those of another.
 
 use std::time::Duration;
 
@@ -13,6 +16,7 @@ pub(super) fn ms(milliseconds: u64) -> Duration {
 }
 
 impl SimRng {
+    /// Returns the main stream, from which a world's cluster, clients and faults are generated.
     pub(super) fn new(seed: u64) -> Self {
         Self::of_stream(seed, u64::MAX)
     }
@@ -28,8 +32,8 @@ impl SimRng {
         Self::of_stream(seed, u64::MAX - 2).0
     }
 
-    /// Returns one stream of a seed's random numbers. Use the highest streams, because the sandbox
-    /// uses the lower ones.
+    /// Returns one stream of a seed's random numbers. Callers count `stream` down from `u64::MAX`,
+    /// because the sandbox that runs the world uses the low stream numbers of the same seed.
     fn of_stream(seed: u64, stream: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(stream);
@@ -46,6 +50,7 @@ impl SimRng {
         min + self.below(max - min + 1)
     }
 
+    /// Returns a duration from `min` to `max` milliseconds, both ends included.
     pub(super) fn millis(&mut self, min: u64, max: u64) -> Duration {
         ms(self.within(min, max))
     }
@@ -56,6 +61,7 @@ impl SimRng {
         self.millis((mean / 10).max(1), 2 * mean)
     }
 
+    /// Returns a random item of `among`, which must not be empty.
     pub(super) fn choose<'a, T>(&mut self, among: &'a [T]) -> &'a T {
         &among[self.below(among.len() as u64) as usize]
     }

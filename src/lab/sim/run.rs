@@ -1,5 +1,8 @@
 //! This module runs the scenario of one simulated world in virtual time. It counts what happens,
 //! and turns a failure into a [`Violation`] of a named property.
+//!
+//! A violation has one of two sources: the sandbox's *monitor*, which checks Raft's invariants
+//! throughout the run, or a line of the scenario that fails, such as an unmet `expect`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -64,7 +67,7 @@ pub fn run_scenario(scenario: &Scenario) -> io::Result<Outcome> {
     run_counting(scenario, BTreeMap::new()).map(|(outcome, _)| outcome)
 }
 
-/// Runs a scenario. `faults_by_step` contains the faults that its steps begin, by their numbers.
+/// Runs a scenario on the file store, and counts its faults and its clients' calls.
 fn run_counting(
     scenario: &Scenario,
     faults_by_step: BTreeMap<usize, Fault>,
@@ -84,17 +87,19 @@ fn run_counting(
 
 /// How a scenario is run.
 pub(super) struct Setup {
+    /// Maps the line number of a step to the fault that the step begins, for counting the faults.
     pub(super) faults_by_step: BTreeMap<usize, Fault>,
     /// A custom state machine, in place of the file store.
     pub(super) machine: Option<Blueprint>,
-    /// Generates the calls to that machine during the run, if the scenario has only placeholders
-    /// for them.
+    /// Generates the calls to the custom state machine during the run, if the scenario has only
+    /// placeholders for them.
     pub(super) drawer: Option<Rc<dyn Drawer>>,
-    /// Is called before each `expect linearizable`.
+    /// A hook that is called before each `expect linearizable`.
     pub(super) before_check: Option<Box<dyn Fn()>>,
 }
 
-/// Runs a scenario, and shows the runner and its failure to `inspect` at the end.
+/// Runs a scenario. Before the cluster is shut down, calls `inspect` with the runner and the
+/// scenario's failure, if any. Returns the outcome and the result of `inspect`.
 pub(super) fn run_and_inspect<T>(
     scenario: &Scenario,
     Setup { faults_by_step, machine, drawer, before_check }: Setup,
@@ -106,12 +111,13 @@ pub(super) fn run_and_inspect<T>(
             options = machine.install(options);
         }
         let sandbox = Sandbox::start(options).map_err(io::Error::other)?;
-        let watch = Rc::new(RunObserver { faults_by_step, before_check, ..RunObserver::default() });
-        let watching = watch.clone();
-        sandbox.events().watch(move |event| watching.see(event));
+        let observer =
+            Rc::new(RunObserver { faults_by_step, before_check, ..RunObserver::default() });
+        let event_observer = observer.clone();
+        sandbox.events().watch(move |event| event_observer.on_event(event));
 
         let clock = sandbox.clock();
-        let mut runner = Runner::new(sandbox, watch.clone(), ClockKind::Virtual);
+        let mut runner = Runner::new(sandbox, observer.clone(), ClockKind::Virtual);
         if let Some(machine) = machine {
             runner = runner.with_machine(machine);
         }
@@ -120,11 +126,11 @@ pub(super) fn run_and_inspect<T>(
         }
         runner.keep_whole_history();
 
-        let done = runner.run_scenario(scenario, Path::new("world.jangada")).await;
+        let result = runner.run_scenario(scenario, Path::new("world.jangada")).await;
         let at = Duration::from_nanos(clock.now().as_nanos());
 
         // Add the totals of the run to the events that the observer has counted.
-        let mut tally = watch.tally.take();
+        let mut tally = observer.tally.take();
         tally.seeds = 1;
         tally.virtual_time = at;
         tally.add_traffic(&runner.cluster().traffic());
@@ -133,19 +139,22 @@ pub(super) fn run_and_inspect<T>(
         tally.reads = calls.reads;
         tally.unknown = calls.unknown;
         tally.unchecked = u64::from(calls.unchecked);
-        tally.undecided = u64::from(done.as_ref().err().is_some_and(Failure::is_undecided));
+        let failure = result.as_ref().err();
+        tally.undecided = u64::from(failure.is_some_and(Failure::is_undecided));
 
         // A violation that the monitor reported takes precedence over the scenario's own failure.
-        let seen = watch.violation.take();
-        let failure = done.as_ref().err();
-        let violation = seen.or(failure.and_then(|failure| Violation::of(failure, at)));
+        let monitor_violation = observer.violation.take();
+        let scenario_violation = failure.and_then(|failure| Violation::of(failure, at));
+        let violation = monitor_violation.or(scenario_violation);
+
         let inspected = inspect(&runner, failure);
         runner.end().await;
         Ok((Outcome { tally, violation }, inspected))
     })?
 }
 
-/// Observes the events of a run, and shows nothing.
+/// Counts the faults and elections of a run, and records the monitor's violation. It is also the
+/// runner's `Screen`, only to learn when each step begins: it displays nothing.
 #[derive(Default)]
 struct RunObserver {
     faults_by_step: BTreeMap<usize, Fault>,
@@ -158,10 +167,10 @@ struct RunObserver {
 }
 
 impl RunObserver {
-    fn see(&self, event: &Event) {
+    fn on_event(&self, event: &Event) {
         let tally = &mut *self.tally.borrow_mut();
         match &event.kind {
-            // A fault counts when its order is issued, and no longer if the order is refused.
+            // Count a fault when its order is issued, and undo that if the order is then refused.
             EventKind::OrderIssued(_) => {
                 if let Some(fault) = self.fault.get() {
                     *tally.faults.entry(fault.name()).or_default() += 1;
@@ -187,15 +196,18 @@ impl RunObserver {
 
 impl Screen for RunObserver {
     fn step(&self, step: &Step) {
+        // The search in the text avoids parsing every step.
         if let Some(before_check) = &self.before_check
             && step.text.contains("linearizable")
             && step.statement(&Variables::new()) == Ok(Statement::Expect(Expectation::Linearizable))
         {
             before_check();
         }
+
         let fault = self.faults_by_step.get(&step.number).copied();
         match fault {
-            // These faults are interventions, which cause no event, so they are counted here.
+            // These faults begin with an `Intervention` instead of an `Order`. That causes no
+            // `OrderIssued` event, so count them here.
             Some(fault @ (Fault::NarrowLink | Fault::SingleMessage)) => {
                 self.fault.set(None);
                 *self.tally.borrow_mut().faults.entry(fault.name()).or_default() += 1;
@@ -205,9 +217,11 @@ impl Screen for RunObserver {
     }
 }
 
+/// The property that a run violates if it never ends.
 const TERMINATION: &str = "termination";
 
 impl Violation {
+    /// Returns the violation of a run that has not ended after `waited` of real time.
     pub(super) fn endless(waited: Duration) -> Self {
         let text = format!(
             "the simulated run has not ended after {} s of real time; something loops without \
@@ -217,18 +231,19 @@ impl Violation {
         Self { property: TERMINATION.to_owned(), text, at: Duration::ZERO }
     }
 
-    /// Whether the world never ended, so that running it again is of no use.
+    /// Returns whether the world never ended, so that running it again is of no use.
     pub(super) fn is_endless(&self) -> bool {
         self.property == TERMINATION
     }
 
-    /// Whether something failed to happen in time. Any cluster can be made to fail that way, for
-    /// example by leaving out the repair of a fault.
+    /// Returns whether the violation is a missed time limit. Shrinking such a failure needs care:
+    /// even a correct cluster misses the limit if the line that repairs a fault is left out.
     pub(super) fn is_about_time(&self) -> bool {
         matches!(self.property.as_str(), "liveness" | "equal_files")
     }
 
-    /// Returns the violation of a scenario that failed. An undecided check is not a violation.
+    /// Returns the violation of a scenario that failed, or `None` if the only problem is that
+    /// linearizability could not be decided.
     pub(super) fn of(failure: &Failure, at: Duration) -> Option<Self> {
         if failure.is_undecided() {
             return None;

@@ -3,6 +3,14 @@
 //! Leaving out a line changes every random choice after it, so a shorter scenario may fail only
 //! with another seed. Therefore each *candidate*, or shortened scenario, is tried with a few seeds.
 //! It is accepted only if it violates the same property.
+//!
+//! The search has four phases, and ends early if it reaches its limit on runs:
+//!
+//! 1. Look for a shorter world, from another seed, that fails in the same way.
+//! 2. Drop the statements after the violation.
+//! 3. Remove statements, servers and settings, and simplify the remaining statements. Repeat while
+//!    the scenario keeps getting smaller.
+//! 4. Replace `try ORDER` with the plain order.
 
 use std::io;
 use std::time::Duration;
@@ -41,23 +49,26 @@ struct Candidate {
     /// The other settings. A number of servers or a seed among them has no effect.
     settings: Vec<Setting>,
     statements: Vec<Statement>,
-    /// How many of the last statements must stay as they are.
+    /// How many statements at the end must stay as they are.
     fixed: usize,
 }
 
-/// Returns whether a scenario passes if the bug is absent.
+/// A callback that runs a scenario without the bug that is being hunted, and returns whether it
+/// passes. A scenario that fails even without the bug is no evidence of it.
 pub type PassesWithoutBug<'a> = &'a mut dyn FnMut(&Scenario) -> io::Result<bool>;
 
-/// Runs a scenario, and returns its violation if that is the one in question.
+/// A callback that runs a scenario, and returns its violation if it fails in the same way as the
+/// original scenario.
 pub(super) type FailsAlike<'a> = &'a mut dyn FnMut(&Scenario) -> io::Result<Option<Violation>>;
 
 /// The state of a search for a shorter scenario.
 pub(super) struct Shrinker<'a> {
     fails_alike: FailsAlike<'a>,
     /// How many seeds a candidate is tried with, besides its own.
-    tries: u64,
-    /// The shortest failing candidate so far, and its violation.
+    extra_seeds: u64,
+    /// The shortest failing candidate so far.
     best: Candidate,
+    /// The violation of `best`.
     violation: Violation,
     /// How many runs were made so far.
     runs: u64,
@@ -66,7 +77,7 @@ pub(super) struct Shrinker<'a> {
 }
 
 /// How many other seeds a candidate with faults is tried with.
-const TRIES: u64 = 4;
+const EXTRA_SEEDS: u64 = 4;
 /// How many smaller worlds of each duration are tried before lines are left out.
 const WORLDS: u64 = 24;
 
@@ -88,7 +99,7 @@ pub fn shrink(
     let keeps_end = violation.is_about_time() && passes_without_bug.is_none();
     let mut fails_alike = |scenario: &Scenario| -> io::Result<Option<Violation>> {
         let alike =
-            run_scenario(scenario)?.violation.filter(|it| it.property == violation.property);
+            run_scenario(scenario)?.violation.filter(|found| found.property == violation.property);
         if alike.is_some()
             && let Some(passes_without_bug) = &mut passes_without_bug
             && !passes_without_bug(scenario)?
@@ -105,7 +116,7 @@ pub fn shrink(
 /// Shrinks any scenario without variables. Its last `fixed` statements stay as they are.
 ///
 /// # Errors
-/// Those of `fails_alike`.
+/// Returns any error that `fails_alike` returns.
 pub fn shrink_scenario(
     scenario: &Scenario,
     fixed: usize,
@@ -114,7 +125,7 @@ pub fn shrink_scenario(
     fails_alike: FailsAlike<'_>,
 ) -> io::Result<Shrunk> {
     let best = Candidate::of(scenario, fixed);
-    Shrinker { fails_alike, tries: TRIES, best, violation, runs: 0, limit }.shrink()
+    Shrinker { fails_alike, extra_seeds: EXTRA_SEEDS, best, violation, runs: 0, limit }.shrink()
 }
 
 impl Candidate {
@@ -135,13 +146,14 @@ impl Candidate {
     }
 
     fn scenario(&self) -> Scenario {
-        let latest = [Setting::Servers(self.servers), Setting::Seed(self.seed)];
+        // These settings come last, so that they override any in `self.settings`.
+        let overrides = [Setting::Servers(self.servers), Setting::Seed(self.seed)];
         let statements = [self.machine.as_slice(), &self.statements].concat();
-        Scenario::new(&[&self.settings[..], &latest].concat(), &statements)
+        Scenario::new(&[&self.settings[..], &overrides].concat(), &statements)
     }
 
-    /// Returns how many statements may be left out or changed.
-    fn free(&self) -> usize {
+    /// Returns how many statements, counted from the start, may be left out or changed.
+    fn editable(&self) -> usize {
         self.statements.len().saturating_sub(self.fixed)
     }
 
@@ -179,31 +191,46 @@ impl<'a> Shrinker<'a> {
         fails_alike: FailsAlike<'a>,
     ) -> Self {
         let best = Candidate::of(&world.scenario, if keeps_end { world.closing } else { 0 });
+        // A world that never ends would hang the search, so allow no runs at all.
         let limit = if violation.is_endless() { 0 } else { limit };
-        Self { fails_alike, tries: TRIES, best, violation: violation.clone(), runs: 0, limit }
+        Self {
+            fails_alike,
+            extra_seeds: EXTRA_SEEDS,
+            best,
+            violation: violation.clone(),
+            runs: 0,
+            limit,
+        }
     }
 
-    /// Begins with a scenario in which one thing happens at a time, so that its seed does not
-    /// matter.
+    /// Starts from a scenario in which one thing happens at a time. The seed of such a scenario
+    /// does not matter, so candidates are not tried with other seeds.
     pub(super) fn of_sequence(
         scenario: &Scenario,
         violation: Violation,
         limit: u64,
         fails_alike: FailsAlike<'a>,
     ) -> Self {
-        Self { fails_alike, tries: 0, best: Candidate::of(scenario, 0), violation, runs: 0, limit }
+        Self {
+            fails_alike,
+            extra_seeds: 0,
+            best: Candidate::of(scenario, 0),
+            violation,
+            runs: 0,
+            limit,
+        }
     }
 
     /// Makes the scenario as short as the remaining runs allow.
     pub(super) fn shrink(mut self) -> io::Result<Shrunk> {
         self.end_with_the_violation()?;
         loop {
-            let before = self.size();
+            let size_before = self.size();
             self.leave_statements_out()?;
             self.take_fewer_servers()?;
             self.leave_settings_out()?;
             self.simplify()?;
-            if self.size() >= before || self.spent() {
+            if self.size() >= size_before || self.is_out_of_runs() {
                 break;
             }
         }
@@ -213,12 +240,12 @@ impl<'a> Shrinker<'a> {
         Ok(Shrunk { orders: count_orders(&scenario), scenario, violation, runs })
     }
 
-    /// Whether the limit on runs has been reached.
-    fn spent(&self) -> bool {
+    fn is_out_of_runs(&self) -> bool {
         self.runs >= self.limit
     }
 
-    /// Returns the size, which must decrease for another round to be worthwhile.
+    /// Returns the numbers of statements and servers of the best candidate. The search continues
+    /// only while this pair decreases.
     fn size(&self) -> (usize, u64) {
         (self.best.statements.len(), self.best.servers)
     }
@@ -228,16 +255,14 @@ impl<'a> Shrinker<'a> {
         (self.fails_alike)(scenario)
     }
 
-    /// Makes the candidate the best one if it fails in the same way, with its own seed or another.
+    /// Runs the candidate with its own seed, and then with the seeds 1, 2 and so on. If one run
+    /// fails in the same way, makes the candidate the best one, and returns `true`.
     fn accept(&mut self, candidate: &Candidate) -> io::Result<bool> {
-        for attempt in 0..=self.tries {
-            if self.spent() {
+        for attempt in 0..=self.extra_seeds {
+            if self.is_out_of_runs() {
                 return Ok(false);
             }
-            let seed = match attempt {
-                0 => candidate.seed,
-                other => other,
-            };
+            let seed = if attempt == 0 { candidate.seed } else { attempt };
             let candidate = Candidate { seed, ..candidate.clone() };
             if let Some(violation) = self.fails_alike(&candidate.scenario())? {
                 self.best = candidate;
@@ -248,8 +273,9 @@ impl<'a> Shrinker<'a> {
         Ok(false)
     }
 
-    /// Searches for a world that fails in a shorter time, because there is much less to leave out
-    /// of it.
+    /// Searches other seeds for a short world of at most three servers that fails in the same way.
+    /// Such a world is a better starting point, because it has far fewer lines to remove. `expand`
+    /// generates a world. The search uses at most half of the runs.
     pub(super) fn try_smaller_worlds(
         &mut self,
         world: &World,
@@ -296,61 +322,59 @@ impl<'a> Shrinker<'a> {
         Ok(())
     }
 
-    /// Leaves runs of statements out, long ones first (delta debugging, Zeller 1999).
+    /// Tries to remove blocks of consecutive statements, from the last block to the first. Each
+    /// pass halves the length of the blocks (delta debugging, Zeller 1999).
     fn leave_statements_out(&mut self) -> io::Result<()> {
-        let mut length = self.best.free() / 2;
+        let mut length = self.best.editable() / 2;
         while length > 0 {
-            let mut end = self.best.free();
+            let mut end = self.best.editable();
             while end > 0 {
                 let start = end.saturating_sub(length);
                 let mut statements = self.best.statements.clone();
-                // Keep the total time of the removed waits, unless only waits were removed.
                 let left_out: Vec<_> = statements.splice(start..end, []).collect();
+
+                // Replace the block's waits by one wait of the same total length, so that the later
+                // statements keep their times. A block that has only waits is dropped entirely.
                 let waited: Duration = left_out.iter().map(wait_of).sum();
                 let only_waits = left_out.iter().all(|statement| !wait_of(statement).is_zero());
                 if !waited.is_zero() && !only_waits {
                     statements.insert(start, Statement::Wait(Wait::Time(waited)));
                 }
+
                 let candidate = self.best.with(statements);
                 if candidate.statements.len() < self.best.statements.len() {
                     self.accept(&candidate)?;
                 }
-                if self.spent() {
+                if self.is_out_of_runs() {
                     return Ok(());
                 }
-                end = start.min(self.best.free());
+                end = start.min(self.best.editable());
             }
             length /= 2;
         }
         Ok(())
     }
 
-    /// Tries fewer servers, unless the end must stay, because its checks depend on their number.
+    /// Tries the scenario with fewer servers, beginning with one. Does nothing if the final checks
+    /// must stay as they are, because those checks depend on the number of servers.
     fn take_fewer_servers(&mut self) -> io::Result<()> {
         if self.best.fixed > 0 {
             return Ok(());
         }
         for servers in 1..self.best.servers {
-            let statements = self.best.statements.iter();
             // Statements about servers that no longer exist are left out.
-            let possible = |it: &&Statement| match it {
-                Statement::Clients(Clients { at: Some(OneServer::Number(at)), .. })
-                | Statement::TryCall {
-                    call: FileCall { at: Some(OneServer::Number(at)), .. },
-                    ..
-                } => at.0 <= servers,
-                it => order_of(it).is_none_or(|it| names_up_to(it, servers)),
-            };
-            let statements = statements.filter(possible).cloned().collect();
+            let mut statements = self.best.statements.clone();
+            statements.retain(|statement| fits_cluster(statement, servers));
             let candidate = Candidate { servers, ..self.best.with(statements) };
-            if self.accept(&candidate)? || self.spent() {
+            let is_accepted = self.accept(&candidate)?;
+            if is_accepted || self.is_out_of_runs() {
                 return Ok(());
             }
         }
         Ok(())
     }
 
-    /// Leaves out automatic snapshots and fast failover.
+    /// Tries the scenario without the settings for automatic snapshots and for fast failover.
     fn leave_settings_out(&mut self) -> io::Result<()> {
         for setting in self.best.settings.clone() {
             if matches!(setting, Setting::Snapshots(_) | Setting::FastFailover) {
@@ -364,12 +388,13 @@ impl<'a> Shrinker<'a> {
 
     /// Tries fewer clients and shorter times.
     fn simplify(&mut self) -> io::Result<()> {
-        for place in 0..self.best.free() {
-            for simpler in simpler(&self.best.statements[place]) {
+        for position in 0..self.best.editable() {
+            for replacement in simpler(&self.best.statements[position]) {
                 let mut statements = self.best.statements.clone();
-                statements[place] = simpler;
+                statements[position] = replacement;
                 let candidate = Candidate { statements, ..self.best.clone() };
-                if self.accept(&candidate)? || self.spent() {
+                let is_accepted = self.accept(&candidate)?;
+                if is_accepted || self.is_out_of_runs() {
                     break;
                 }
             }
@@ -379,13 +404,13 @@ impl<'a> Shrinker<'a> {
 
     /// Replaces `try ORDER` with the order itself, where that makes no difference.
     fn replace_tries_with_orders(&mut self) -> io::Result<()> {
-        for place in 0..self.best.free() {
-            if self.spent() {
+        for position in 0..self.best.editable() {
+            if self.is_out_of_runs() {
                 break;
             }
-            if let Statement::Try(order) = &self.best.statements[place] {
+            if let Statement::Try(order) = &self.best.statements[position] {
                 let mut candidate = self.best.clone();
-                candidate.statements[place] = Statement::Order(order.clone());
+                candidate.statements[position] = Statement::Order(order.clone());
                 if let Some(violation) = self.fails_alike(&candidate.scenario())? {
                     self.best = candidate;
                     self.violation = violation;
@@ -396,7 +421,7 @@ impl<'a> Shrinker<'a> {
     }
 }
 
-/// Returns how many statements there are, besides waits for a time and the name of the machine.
+/// Returns how many statements the scenario has, not counting timed waits and the `machine` line.
 pub(super) fn count_orders(scenario: &Scenario) -> usize {
     let counts = |statement: &Statement| {
         !matches!(statement, Statement::Wait(Wait::Time(_)) | Statement::Machine(_))
@@ -404,6 +429,7 @@ pub(super) fn count_orders(scenario: &Scenario) -> usize {
     scenario.statements().iter().filter(|(_, statement)| counts(statement)).count()
 }
 
+/// Returns the length of a timed wait, or zero for any other statement.
 fn wait_of(statement: &Statement) -> Duration {
     match statement {
         Statement::Wait(Wait::Time(time)) => *time,
@@ -411,17 +437,22 @@ fn wait_of(statement: &Statement) -> Duration {
     }
 }
 
-fn order_of(statement: &Statement) -> Option<&Order> {
+/// Returns whether a statement names only servers with IDs up to `servers`.
+fn fits_cluster(statement: &Statement, servers: u64) -> bool {
     match statement {
-        Statement::Order(order) | Statement::Try(order) => Some(order),
-        _ => None,
+        Statement::Clients(Clients { at: Some(OneServer::Number(id)), .. })
+        | Statement::TryCall { call: FileCall { at: Some(OneServer::Number(id)), .. }, .. } => {
+            id.0 <= servers
+        }
+        Statement::Order(order) | Statement::Try(order) => names_up_to(order, servers),
+        _ => true,
     }
 }
 
-/// Whether an order names only servers up to this number.
+/// Returns whether an order names only servers with IDs up to `servers`.
 fn names_up_to(order: &Order, servers: u64) -> bool {
     let exists = |id: &ServerId| id.0 <= servers;
-    let exist = |named: &mut Servers| match named {
+    let all_exist = |named: &mut Servers| match named {
         Servers::Only(ids) => ids.iter().all(exists),
         Servers::All | Servers::Leader | Servers::Followers => true,
     };
@@ -429,7 +460,7 @@ fn names_up_to(order: &Order, servers: u64) -> bool {
         // These name servers by number, and `servers_mut` does not return them.
         Order::Members(voters) => voters.iter().all(exists),
         Order::Transfer(to) => to.iter().all(exists),
-        order => order.clone().servers_mut().into_iter().all(exist),
+        order => order.clone().servers_mut().into_iter().all(all_exist),
     }
 }
 
@@ -438,24 +469,32 @@ fn simpler(statement: &Statement) -> Vec<Statement> {
     match statement {
         Statement::Wait(Wait::Time(time)) => {
             // Try a quarter of the whole seconds, and then half of the time, rounded up to 10 ms.
-            let shorter = [time.as_secs() * 1000 / 4, time.as_millis() as u64 / 2];
-            let rounded = shorter.map(|ms| Duration::from_millis(ms.div_ceil(10) * 10));
+            let millis = [time.as_secs() * 1000 / 4, time.as_millis() as u64 / 2];
+            let rounded = millis.map(|ms| Duration::from_millis(ms.div_ceil(10) * 10));
             let shorter = rounded.into_iter().filter(|ms| ms < time && !ms.is_zero());
             shorter.map(|time| Statement::Wait(Wait::Time(time))).collect()
         }
         Statement::Order(Order::ClockJump { servers: Servers::All, by, back: false }) => {
-            let round = [1, 2, 5, 10, 30, 60, 300, 600, 3600].map(Duration::from_secs);
+            // Try the round lengths that are shorter than this jump.
+            let lengths = [1, 2, 5, 10, 30, 60, 300, 600, 3600].map(Duration::from_secs);
             let jump = |by| Order::ClockJump { servers: Servers::All, by, back: false };
-            round.into_iter().filter(|it| it < by).map(jump).map(Statement::Order).collect()
+            lengths
+                .into_iter()
+                .filter(|length| length < by)
+                .map(jump)
+                .map(Statement::Order)
+                .collect()
         }
         Statement::Clients(clients) => {
+            // Try fewer clients, and then half of the time, rounded down to whole milliseconds.
             let fewer = (1..clients.count).map(|count| Clients { count, ..*clients });
+            let mut alternatives: Vec<_> = fewer.map(Statement::Clients).collect();
             let half = clients.time / 2;
-            let shorter = (half >= Duration::from_millis(250)).then_some(Clients {
-                time: Duration::from_millis(half.as_millis() as u64),
-                ..*clients
-            });
-            fewer.chain(shorter).map(Statement::Clients).collect()
+            if half >= Duration::from_millis(250) {
+                let time = Duration::from_millis(half.as_millis() as u64);
+                alternatives.push(Statement::Clients(Clients { time, ..*clients }));
+            }
+            alternatives
         }
         _ => Vec::new(),
     }

@@ -1,5 +1,6 @@
 //! A [`Tally`] counts the faults, elections, calls and messages of simulated worlds. It shows what
-//! a simulation has exercised, and its digest tells whether two simulations ran alike.
+//! a simulation has exercised, and its digest tells whether two simulations delivered the same
+//! messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,13 +15,13 @@ use super::Fault;
 pub struct Tally {
     /// Number of worlds.
     pub seeds: u64,
-    /// Virtual time in all of them.
+    /// The total virtual time of all worlds.
     pub virtual_time: Duration,
-    /// Faults that began, by kind. Those whose order was refused do not count.
+    /// How many faults began, by kind. A fault whose order was refused does not count.
     pub faults: BTreeMap<&'static str, u64>,
     /// How many messages were cut off, lost, duplicated or overtaken.
     pub messages: BTreeMap<&'static str, u64>,
-    /// Servers that became leaders.
+    /// How often a server became the leader.
     pub elections: u64,
     /// Writes that were acknowledged to clients.
     pub writes: u64,
@@ -28,8 +29,8 @@ pub struct Tally {
     pub reads: u64,
     /// Calls whose outcome their client does not know.
     pub unknown: u64,
-    /// Worlds with calls that were not checked for linearizability, because their contents were too
-    /// long.
+    /// Worlds in which some calls were not checked for linearizability, because the contents of
+    /// those calls were too long.
     pub unchecked: u64,
     /// Worlds whose linearizability could not be decided.
     pub undecided: u64,
@@ -43,10 +44,13 @@ pub struct Tally {
 /// What the clients of a world did, as in a [`Report`](super::Report).
 #[derive(Default)]
 pub(super) struct CallCounts {
+    /// How often locks were taken, renewed, lost and so on, by the kind of event.
     pub(super) locks: BTreeMap<&'static str, u64>,
+    /// How often each kind of command and query was run by the clients that use all kinds.
     pub(super) commands: BTreeMap<&'static str, u64>,
+    /// How many of the calls in `commands` were not refused.
     pub(super) commands_done: BTreeMap<&'static str, u64>,
-    /// How often a leader refused a large command before the disks were full.
+    /// How often a leader refused a large command because it would have filled the disks.
     #[cfg(test)]
     pub(super) without_space: u64,
 }
@@ -75,6 +79,7 @@ impl Tally {
         self.digest = self.digest.wrapping_add(other.digest);
     }
 
+    /// Adds the network statistics of one world.
     pub(super) fn add_traffic(&mut self, traffic: &Traffic) {
         for (fate, count) in [
             ("cut", traffic.cut),
@@ -94,12 +99,14 @@ impl Tally {
         self.digest = self.digest.wrapping_add(traffic.digest());
     }
 
-    /// Returns how many pairs of a role and a kind of message were seen, and how many there are.
+    /// Returns `(seen, possible)`: how many combinations of a receiver's role and a kind of message
+    /// have occurred, and how many such combinations exist.
     pub fn coverage(&self) -> (usize, usize) {
         (self.received.len(), Traffic::ROLES.len() * Traffic::KINDS.len())
     }
 }
 
+/// Adds each count in `from` to the count with the same key in `into`.
 pub(super) fn add<K: Ord + Clone>(into: &mut BTreeMap<K, u64>, from: &BTreeMap<K, u64>) {
     for (key, count) in from {
         *into.entry(key.clone()).or_default() += count;

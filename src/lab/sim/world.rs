@@ -6,6 +6,9 @@
 //! Messages and fsyncs take a few milliseconds in half of the worlds, so that crashes interrupt
 //! work in progress. Some worlds run `raft paper`, which is Raft without extensions; their members
 //! never change. No world uses `salvage`, which would split one history in two.
+//!
+//! To *draw* a value is to choose it with the seed's random numbers. The order of the draws
+//! determines the world, so reordering them changes what every seed means.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,13 +46,13 @@ pub struct World {
     pub seed: u64,
     /// The options that were not drawn.
     pub options: WorldOptions,
-    /// What was drawn, in one line.
+    /// A one-line description of the world's servers, clients and faults.
     summary: String,
     /// The world as a scenario in the language of the console.
     pub scenario: Scenario,
     /// How many of the last statements repair everything and check the cluster.
     pub(super) closing: usize,
-    /// The faults by the number of the scenario's step that begins them.
+    /// Maps the line number of a step in the scenario to the fault that the step begins.
     pub(super) faults_by_step: BTreeMap<usize, Fault>,
 }
 
@@ -69,19 +72,22 @@ impl World {
         options: WorldOptions,
     ) -> Self {
         let rng = &mut SimRng::new(seed);
-        let drawn = *rng.choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]);
-        let servers = options.servers.unwrap_or(drawn);
+
+        // Draw the size of the cluster, and how busy it is.
+        let drawn_servers = *rng.choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]);
+        let servers = options.servers.unwrap_or(drawn_servers);
         let clients = rng.within(1, 5);
-        let every = Duration::from_millis(*rng.choose(&[20, 50, 100, 200, 400]));
+        let call_interval = Duration::from_millis(*rng.choose(&[20, 50, 100, 200, 400]));
         let fault_interval = Duration::from_millis(*rng.choose(&[100, 300, 1000, 3000]));
         let fault_duration = options.fault_duration.unwrap_or(Self::FAULT_DURATION);
-        // A bug that takes several steps is found by repeating a few faults while little else
-        // happens (swarm testing, Groce et al. 2012). So half of the worlds are focused: they have
-        // only a few kinds of faults, one at a time.
+
+        // Draw the kinds of faults. A bug that takes several steps is found by repeating a few
+        // faults while little else happens (swarm testing, Groce et al. 2012). So half of the
+        // worlds are focused: they have only a few kinds of faults, one at a time.
         let focused = rng.below(2) == 0;
-        let among = options.profile.faults();
-        let faults = if focused { few(&among, rng) } else { many(among, rng) };
-        let mut snapshots = snapshots(rng);
+        let allowed = options.profile.faults();
+        let faults = if focused { choose_few(&allowed, rng) } else { choose_many(allowed, rng) };
+        let mut snapshots = draw_snapshot_settings(rng);
 
         // Add the clients.
         let mut script = ScenarioBuilder::default();
@@ -92,14 +98,22 @@ impl World {
         }
         let has_locks =
             machine.is_none() && locks::add_contenders(seed, &mut script, fault_duration);
-        let uses_all = machine.is_none()
+        let uses_all_commands = machine.is_none()
             && all_commands::add_clients(seed, &mut script, fault_duration, &faults);
-        let begin = rng.millis(0, 2000);
-        let fast_failover =
-            add_file_clients(&mut script, &faults, servers, clients, every, fault_duration, rng);
+        let first_fault_at = rng.millis(0, 2000);
+        let fast_failover = add_file_clients(
+            &mut script,
+            &faults,
+            servers,
+            clients,
+            call_interval,
+            fault_duration,
+            rng,
+        );
 
-        // Some worlds run Raft as in the paper. Their members must not change: without pre-vote and
-        // stickiness, a removed server deposes every leader.
+        // Some worlds run Raft as in the paper. Their members must not change, because a removed
+        // server would keep starting elections and depose every leader. Only pre-vote and leader
+        // stickiness (ignoring candidates while a leader is alive) prevent that.
         let paper = rng.below(8) == 0 && !faults.iter().any(|fault| fault.changes_members());
         if paper {
             script.add(Duration::ZERO, Statement::Intervene(Intervention::PaperRaft));
@@ -108,7 +122,7 @@ impl World {
         // Inject faults at random intervals. A focused world lets each fault end before the next
         // one.
         let mut injector = FaultInjector::new(servers, &faults, rng, script);
-        let mut now = begin;
+        let mut now = first_fault_at;
         while now < fault_duration && !faults.is_empty() {
             let fault = *injector.rng.choose(&faults);
             injector.inject(fault, now);
@@ -154,30 +168,35 @@ impl World {
         }
 
         // Assemble the scenario.
-        let (mut statements, faults_by_step) = script.finish(fault_duration);
+        let (mut statements, fault_positions) = script.finish(fault_duration);
         statements.extend(checks);
-        // This is drawn last, so that the rest of the world is the same in both cases.
+        // Half of the worlds get milder disk faults. This is drawn last, so that the choice does
+        // not affect the rest of the world.
         if rng.below(2) == 0 {
             soften_disk_faults(&mut statements);
         }
         let disks = Setting::Disks(DiskKind::Simulated);
         let mut settings = vec![Setting::Servers(servers), Setting::Seed(seed), disks];
-        settings.extend(snapshots.map(Setting::Snapshots));
+        if let Some(snapshots) = snapshots {
+            settings.push(Setting::Snapshots(snapshots));
+        }
         if fast_failover {
             settings.push(Setting::FastFailover);
         }
         let scenario = Scenario::new(&settings, &statements);
-        let faults_by_step =
-            faults_by_step.into_iter().map(|(place, fault)| (scenario.steps[place].number, fault));
-        let faults_by_step = faults_by_step.collect();
+        let faults_by_step = fault_positions
+            .into_iter()
+            .map(|(position, fault)| (scenario.steps[position].number, fault))
+            .collect();
 
+        // Describe the world in one line.
         let faults: String = faults.iter().map(|fault| format!(" {fault}")).collect();
         let locks = if has_locks { ", locks" } else { "" };
-        let all = if uses_all { ", all commands" } else { "" };
+        let all = if uses_all_commands { ", all commands" } else { "" };
         let summary = format!(
             "seed {seed}: {servers} servers, {clients} clients every {} ms{locks}{all}, profile \
              {}, a fault every {} ms:{faults}",
-            every.as_millis(),
+            call_interval.as_millis(),
             options.profile,
             fault_interval.as_millis()
         );
@@ -196,11 +215,11 @@ fn add_file_clients(
     time: Duration,
     rng: &mut SimRng,
 ) -> bool {
-    let readers = readings(faults, clients, rng);
+    let readers = draw_readers(faults, clients, rng);
     let uses_leases =
         readers.iter().any(|&(count, reading)| count > 0 && reading == Consistency::Lease);
-    // Fast failover turns leases off, which would hide the faults that break them. So it is rare in
-    // worlds with leases.
+    // Fast failover turns leases off, so lease reads would go untested. Use it in only one of eight
+    // worlds with lease reads, and in half of the other worlds.
     let fast_failover = rng.below(if uses_leases { 8 } else { 2 }) == 0;
 
     for (count, reading) in readers {
@@ -212,7 +231,7 @@ fn add_file_clients(
     }
 
     if uses_leases {
-        // Leases must hold as long as no two clocks differ by more than this rate.
+        // Make some clocks run 10 % fast. Leases must stay safe up to this difference in rates.
         let fast: Vec<_> = (1..=servers).filter(|_| rng.below(2) == 0).map(ServerId).collect();
         let order = Order::ClockRate { servers: fast.clone().into(), rate: 1.1 };
         if !fast.is_empty() {
@@ -232,26 +251,28 @@ fn add_base_latency(script: &mut ScenarioBuilder, rng: &mut SimRng) {
 }
 
 /// Chooses one to three kinds of faults. Those with many variants are chosen more often.
-fn few(among: &[Fault], rng: &mut SimRng) -> Vec<Fault> {
-    let ways = among.iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.ways()));
-    let ways: Vec<_> = ways.collect();
-    let count = if ways.is_empty() { 0 } else { rng.within(1, 3) };
-    let mut few: Vec<_> = (0..count).map(|_| *rng.choose(&ways)).collect();
-    few.sort_unstable();
-    few.dedup();
-    few
+fn choose_few(among: &[Fault], rng: &mut SimRng) -> Vec<Fault> {
+    // List each fault once for each of its variants.
+    let weighted: Vec<_> =
+        among.iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.ways())).collect();
+    let count = if weighted.is_empty() { 0 } else { rng.within(1, 3) };
+    let mut chosen: Vec<_> = (0..count).map(|_| *rng.choose(&weighted)).collect();
+    chosen.sort_unstable();
+    chosen.dedup();
+    chosen
 }
 
 /// Chooses a random subset of the kinds of faults, because some failures appear only if other
 /// faults do not hide them.
-fn many(mut among: Vec<Fault>, rng: &mut SimRng) -> Vec<Fault> {
+fn choose_many(mut among: Vec<Fault>, rng: &mut SimRng) -> Vec<Fault> {
+    // Keep each kind with a probability of 1/4, 2/4 or 3/4.
     let density = rng.within(1, 3);
     among.retain(|_| rng.below(4) < density);
     among
 }
 
 /// Draws how many clients read with which consistency.
-fn readings(faults: &[Fault], clients: u64, rng: &mut SimRng) -> [(u64, Consistency); 3] {
+fn draw_readers(faults: &[Fault], clients: u64, rng: &mut SimRng) -> [(u64, Consistency); 3] {
     let leases = leases_hold(faults);
     let (lease, stale) = match rng.below(4) {
         0 | 1 if leases => (rng.within(1, clients), 0),
@@ -265,8 +286,9 @@ fn readings(faults: &[Fault], clients: u64, rng: &mut SimRng) -> [(u64, Consiste
     ]
 }
 
-/// Draws when servers take snapshots on their own. `None` is the default, which is less often.
-fn snapshots(rng: &mut SimRng) -> Option<Snapshots> {
+/// Draws when servers take snapshots on their own. `None` keeps the default settings, under which
+/// snapshots are rarer.
+fn draw_snapshot_settings(rng: &mut SimRng) -> Option<Snapshots> {
     let every = rng.within(20, 200);
     let keep = *rng.choose(&[0, 0, 5, 20, every]);
     (rng.below(4) > 0).then_some(Snapshots { every, keep })
@@ -287,7 +309,7 @@ fn soften_disk_faults(statements: &mut [Statement]) {
 }
 
 impl fmt::Display for World {
-    /// What was drawn, in one line.
+    /// Writes a one-line description of the world.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.summary)
     }

@@ -6,6 +6,12 @@
 //! (`No`), or the question no longer makes sense (`Unclear`), for example because the server that
 //! it names was never added. In the last case, the question *presupposes* those orders.
 //!
+//! The result of the search is a `Verdict`, which names the causes. The search has two phases:
+//!
+//! 1. Look for *necessary* orders: leaving out any one of them removes the symptom.
+//! 2. If there are none, leave out all suspects together. If that removes the symptom, the causes
+//!    are *redundant*, such as two crashes of which either would do. Reduce them to a minimal set.
+//!
 //! Every verdict is confirmed by a replay. Long lists of orders are bisected, so that the number of
 //! replays grows with the logarithm of their number. That may miss a cause, but never names a false
 //! one.
@@ -21,45 +27,51 @@ use jangada_why::{Cause, Verdict};
 use super::trial::Trials;
 use crate::replay::Timeline;
 
-/// The most orders that are left out one by one.
+/// Up to this many orders are tested one by one. A longer list is bisected.
 const FEW: usize = 16;
 /// The most replays for one answer.
 const MAX_TRIALS: usize = 256;
 /// After this many replays, no more necessary orders are searched for.
 const MAX_SEARCH_TRIALS: usize = 160;
-/// An order that was undone this long before the symptom is not named if other causes were still in
-/// force.
-const REACH: Duration = Duration::from_secs(1);
+/// An order is *recent* if it was still in effect this long before the symptom began, or later. An
+/// order that was undone earlier is not named as a cause if there is a recent cause.
+const RECENT_WINDOW: Duration = Duration::from_secs(1);
 
 /// Finds the cause of a symptom by replaying the run without some of the suspects, which are steps
-/// of this timeline. Also returns the orders that the verdict takes as given: those that were kept
-/// in the replays that confirm it.
+/// of this timeline. Returns the verdict, and the orders that it takes as given: the question
+/// presupposes them, so they were kept in the replays that confirm the verdict.
 pub(super) fn find(
     timeline: &Timeline,
     suspects: &[Suspect],
     symptom: &Symptom,
     trials: &mut Trials<'_>,
 ) -> io::Result<(Verdict, Vec<Cause>)> {
+    // Leaving orders out proves nothing unless a replay with all of them shows the symptom.
     if trials.shows(&BTreeSet::new())? != Reproduced::Yes {
         return Ok((Verdict::Unconfirmed, Vec::new()));
     }
+
+    // Search among the faults first, because they are the likely causes.
     let all: Vec<usize> = (0..suspects.len()).collect();
-    let faults: Vec<usize> = all.iter().copied().filter(|one| suspects[*one].is_fault()).collect();
+    let faults: Vec<usize> =
+        all.iter().copied().filter(|order| suspects[*order].is_fault()).collect();
     let mut search = Search { timeline, suspects, symptom, trials, given: Vec::new() };
-    let mut verdict = search.among(&faults)?;
+    let mut verdict = search.find_among(&faults)?;
     if matches!(verdict, Verdict::NoOrder | Verdict::Unconfirmed) && faults != all {
-        // No fault explains it, but a repair or a setting may.
-        verdict = search.among(&all)?;
+        // No fault explains the symptom, but a repair or a setting may.
+        verdict = search.find_among(&all)?;
     }
     Ok((verdict, search.given))
 }
 
-/// The search for the cause. Suspects are named by their indexes, and lists of them are sorted.
+/// The state of the search for the cause. Its methods identify an order by its index in `suspects`,
+/// and keep lists of such indexes sorted.
 struct Search<'a, 'b> {
     timeline: &'a Timeline,
     suspects: &'a [Suspect],
     symptom: &'a Symptom,
     trials: &'a mut Trials<'b>,
+    /// The orders that the verdict takes as given, because the question presupposes them.
     given: Vec<Cause>,
 }
 
@@ -74,36 +86,39 @@ struct Relevant {
 
 impl Search<'_, '_> {
     /// Searches for the cause among these suspects.
-    fn among(&mut self, among: &[usize]) -> io::Result<Verdict> {
+    fn find_among(&mut self, among: &[usize]) -> io::Result<Verdict> {
         let Relevant { needed, presupposed } = self.find_relevant(among)?;
         if !needed.is_empty() {
-            return self.necessary(&needed);
+            return self.judge_necessary(&needed);
         }
 
         // No single order is necessary. Try leaving out all of them, except those that the question
         // presupposes.
-        let mut rest = among.to_vec();
-        let mut without_rest = self.without(&rest)?;
-        if without_rest == Reproduced::Unclear && !presupposed.is_empty() {
-            rest.retain(|one| !presupposed.contains(one));
-            without_rest = self.without(&rest)?;
-            if without_rest == Reproduced::Yes && among.len() == self.suspects.len() {
-                // These alone caused it: without them, there would be nothing to ask about.
-                return Ok(self.named(&presupposed));
+        let mut left_out = among.to_vec();
+        let mut reproduced = self.replay_without(&left_out)?;
+        if reproduced == Reproduced::Unclear && !presupposed.is_empty() {
+            left_out.retain(|order| !presupposed.contains(order));
+            reproduced = self.replay_without(&left_out)?;
+            let covers_all_suspects = among.len() == self.suspects.len();
+            if reproduced == Reproduced::Yes && covers_all_suspects {
+                // The symptom occurs with no orders but the presupposed ones, so they are its
+                // cause.
+                return Ok(self.name_causes(&presupposed));
             }
         }
 
-        // The question may presuppose several of the earliest orders together. Put those back until
-        // it makes sense.
-        while without_rest == Reproduced::Unclear && rest.len() > 1 {
-            let put_back = if rest.len() > FEW { rest.len() / 2 } else { 1 };
-            rest.drain(..put_back);
-            without_rest = self.without(&rest)?;
+        // The question may presuppose several of the earliest orders together. Put orders back,
+        // earliest first, until the question makes sense again.
+        while reproduced == Reproduced::Unclear && left_out.len() > 1 {
+            let put_back = if left_out.len() > FEW { left_out.len() / 2 } else { 1 };
+            left_out.drain(..put_back);
+            reproduced = self.replay_without(&left_out)?;
         }
-        match without_rest {
-            Reproduced::Yes if rest == among => Ok(Verdict::NoOrder),
+
+        match reproduced {
+            Reproduced::Yes if left_out == among => Ok(Verdict::NoOrder),
             Reproduced::Yes | Reproduced::Unclear => Ok(Verdict::Unconfirmed),
-            Reproduced::No => self.redundant(&rest, &except(among, &rest)),
+            Reproduced::No => self.judge_redundant(&left_out, &except(among, &left_out)),
         }
     }
 
@@ -120,71 +135,85 @@ impl Search<'_, '_> {
         {
             // Once a recent cause is known, orders that were undone long before would not be named
             // anyway.
-            let any_near = |orders: &[usize]| orders.iter().any(|one| self.is_near(*one));
-            if group.len() > 1 && any_near(&relevant.needed) && !any_near(group) {
+            let any_recent = |orders: &[usize]| orders.iter().any(|order| self.is_recent(*order));
+            if group.len() > 1 && any_recent(&relevant.needed) && !any_recent(group) {
                 continue;
             }
-            match (self.without(group)?, group) {
+
+            match (self.replay_without(group)?, group) {
                 (Reproduced::Yes, _) => {}
-                (Reproduced::No, [one]) => relevant.needed.insert(0, *one),
-                (Reproduced::Unclear, [one]) => relevant.presupposed.insert(0, *one),
+                (Reproduced::No, [order]) => relevant.needed.insert(0, *order),
+                (Reproduced::Unclear, [order]) => relevant.presupposed.insert(0, *order),
+                // A group of several orders makes a difference, so test each half.
                 _ => groups.extend(group.chunks(group.len().div_ceil(2))),
             }
         }
         Ok(relevant)
     }
 
-    /// Returns the verdict on orders that are each necessary.
-    fn necessary(&mut self, needed: &[usize]) -> io::Result<Verdict> {
+    /// Returns the verdict on orders that are each necessary. If one of them explains the symptom
+    /// by itself, the verdict names only that order.
+    fn judge_necessary(&mut self, needed: &[usize]) -> io::Result<Verdict> {
         if needed.len() > 1 {
-            for one in needed.iter().rev().take(FEW) {
-                if self.stands_alone(*one, needed)? {
-                    return Ok(Verdict::Because(Cause { alone: true, ..self.cause(*one) }));
+            for order in needed.iter().rev().take(FEW) {
+                if self.stands_alone(*order, needed)? {
+                    return Ok(Verdict::Because(Cause { alone: true, ..self.cause(*order) }));
                 }
             }
         }
-        Ok(self.named(needed))
+        Ok(self.name_causes(needed))
     }
 
-    /// Whether this order may be named without the others that are `needed`. The others must only
-    /// affect timing or have been undone long before, and this order must cause the same incident
+    /// Returns whether `order` may be named without the other `needed` orders. Each of those must
+    /// only affect timing or have been undone long before, and `order` must cause the same incident
     /// by itself.
-    fn stands_alone(&mut self, one: usize, needed: &[usize]) -> io::Result<bool> {
+    fn stands_alone(&mut self, order: usize, needed: &[usize]) -> io::Result<bool> {
         let suspects = self.suspects;
-        let matters = |it: &usize| self.is_near(*it) && !suspects[*it].only_shifts_timing();
-        if except(needed, &[one]).iter().any(matters) {
+        let matters =
+            |other: &usize| self.is_recent(*other) && !suspects[*other].only_shifts_timing();
+        if except(needed, &[order]).iter().any(matters) {
             return Ok(false);
         }
-        // With other members or settings, or without its repair, an order may do more harm than it
-        // did originally. So it must also suffice when only the other faults are left out, and
-        // those orders stay.
-        let others = suspects.iter().filter(|it| it.step != suspects[one].step);
-        let faults = others.clone().filter(|it| it.is_fault() && !it.changes_members());
-        Ok(self.trials.shows_alike(&others.map(|it| it.step).collect())?
-            && self.trials.shows_alike(&faults.map(|it| it.step).collect())?)
+
+        // Replay without any other order.
+        let others = suspects.iter().filter(|other| other.step != suspects[order].step);
+        let other_steps: BTreeSet<usize> = others.clone().map(|other| other.step).collect();
+        if !self.trials.shows_alike(&other_steps)? {
+            return Ok(false);
+        }
+
+        // That replay also lacks the repairs, settings and membership changes, and without them the
+        // order may do more harm than it did originally. So replay again with those orders kept,
+        // and only the other faults left out.
+        let other_faults = others.filter(|other| other.is_fault() && !other.changes_members());
+        let other_fault_steps: BTreeSet<usize> = other_faults.map(|fault| fault.step).collect();
+        self.trials.shows_alike(&other_fault_steps)
     }
 
     /// Returns the verdict on redundant orders: the symptom disappears if all of them are left out,
     /// but not if any single one is. The `given` orders are never left out.
-    fn redundant(&mut self, orders: &[usize], given: &[usize]) -> io::Result<Verdict> {
-        let minimal = self.minimal(orders.to_vec())?;
-        if let [one] = minimal[..] {
-            return Ok(Verdict::Because(self.cause(one)));
+    fn judge_redundant(&mut self, orders: &[usize], given: &[usize]) -> io::Result<Verdict> {
+        let minimal = self.minimize(orders.to_vec())?;
+        if let [order] = minimal[..] {
+            return Ok(Verdict::Because(self.cause(order)));
         }
-        let causes = minimal.iter().map(|one| self.cause(*one)).collect();
-        for one in &minimal {
-            if self.trials.count() >= MAX_TRIALS || !self.is_enough(*one, given)? {
+
+        // Make the stronger claim, that each order is sufficient, only if a replay confirms it for
+        // every order.
+        let causes = minimal.iter().map(|order| self.cause(*order)).collect();
+        for order in &minimal {
+            if self.trials.count() >= MAX_TRIALS || !self.is_sufficient(*order, given)? {
                 return Ok(Verdict::JointlyNecessary(causes));
             }
         }
-        self.given = given.iter().map(|one| self.cause(*one)).collect();
+        self.given = given.iter().map(|order| self.cause(*order)).collect();
         Ok(Verdict::EachSufficient(causes))
     }
 
-    /// Reduces a set of orders without which the symptom does not occur, until none of them can be
-    /// put back (delta debugging: Zeller and Hildebrandt, Simplifying and Isolating
-    /// Failure-Inducing Input, 2002).
-    fn minimal(&mut self, mut set: Vec<usize>) -> io::Result<Vec<usize>> {
+    /// Takes a set of orders whose removal makes the symptom disappear, and returns a minimal
+    /// subset for which that still holds (delta debugging: Zeller and Hildebrandt, Simplifying and
+    /// Isolating Failure-Inducing Input, 2002).
+    fn minimize(&mut self, mut set: Vec<usize>) -> io::Result<Vec<usize>> {
         loop {
             let before = set.clone();
             let mut groups = vec![&before[..]];
@@ -192,7 +221,7 @@ impl Search<'_, '_> {
                 && self.trials.count() < MAX_TRIALS
             {
                 let smaller = except(&set, group);
-                if self.without(&smaller)? == Reproduced::No {
+                if self.replay_without(&smaller)? == Reproduced::No {
                     set = smaller;
                 } else if group.len() > 1 {
                     groups.extend(group.chunks(group.len().div_ceil(2)).rev());
@@ -204,47 +233,51 @@ impl Search<'_, '_> {
         }
     }
 
-    fn cause(&self, one: usize) -> Cause {
-        let Suspect { at, step, .. } = self.suspects[one];
+    /// Describes an order as a cause, with the text of its line as it was typed.
+    fn cause(&self, order: usize) -> Cause {
+        let Suspect { at, step, .. } = self.suspects[order];
         let typed = &self.timeline.steps()[step];
         Cause { at, step, text: typed.text.clone(), line: typed.line, alone: false }
     }
 
-    /// Names orders that are each necessary, except those that had been undone long before. If all
-    /// had been, names the latest one.
-    fn named(&self, needed: &[usize]) -> Verdict {
-        let near: Vec<usize> = needed.iter().copied().filter(|one| self.is_near(*one)).collect();
-        match (&near[..], needed) {
-            ([one], _) | ([], [.., one]) => Verdict::Because(self.cause(*one)),
-            _ => Verdict::EachNecessary(near.iter().map(|one| self.cause(*one)).collect()),
+    /// Returns the verdict that names the recent orders among `needed`, which are each necessary.
+    /// If none is recent, the verdict names the latest order.
+    fn name_causes(&self, needed: &[usize]) -> Verdict {
+        let recent: Vec<usize> =
+            needed.iter().copied().filter(|order| self.is_recent(*order)).collect();
+        match (&recent[..], needed) {
+            ([order], _) | ([], [.., order]) => Verdict::Because(self.cause(*order)),
+            _ => Verdict::EachNecessary(recent.iter().map(|order| self.cause(*order)).collect()),
         }
     }
 
-    /// Whether the order was still in force when the symptom began, or shortly before.
-    fn is_near(&self, one: usize) -> bool {
-        let shortly_before = self.symptom.onset().since(Time::default() + REACH);
-        self.suspects[one].lasts_until(Time::default() + shortly_before)
+    /// Returns whether the order was still in effect when the symptom began, or shortly before.
+    fn is_recent(&self, order: usize) -> bool {
+        // Compute `onset - RECENT_WINDOW`, but no earlier than the start of the run.
+        let window_start = self.symptom.onset().since(Time::default() + RECENT_WINDOW);
+        self.suspects[order].lasts_until(Time::default() + window_start)
     }
 
     /// Replays the run without these suspects, and returns whether the symptom occurs.
-    fn without(&mut self, left_out: &[usize]) -> io::Result<Reproduced> {
-        let steps = left_out.iter().map(|one| self.suspects[*one].step).collect();
+    fn replay_without(&mut self, left_out: &[usize]) -> io::Result<Reproduced> {
+        let steps = left_out.iter().map(|order| self.suspects[*order].step).collect();
         self.trials.shows(&steps)
     }
 
-    /// Whether the symptom occurs with no order but this one and the `given` ones.
-    fn is_enough(&mut self, one: usize, given: &[usize]) -> io::Result<bool> {
-        let others: Vec<usize> = (0..self.suspects.len()).filter(|it| *it != one).collect();
-        let steps = except(&others, given).iter().map(|it| self.suspects[*it].step).collect();
+    /// Returns whether the symptom occurs with no orders but `order` and the `given` ones.
+    fn is_sufficient(&mut self, order: usize, given: &[usize]) -> io::Result<bool> {
+        let others: Vec<usize> = (0..self.suspects.len()).filter(|other| *other != order).collect();
+        let steps = except(&others, given).iter().map(|other| self.suspects[*other].step).collect();
         match self.symptom {
-            // Any stuck entry reproduces this symptom, but the claim is about one of them.
+            // Any stuck entry would count as reproducing this symptom, but the question is about
+            // one particular entry. So require that the symptom arises in the same way.
             Symptom::NotCommitted { .. } => self.trials.shows_alike(&steps),
             _ => Ok(self.trials.shows(&steps)? == Reproduced::Yes),
         }
     }
 }
 
-/// Returns `orders` without `these`, which must be sorted.
-fn except(orders: &[usize], these: &[usize]) -> Vec<usize> {
-    orders.iter().copied().filter(|one| these.binary_search(one).is_err()).collect()
+/// Returns the `orders` that are not in `excluded`, which must be sorted.
+fn except(orders: &[usize], excluded: &[usize]) -> Vec<usize> {
+    orders.iter().copied().filter(|order| excluded.binary_search(order).is_err()).collect()
 }

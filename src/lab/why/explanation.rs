@@ -1,6 +1,9 @@
 //! Answers a `why` question about a run in virtual time. The run is first replayed unchanged, to
 //! find the *symptom* that the question asks about, such as the lack of a leader. It is then
 //! replayed without some of its orders, to find those that caused the symptom.
+//!
+//! A `Timeline` is the list of a run's *steps*, the lines that were executed, from which the run
+//! can be replayed exactly. The *suspects* are the steps that gave orders before the symptom.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,9 +18,10 @@ use jangada_why::internal::{RunLog, Suspect, Symptom, observation_times};
 
 use super::cause;
 use super::trial::{self, Trial, Trials};
-use crate::replay::Timeline;
+use crate::replay::{Played, Timeline};
 
-/// How much longer than in the original run a line may take in a replay, unless elections are slow.
+/// How much longer than in the original run a line may take in a replay. If four election timeouts
+/// are longer than this, `explain_unless` allows those instead.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers a question about a run, asked at the moment `now`.
@@ -30,8 +34,8 @@ pub fn explain(timeline: &Timeline, inquiry: &Inquiry, now: Time) -> io::Result<
 
 /// Answers a question as [`explain`] does, but can be cancelled, because it may take many replays:
 /// it fails with [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up` returns `true`.
-/// The steps `added` were not part of the original run: they are never left out, and never named as
-/// causes.
+/// `added` lists the indexes of steps that the caller has inserted into the timeline. They were not
+/// part of the original run, so they are never left out, and never named as causes.
 pub fn explain_unless(
     given_up: &dyn Fn() -> bool,
     timeline: &Timeline,
@@ -44,14 +48,17 @@ pub fn explain_unless(
         return Ok(Answer::not_yet(at, now));
     }
 
+    // A question about an overwritten entry needs a record of what each server's log held at that
+    // index. The record is built from the *facts* that servers report to the invariant monitor.
     let question = inquiry.question;
     let mut timeline = timeline.clone();
     let watched = question.overwritten_index();
     timeline.needs_facts = watched.is_some();
     let timeline = &timeline;
 
-    // `observe` replays the run unchanged, and looks for the symptom. Without a symptom, its inner
-    // error is the answer that says so.
+    // `observe` replays the run unchanged, and looks for the symptom at the time `at`. If
+    // `thorough` is set, it records all messages instead of only the votes. If there is no such
+    // symptom, the inner `Err` holds the answer that says so.
     let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
         if given_up() {
             return Err(io::ErrorKind::Interrupted.into());
@@ -66,8 +73,10 @@ pub fn explain_unless(
         let symptom = Symptom::find(question, at, &trial.observation);
         Ok(symptom.map(|symptom| (trial, symptom)).map_err(Answer::not_true))
     };
-    // An event may lie far in the past, and is explained by the messages, voters and timeouts of
-    // that time. So find the event first, and then replay up to it with all messages recorded.
+
+    // A question is about either a current state or a past event. An event may lie far back, and is
+    // explained by the messages, voters and timeouts of that time. So find the event first, and
+    // then replay up to it with all messages recorded.
     let is_event = question.is_about_event();
     let observed = match observe(at, !is_event)? {
         Ok((_, symptom)) if is_event => observe(symptom.at(), true)?,
@@ -75,7 +84,7 @@ pub fn explain_unless(
     };
     let (Trial { observation, replayer, .. }, symptom) = match observed {
         Ok(observed) => observed,
-        Err(instead) => return Ok(instead),
+        Err(no_symptom_answer) => return Ok(no_symptom_answer),
     };
     let Some(timing) = observation.statuses.last().and_then(|status| status.timing) else {
         return Ok(Answer::not_true("The simulated cluster has stopped.".to_owned()));
@@ -94,16 +103,7 @@ pub fn explain_unless(
     drop(replayer);
 
     // Pin each step to its original time, so that leaving out one step does not shift the others.
-    for suspect in &suspects {
-        // The step may have waited for a leader before it gave its order. Times in a run log are
-        // exact only to a microsecond.
-        let step = &mut played[suspect.step];
-        if suspect.at.since(step.began) > Duration::from_micros(1)
-            && !matches!(step.statement, Some(Statement::Submit(_) | Statement::TryFor { .. }))
-        {
-            step.began = suspect.at;
-        }
-    }
+    start_steps_at_their_orders(&mut played, &suspects);
     let timeout = TIMEOUT.max(timing.election_timeout_max.saturating_mul(4));
     let pinned = timeline.pinned(&played, timeout);
 
@@ -117,8 +117,26 @@ pub fn explain_unless(
 
     // Describe how the causes led to the symptom.
     let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
-    let named: Vec<&Suspect> = suspects.iter().filter(|it| causes.contains(&it.step)).collect();
+    let named: Vec<&Suspect> =
+        suspects.iter().filter(|suspect| causes.contains(&suspect.step)).collect();
     let chain = symptom.chain(&named, &observation, timing);
     let elected = run_log.elected();
     Ok(Answer { chain, replays, examined, elected, ..Answer::of(symptom, verdict) })
+}
+
+/// Moves the start of each suspect's step to the moment when it gave its order.
+///
+/// A step may have waited for a leader before it gave its order. In a replay without other steps,
+/// it might not have to wait, and would then give the order too early.
+fn start_steps_at_their_orders(played: &mut [Played], suspects: &[Suspect]) {
+    for suspect in suspects {
+        let step = &mut played[suspect.step];
+        // Times in a run log are exact only to a microsecond.
+        let has_waited = suspect.at.since(step.began) > Duration::from_micros(1);
+        let keeps_its_start =
+            matches!(step.statement, Some(Statement::Submit(_) | Statement::TryFor { .. }));
+        if has_waited && !keeps_its_start {
+            step.began = suspect.at;
+        }
+    }
 }

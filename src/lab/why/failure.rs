@@ -1,5 +1,9 @@
 //! A `why` without a question is about whatever has gone wrong. This module finds the violation,
 //! the failed check or the failed call in a run, and explains it.
+//!
+//! For a violation or a failed check, it replays the run with fewer and fewer of its lines, to find
+//! a small set that still causes the failure. For a call, it asks the specific `why` questions that
+//! could explain it, such as why there was no leader.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +26,7 @@ const MAX_REPLAYS: usize = 256;
 
 /// Explains the first violation in a run, up to the point that the replayer `present` has reached.
 /// If there is none, explains the latest safety check that failed, or the latest call that failed
-/// or is still waiting.
+/// or is still waiting. The work is cancelled as soon as `given_up` returns `true`.
 ///
 /// # Errors
 /// Fails for the same reasons as [`explain_unless`].
@@ -36,27 +40,30 @@ pub fn explain_failure(
     let run = Run { given_up, timeline, played };
 
     if let Some((at, violation)) = present.sandbox().events().timed_violations().first() {
-        let begun = played.partition_point(|step| step.began <= *at);
-        let lines = run.lines_needed(begun, begun, *at, &|replayer, _| {
-            replayer.sandbox().violation().is_some_and(|it| it.property == violation.property)
+        let steps_begun = played.partition_point(|step| step.began <= *at);
+        let lines = run.lines_needed(steps_begun, steps_begun, *at, &|replayer, _| {
+            replayer.sandbox().violation().is_some_and(|found| found.property == violation.property)
         })?;
         return Ok(format!("At {at} s, {violation}\n{lines}"));
     }
 
     // There is no violation. Explain the latest failed check or unsuccessful call, whichever is
     // later.
-    let check = played.iter().enumerate().rev().find_map(|(place, step)| match step {
-        Played { statement: Some(statement), end: Some((at, Ending::Failed)), .. } => {
-            checks_safety(statement).then_some((place, statement, *at))
+    let failed_check = played.iter().enumerate().rev().find_map(|(position, step)| match step {
+        Played { statement: Some(statement), end: Some((at, Ending::Failed)), .. }
+            if checks_safety(statement) =>
+        {
+            Some((position, statement, *at))
         }
         _ => None,
     });
     let calls = present.latest_calls();
-    let call = calls.iter().rev().find(|call| call.done != Some(true));
-    match (check, call) {
-        (Some((place, check, at)), _) if call.is_none_or(|call| call.began <= at) => {
-            let lines =
-                run.lines_needed(place, place + 1, at, &|_, unmet| unmet.contains(&place))?;
+    let failed_call = calls.iter().rev().find(|call| call.done != Some(true));
+    match (failed_check, failed_call) {
+        (Some((position, check, at)), _) if failed_call.is_none_or(|call| call.began <= at) => {
+            // Any step before the check may be left out, but the check itself must stay.
+            let lines = run
+                .lines_needed(position, position + 1, at, &|_, unmet| unmet.contains(&position))?;
             Ok(format!("At {at} s, `{check}` did not hold.\n{lines}"))
         }
         (_, Some(call)) => run.explain_call(call, now),
@@ -68,8 +75,8 @@ pub fn explain_failure(
     }
 }
 
-/// Whether the statement expects a safety property. Such a property holds in a run without any
-/// commands, so some commands must have caused its failure.
+/// Returns whether the statement expects a safety property. Such a property holds in a run without
+/// any commands, so some commands must have caused its failure.
 fn checks_safety(statement: &Statement) -> bool {
     use ClusterState::{FilesEqual, StatesEqual};
     use Expectation::{Linearizable, State};
@@ -81,24 +88,28 @@ fn checks_safety(statement: &Statement) -> bool {
 
 /// The run to explain: its script, and the steps that were executed so far.
 struct Run<'a> {
+    /// Returns `true` once the caller has cancelled the question.
     given_up: &'a dyn Fn() -> bool,
     timeline: &'a Timeline,
     played: &'a [Played],
 }
 
 impl Run<'_> {
-    /// Says what became of a call, and what kept the cluster from answering it.
+    /// Returns a text that says how a call ended or that it still waits, and what kept the cluster
+    /// from answering it.
     fn explain_call(&self, call: &ShownCall, now: Time) -> io::Result<String> {
         let command = &call.command;
         let at = call.ended.unwrap_or(now);
-        let what = match call.ended {
+        let outcome = match call.ended {
             None => format!("`{command}` has waited for an answer since {} s.", call.began),
             Some(ended) => format!("At {ended} s, `{command}` ended with: {}", call.text),
         };
-        let mut then = self.timeline.replayer(None)?;
-        then.follow_past_failures(self.timeline.steps(), &BTreeSet::new(), Until::time(at));
-        let servers = then.status().map(|status| status.servers).unwrap_or_default();
-        drop(then);
+
+        // Replay the run up to that moment, to learn the servers' commit indexes.
+        let mut replayer = self.timeline.replayer(None)?;
+        replayer.follow_past_failures(self.timeline.steps(), &BTreeSet::new(), Until::time(at));
+        let servers = replayer.status().map(|status| status.servers).unwrap_or_default();
+        drop(replayer);
 
         // Ask the questions that may explain the delay, and use the first that applies.
         let committed = servers.iter().map(|server| server.commit_index).max().unwrap_or_default();
@@ -108,35 +119,42 @@ impl Run<'_> {
         if call.done.is_none() && command.is_write() {
             questions.reverse();
         }
-        questions.extend(call.server.map(AnyQuestion::LostLeadership));
+        if let Some(server) = call.server {
+            questions.push(AnyQuestion::LostLeadership(server));
+        }
         for question in questions {
             let inquiry = AnyInquiry { question, at: None };
             let answer = explain_unless(self.given_up, self.timeline, &[], &inquiry, at)?;
             if answer.verdict != Verdict::NotTrue {
-                return Ok(format!("{what}\n{answer}"));
+                return Ok(format!("{outcome}\n{answer}"));
             }
         }
-        Ok(format!("{what}\nAt {at} s the cluster had a leader, and no entry was stuck."))
+        Ok(format!("{outcome}\nAt {at} s the cluster had a leader, and no entry was stuck."))
     }
 
     /// Finds a small set of steps that causes a failure, and returns a description of it.
     ///
-    /// Each replay covers the first `steps` steps, of which the first `optional` may be left out.
-    /// The failure originally happened at the time `at`. `shows` decides whether a replay
-    /// reproduces it, and receives the steps whose expectations were not met.
+    /// Each replay covers the first `total_steps` steps, of which the first `optional_steps` may be
+    /// left out. The failure originally happened at the time `at`. `shows_failure` decides whether
+    /// a replay reproduces it, and receives the steps whose expectations were not met.
     fn lines_needed(
         &self,
-        optional: usize,
-        steps: usize,
+        optional_steps: usize,
+        total_steps: usize,
         at: Time,
-        shows: &dyn Fn(&Replayer, &[usize]) -> bool,
+        shows_failure: &dyn Fn(&Replayer, &[usize]) -> bool,
     ) -> io::Result<String> {
-        let pinned = self.timeline.pinned(&self.played[..steps], TIMEOUT);
+        // Pin each step to its original time, so that leaving out one step does not shift the
+        // others.
+        let pinned = self.timeline.pinned(&self.played[..total_steps], TIMEOUT);
+
+        // Replays the run with only the `kept` optional steps, and returns whether it still fails.
         let is_enough = |kept: &[usize]| -> io::Result<bool> {
             if (self.given_up)() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            let without = (0..optional).filter(|step| kept.binary_search(step).is_err()).collect();
+            let without =
+                (0..optional_steps).filter(|step| kept.binary_search(step).is_err()).collect();
             let mut replayer = pinned.replayer(None)?;
             let until = Until::time(at + TIMEOUT);
             let mut unmet = Vec::new();
@@ -147,11 +165,11 @@ impl Run<'_> {
                     unmet.push(step);
                 }
             }
-            Ok(shows(&replayer, &unmet))
+            Ok(shows_failure(&replayer, &unmet))
         };
 
         // The failure must be reproducible with all steps.
-        let mut kept: Vec<usize> = (0..optional).collect();
+        let mut kept: Vec<usize> = (0..optional_steps).collect();
         if !is_enough(&kept)? {
             return Ok(
                 "A replay does not show it again. A state machine that depends on a clock, \
@@ -196,9 +214,10 @@ impl Run<'_> {
         .to_owned();
         text.push_str(&format!(" ({})", pluralize(replays, "replay")));
         text.push(if kept.is_empty() { '.' } else { ':' });
-        for &place in kept {
-            let step = &self.timeline.steps()[place];
-            let began = self.played[place].began;
+
+        for &position in kept {
+            let step = &self.timeline.steps()[position];
+            let began = self.played[position].began;
             let line = step.line.map(|line| format!("  (line {line})")).unwrap_or_default();
             text.push_str(&format!("\n{began:>8} s  {}{line}", step.text.trim_end()));
         }

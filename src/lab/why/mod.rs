@@ -5,19 +5,21 @@
 //! A cause is an order without which the run would have gone differently. To test an order, the run
 //! is replayed without it, and the two runs are compared. All other lines stay as they were typed,
 //! so `leader` means whichever server leads in the replay. They also keep their times, unless an
-//! earlier line that succeeded now has to wait longer. An order that makes no difference is not
-//! named. If no single order makes a difference, a minimal set of orders is searched for. The chain
-//! from the cause to the symptom is found by going backwards through the recorded events, with one
-//! rule for each kind of event.
+//! earlier line, which succeeded in the original run, takes longer in the replay.
+//!
+//! An order that makes no difference is not named. If no single order makes a difference, the
+//! search looks for a minimal set of orders that do so together. The answer also lists the chain of
+//! events from the cause to the symptom. That chain is found by going backwards through the
+//! recorded events, with one rule for each kind of event.
 //!
 //! Two runs are never identical, because one missing message changes every random choice after it.
 //! Three rules keep such noise out of the answer:
 //!
 //! - Runs are compared with some tolerance (in `jangada-why`).
-//! - An order that suffices by itself is named without those that only shift the timing
+//! - If one order causes the symptom by itself, orders that only shift the timing are not named
 //!   (`cause.rs`).
-//! - An order that was undone long before is not named along with those still in force
-//!   (`cause.rs`).
+//! - If a cause was still in effect when the symptom began, orders that were undone long before are
+//!   not named (`cause.rs`).
 
 mod cause;
 pub(crate) mod explanation;

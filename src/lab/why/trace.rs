@@ -25,66 +25,80 @@ pub fn explain_trace(trace: impl BufRead, inquiry: &Inquiry) -> io::Result<Answe
     explain_any_trace(trace, &inquiry.into())
 }
 
-/// Answers any question of the language from a trace, as [`explain_trace`] does.
+/// Answers a question from a trace, as [`explain_trace`] does. It also accepts the kinds of
+/// question that the public type `Inquiry` cannot express.
 pub fn explain_any_trace(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Answer> {
-    let ParsedTrace { header, run_log, latest, settled } = ParsedTrace::read(trace, inquiry)?;
-    let runtime =
+    let ParsedTrace { header, run_log, latest, prefix } = ParsedTrace::read(trace, inquiry)?;
+    let runtime_error =
         |error: io::Error| io::Error::other(format!("cannot start the async runtime: {error}"));
-    if let (Some(timeline), Some((at, fingerprint))) = (header.timeline(), settled)
-        && reproduces(&timeline, at, fingerprint).map_err(runtime)?
+
+    // If the header has a scenario that reproduces the trace, answer by replaying that scenario.
+    if let Some(timeline) = header.timeline()
+        && let Some((at, fingerprint)) = prefix
+        && reproduces(&timeline, at, fingerprint).map_err(runtime_error)?
     {
-        // The times in a trace are in whole microseconds, and the trace may have been cut off.
-        let latest = latest + Duration::from_micros(1);
-        let end = timeline.finish().map_err(runtime)?.min(latest);
-        return explain_unless(&|| false, &timeline, &[], inquiry, end).map_err(runtime);
+        // Ask at the end of the scenario, or at the end of the trace if that was cut off earlier.
+        // Add a microsecond, because the times in a trace are rounded down to whole microseconds.
+        let trace_end = latest + Duration::from_micros(1);
+        let end = timeline.finish().map_err(runtime_error)?.min(trace_end);
+        return explain_unless(&|| false, &timeline, &[], inquiry, end).map_err(runtime_error);
     }
+
     Ok(run_log.explain(Timing::default(), inquiry))
 }
 
-/// Whether a replay of the timeline has this trace fingerprint at the time `at`, which is in whole
-/// microseconds.
+/// Returns whether a replay of the timeline has this trace fingerprint at the time `at`, which is
+/// in whole microseconds.
 fn reproduces(timeline: &Timeline, at: Time, fingerprint: Fingerprint) -> io::Result<bool> {
     let mut replayer = timeline.replayer(None)?;
+    // Include every event whose time the trace would round down to `at`.
     let until = Until::time(at + Duration::from_nanos(999));
     replayer.follow_past_failures(timeline.steps(), &BTreeSet::new(), until);
     Ok(replayer.fingerprint() == fingerprint)
 }
 
+/// What a `why` question needs from a trace file.
 struct ParsedTrace {
+    /// The lines at the start of the trace, which may contain the scenario of the run.
     header: Header,
+    /// The events up to the time that the question asks about.
     run_log: RunLog,
     /// The time of the last line.
     latest: Time,
-    /// The second-latest time in the trace, and the fingerprint of all lines up to that time. The
-    /// lines of the latest time are not compared, because whatever ended the run is not part of the
-    /// scenario.
-    settled: Option<(Time, Fingerprint)>,
+    /// The part of the trace that a replay must reproduce: the second-latest time in the trace, and
+    /// the fingerprint (a count and a hash) of all lines up to that time. The lines of the latest
+    /// time are not compared, because whatever ended the run is not part of the scenario.
+    prefix: Option<(Time, Fingerprint)>,
 }
 
 impl ParsedTrace {
     fn read(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Self> {
         let mut header = Header::default();
-        let thorough = true;
-        let mut run_log = RunLog::new(thorough);
+        let keeps_all_messages = true;
+        let mut run_log = RunLog::new(keeps_all_messages);
         let mut latest = Time::default();
-        let mut settled = None;
-        let mut whole = Fingerprint::default();
+        let mut prefix = None;
+        let mut fingerprint = Fingerprint::default();
+
         let mut lines = TraceLines::new(trace);
         while let Some(line) = lines.next()? {
             let at = line.at;
-            if header.take(&line) {
+            let is_header_line = header.take(&line);
+            if is_header_line {
                 continue;
             }
-            if at > latest && whole.lines > 0 {
-                settled = Some((latest, whole));
+
+            // Once the time advances, all lines of the previous time are known.
+            if at > latest && fingerprint.lines > 0 {
+                prefix = Some((latest, fingerprint));
             }
             latest = at;
-            whole.add(line.to_string().as_bytes());
+            fingerprint.add(line.to_string().as_bytes());
             if inquiry.at.is_none_or(|asked| at <= Time::default() + asked) {
                 run_log.record(TraceItem::Line(&line));
             }
         }
-        Ok(Self { header, run_log, latest, settled })
+        Ok(Self { header, run_log, latest, prefix })
     }
 }
 

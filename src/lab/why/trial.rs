@@ -16,7 +16,7 @@ use jangada_why::internal::{Examined, Observation, Reproduced, RunLog, Symptom};
 use crate::replay::timeline::TimelineExt;
 use crate::replay::{Replayer, Timeline, Until};
 
-/// A replay, and what was seen of it.
+/// A finished replay, with the events and statuses that were recorded during it.
 pub(super) struct Trial {
     pub(super) observation: Observation,
     pub(super) replayer: Replayer,
@@ -24,8 +24,9 @@ pub(super) struct Trial {
     lacks_server: bool,
 }
 
-/// Replays a timeline without these steps, up to the last observation time, and records the
-/// cluster's status at each of those times. A step that fails does not end the replay.
+/// Replays a timeline without the steps in `without`, up to the last of the `observation_times`.
+/// Records the events in `run_log`, and the cluster's status at each of those times. A step that
+/// fails does not end the replay.
 pub(super) fn run(
     timeline: &Timeline,
     without: &BTreeSet<usize>,
@@ -33,33 +34,38 @@ pub(super) fn run(
     run_log: RunLog,
 ) -> io::Result<Trial> {
     let run_log = Rc::new(RefCell::new(run_log));
-    let listening = run_log.clone();
+    let log_for_trace = run_log.clone();
     let mut replayer =
-        timeline.replayer(Some(Box::new(move |item| listening.borrow_mut().record(item))))?;
-    // With steps left out, an order may name a server that cannot carry it out. It must still reach
-    // the other servers.
+        timeline.replayer(Some(Box::new(move |item| log_for_trace.borrow_mut().record(item))))?;
+
+    // With steps left out, an order for several servers may name one that cannot carry it out.
+    // Restrict each order to the servers that can, so that it still takes effect on those.
     if !without.is_empty() {
         replayer.narrow_orders();
     }
 
-    let listening = run_log.clone();
+    // Also record the facts that servers report to the invariant monitor, such as changes to their
+    // logs.
+    let log_for_facts = run_log.clone();
     replayer
         .sandbox()
         .events()
-        .watch_facts(move |at, fact| listening.borrow_mut().record_fact(at, fact));
+        .watch_facts(move |at, fact| log_for_facts.borrow_mut().record_fact(at, fact));
 
     let lacks_server = Rc::new(Cell::new(false));
-    let watching = lacks_server.clone();
+    let lacks_server_flag = lacks_server.clone();
     replayer.sandbox().events().watch(move |event| {
         if let EventKind::OrderRefused(OrderError::NoSuchServer { .. }) = event.kind {
-            watching.set(true);
+            lacks_server_flag.set(true);
         }
     });
 
     let mut statuses = Vec::new();
     for time in observation_times {
         replayer.follow_past_failures(timeline.steps(), without, Until::time(*time));
-        statuses.extend(replayer.status());
+        if let Some(status) = replayer.status() {
+            statuses.push(status);
+        }
     }
 
     let observation =
@@ -74,11 +80,11 @@ pub(super) struct Trials<'a> {
     timing: Timing,
     /// Steps that are always left out: an order that was refused must not take effect in a replay.
     always_left_out: BTreeSet<usize>,
-    /// Returns whether nobody waits for the answer any more.
+    /// Returns `true` once the caller has cancelled the question.
     given_up: &'a dyn Fn() -> bool,
-    /// The results by the steps that were left out, because the same replay always has the same
-    /// result.
-    shown: BTreeMap<BTreeSet<usize>, Reproduced>,
+    /// The result of each replay so far, keyed by the steps that it left out. Replays are
+    /// deterministic, so none needs to be run twice.
+    results: BTreeMap<BTreeSet<usize>, Reproduced>,
     /// The sets of left-out steps whose replay produced the symptom in the same way as the original
     /// run.
     alike: BTreeSet<BTreeSet<usize>>,
@@ -98,53 +104,59 @@ impl<'a> Trials<'a> {
             timing,
             always_left_out,
             given_up,
-            shown: BTreeMap::new(),
+            results: BTreeMap::new(),
             alike: BTreeSet::new(),
         }
     }
 
     /// Returns how many replays there were.
     pub(super) fn count(&self) -> usize {
-        self.shown.len()
+        self.results.len()
     }
 
     /// Summarizes how the suspected orders were tested: one at a time, or in groups. `orders` is
-    /// their number.
+    /// their number, and `given` lists the orders that the question presupposes.
     pub(super) fn examined(&self, orders: usize, given: Vec<Cause>) -> Examined {
-        let in_turn = self.shown.keys().filter(|without| without.len() == 1).count();
-        let left_out: BTreeSet<_> = self.shown.keys().flatten().collect();
+        let in_turn = self.results.keys().filter(|without| without.len() == 1).count();
+        let left_out: BTreeSet<_> = self.results.keys().flatten().collect();
         let in_groups = left_out.len() - in_turn;
         Examined { orders, in_turn, in_groups, refused: self.always_left_out.len(), given }
     }
 
-    /// Whether a replay without these steps reproduces the symptom.
+    /// Returns whether a replay without these steps reproduces the symptom.
     pub(super) fn shows(&mut self, without: &BTreeSet<usize>) -> io::Result<Reproduced> {
-        if let Some(shows) = self.shown.get(without) {
-            return Ok(*shows);
+        if let Some(cached) = self.results.get(without) {
+            return Ok(*cached);
         }
         if (self.given_up)() {
             return Err(io::ErrorKind::Interrupted.into());
         }
+
         let observation_times = self.symptom.observation_times(&self.timing);
         let left_out = without | &self.always_left_out;
-        let thorough = false;
-        let run_log = RunLog::new(thorough).watching(self.symptom.watched_index());
+        let keeps_all_messages = false;
+        let run_log = RunLog::new(keeps_all_messages).watching(self.symptom.watched_index());
         let trial = run(self.timeline, &left_out, &observation_times, run_log)?;
+
+        // Some steps may have taken longer in the replay, so shift the symptom's times by those
+        // delays.
         let symptom = self.symptom.moved(|moment| trial.replayer.delayed(moment));
-        let shows = match symptom.is_shown_by(&trial.observation, &self.timing) {
+        let reproduced = match symptom.is_shown_by(&trial.observation, &self.timing) {
             // If the order that added a server is left out, the orders that name that server do
             // nothing, so the replay proves nothing.
             Reproduced::No if trial.lacks_server => Reproduced::Unclear,
-            shows => shows,
+            reproduced => reproduced,
         };
-        self.shown.insert(without.clone(), shows);
+
+        self.results.insert(without.clone(), reproduced);
         if symptom.arises_alike_in(&trial.observation, &self.timing) {
             self.alike.insert(without.clone());
         }
-        Ok(shows)
+        Ok(reproduced)
     }
 
-    /// Whether a replay without these steps reproduces the symptom, and in the same way.
+    /// Returns whether a replay without these steps reproduces the symptom, and the symptom also
+    /// arises in the same way as in the original run.
     pub(super) fn shows_alike(&mut self, without: &BTreeSet<usize>) -> io::Result<bool> {
         Ok(self.shows(without)? == Reproduced::Yes && self.alike.contains(without))
     }

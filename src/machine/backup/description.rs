@@ -20,12 +20,13 @@ const MAX_BYTES: usize = 1000 << 10;
 /// The metadata of a backup. It is stored as JSON, to which later releases may add fields.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Description {
+    /// The name of the state machine.
     machine: String,
-    /// Whether the state is the records of a `DiskMachine`.
+    /// Whether the backup holds the records of a `DiskMachine`, instead of a state in memory.
     on_disk: bool,
-    /// The last entry that the state includes.
+    /// The log index of the last entry that the state includes.
     pub(super) index: u64,
-    /// Whether the machine has never been given a command or a backup.
+    /// Whether the state machine had never applied a command or imported a backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unused: bool,
     /// The offset that `Context::index` added to log indexes when the backup was taken.
@@ -35,8 +36,11 @@ pub(crate) struct Description {
     /// import's log entry, and not in a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) continues_at: Option<u64>,
+    /// The context that the state machine keeps between entries, such as its active version, its
+    /// time and its alarm.
     #[serde(flatten)]
     pub(super) setting: Setting,
+    /// The serde schemas of the state machine's types.
     shapes: Shapes,
 }
 
@@ -45,24 +49,37 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Description {
+    /// Describes the state machine `M`. The caller may set `index` and `unused` afterwards.
+    /// `examples` are real values, without which the shapes of some types cannot be derived.
     pub(crate) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
-        let shapes = Shapes::traced_with::<M>(setting.version, examples.all());
-        let machine = M::NAME.to_owned();
-        let offset = setting.offset;
-        let continues_at = None;
-        Self { machine, on_disk, index: 0, unused: false, offset, continues_at, setting, shapes }
+        Self {
+            machine: M::NAME.to_owned(),
+            on_disk,
+            index: 0,
+            unused: false,
+            offset: setting.offset,
+            continues_at: None,
+            shapes: Shapes::traced_with::<M>(setting.version, examples.all()),
+            setting,
+        }
     }
 
     /// Adds `continues_at` to a backup's description, for an import at the time `now`. The value
     /// ensures that `Context::index` repeats no number.
     pub(super) fn for_import(json: &[u8], now: Duration) -> Result<Vec<u8>, String> {
         let description = Self::parse(json)?;
-        let unusable = |it: serde_json::Error| it.to_string();
-        let next = description.index.saturating_add(description.offset).saturating_add(1);
+
+        // Continue after the last number in the backup. The old cluster may have gone on after the
+        // backup, so also skip to `index_at(now)`, which exceeds any number that it can have
+        // reached.
+        let after_backup = description.index.saturating_add(description.offset).saturating_add(1);
+        let continues_at = after_backup.max(index_at(now));
+
+        let to_message = |error: serde_json::Error| error.to_string();
         // Edit the raw JSON, to preserve fields that other members know but this binary does not.
-        let mut fields: serde_json::Map<_, _> = serde_json::from_slice(json).map_err(unusable)?;
-        fields.insert("continues_at".to_owned(), next.max(index_at(now)).into());
-        serde_json::to_vec(&fields).map_err(unusable)
+        let mut fields: serde_json::Map<_, _> = serde_json::from_slice(json).map_err(to_message)?;
+        fields.insert("continues_at".to_owned(), continues_at.into());
+        serde_json::to_vec(&fields).map_err(to_message)
     }
 
     /// Derives the shapes of the types again, with the example values that have been collected by
@@ -89,12 +106,14 @@ impl Description {
     }
 
     /// Checks that this binary would read the backup's state correctly. The types of commands and
-    /// queries do not matter, because a backup contains none.
+    /// queries do not matter, because a backup contains none. `on_disk` says whether `M` is a
+    /// `DiskMachine` in this binary.
     pub(super) fn check<M: AnyMachine>(&self, on_disk: bool) -> Result<(), String> {
         let name = M::NAME;
-        let own = M::VERSION;
+        let supported = M::VERSION;
         let version = self.setting.version;
         let kind = |on_disk| if on_disk { "a `DiskMachine`" } else { "a `Machine`" };
+
         if self.machine != name {
             let found = self.machine.escape_debug();
             return Err(format!("it is a backup of the state machine `{found}`, not of `{name}`"));
@@ -104,10 +123,10 @@ impl Description {
             let own = kind(on_disk);
             return Err(format!("it is a backup of {found}, and in this binary `{name}` is {own}"));
         }
-        if version > own {
+        if version > supported {
             return Err(format!(
-                "it has version {version} of `{name}`, and this binary has version {own}: upgrade \
-                 every member first"
+                "it has version {version} of `{name}`, and this binary has version {supported}: \
+                 upgrade every member first"
             ));
         }
         let checked = self.shapes.check_state_read_by::<M>(version);

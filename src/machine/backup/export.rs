@@ -1,6 +1,9 @@
 //! A backup of a custom state machine is taken by exporting its state on one server. This module is
 //! the reading side: it asks the state machine to begin an export, and fetches the state chunk by
 //! chunk.
+//!
+//! The state machine also returns the backup's *description*: JSON with its name, its version and
+//! the serde schemas of its types. An import uses that to check that it can read the backup.
 
 use bytes::Bytes;
 use jangada_engine::internal::EXPORT_PAUSE;
@@ -31,11 +34,12 @@ impl Export {
         if index < at_least {
             return Err("the node is rebuilding its state: retry the backup".to_owned());
         }
+
         let mut description = Description::parse(&json)?;
         description.index = index.0;
 
-        // Have the state machine complete the description. It answers `None` while it is still
-        // encoding the state.
+        // Have the state machine complete the schemas in the description. It discovers parts of
+        // them only while it encodes the state, and answers `None` while that is still in progress.
         loop {
             let (_, answer): (_, Option<Bytes>) =
                 self.ask(Question::Describe(description.to_json().into())).await?;

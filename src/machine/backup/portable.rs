@@ -5,7 +5,12 @@
 //! An import arrives as log entries: `Begin`, a number of `Part`s, `Seal` and `Finish`. The import
 //! in progress is the *staging*. It builds the *candidate*, a second state machine with the
 //! imported state. `Seal` marks the end of the data, and `Finish` puts the candidate's state in
-//! place.
+//! place. The ID of an import is the ID of the client session that was opened for it. That session
+//! makes no request until `Finish` succeeds, so a *used* session means that the import has
+//! finished.
+//!
+//! A backup's *description* is JSON with the name, the version and the serde schemas of its state
+//! machine. To *commit* a machine is to save its applied state, and is unrelated to a Raft commit.
 //!
 //! Despite their names, `OpenMachine::export` and `OpenMachine::import` at the end of this file
 //! write and restore Raft snapshots. A snapshot begins with the staging, if there is one.
@@ -31,32 +36,38 @@ use crate::machine::factory::{MachineFactory, TemporaryFiles};
 use crate::wire::backup::{Question, Step, answer, is_of_import};
 use crate::wire::{self, Outcome};
 
+/// The panic message if `Portable::machine` is `None`. Only a failed replacement of the state
+/// leaves it so, and the `Portable` is not used after that.
 const IS_THERE: &str = "invariant: a machine is dropped after any error";
+/// The refusal of a step whose import is not the one in progress.
 const SUPERSEDED: &str = "the import was abandoned, or another one has taken its place";
 
-/// A machine whose state can be exchanged for that of a second one.
+/// A state machine whose state can be replaced by the state of a second instance.
 pub(crate) trait Replaceable: OpenMachine + Sized + 'static {
     type Machine: AnyMachine;
     const IS_ON_DISK: bool = Self::Machine::IS_ON_DISK;
 
+    /// Opens the state machine of this cluster. A machine on disk keeps its files in `directory`.
     fn open(
         directory: &Path,
         cluster: Uuid,
         factory: MachineFactory<Self::Machine>,
     ) -> Result<Self, String>;
 
+    /// Returns the user's state together with its bookkeeping, such as the sessions.
     fn instance(&mut self) -> &mut Instance<Self::Machine>;
 
     /// Returns the machine with an empty state, as [`OpenMachine::clear`] does.
     fn emptied(self) -> Result<Self, String>;
 
-    /// Sets whether the machine's further commits are discarded when it is opened again.
+    /// Sets whether commits are *provisional* from here on. A machine with a provisional commit
+    /// discards its state when it is opened again, as after a restart.
     fn set_provisional(&mut self, _is_provisional: bool) -> Result<(), String> {
         Ok(())
     }
 
-    /// Takes over the state of `other`, which must have committed all of it. Everything but the
-    /// state is kept.
+    /// Returns this machine with the state of `other`, and everything else unchanged. `other` must
+    /// have no uncommitted changes.
     fn with_state_of(self, other: Self) -> Result<Self, String>;
 }
 
@@ -74,8 +85,8 @@ impl Home {
     }
 }
 
-/// A machine that can export and import. The fields that use the machine or its directory are
-/// declared before it, so that they are dropped first.
+/// A state machine that can export and import backups. The fields that use the wrapped machine or
+/// its directory are declared before `machine`, so that they are dropped first.
 pub(crate) struct Portable<R> {
     /// The remaining chunks of the backup that is being exported.
     backup: RefCell<Option<Peekable<ExportedChunks>>>,
@@ -85,11 +96,12 @@ pub(crate) struct Portable<R> {
     /// is absent only while its state is exchanged.
     machine: RefCell<Option<R>>,
     home: Home,
-    /// The index of the last applied entry, unless the machine has committed it.
+    /// The index of the last applied entry, or `None` if the machine has committed that entry.
     uncommitted: Cell<Option<Index>>,
-    /// The snapshots of a machine on disk that are being read.
+    /// The Raft snapshots that are still being read from the files of a machine on disk.
     snapshots: RefCell<Vec<Weak<RefCell<ExportedChunks>>>>,
-    /// While a snapshot is restored: how many of its next bytes belong to the staging.
+    /// How many of the next bytes of the Raft snapshot that is being restored belong to the
+    /// staging. It is `None` if no snapshot is being restored.
     restoring: Option<u64>,
 }
 
@@ -103,10 +115,10 @@ impl<R: Replaceable> Portable<R> {
         let machine = R::open(directory, cluster, factory)?;
         let home = Home { directory: directory.to_owned(), cluster, temporary_files };
         clean_up::<R>(&home);
-        Ok(Self::around(machine, home))
+        Ok(Self::wrap(machine, home))
     }
 
-    fn around(machine: R, home: Home) -> Box<Self> {
+    fn wrap(machine: R, home: Home) -> Box<Self> {
         // A new machine on disk may need a first commit before it can export.
         let is_new = machine.checkpoint().index == Index(0);
         Box::new(Self {
@@ -122,7 +134,7 @@ impl<R: Replaceable> Portable<R> {
 
     #[inline]
     fn machine(&self) -> Ref<'_, R> {
-        Ref::map(self.machine.borrow(), |it| it.as_ref().expect(IS_THERE))
+        Ref::map(self.machine.borrow(), |machine| machine.as_ref().expect(IS_THERE))
     }
 
     #[inline]
@@ -152,7 +164,8 @@ impl<R: Replaceable> Portable<R> {
         })
     }
 
-    /// Refuses an import into a machine that has been used, unless `replace` is set.
+    /// Refuses an import into a machine that has applied a command or imported a backup before,
+    /// unless `replace` is set.
     fn check_unused(&self, replace: bool) -> Result<(), String> {
         if replace || self.with_machine(|machine| machine.instance().sessions.are_unused()) {
             return Ok(());
@@ -166,12 +179,12 @@ impl<R: Replaceable> Portable<R> {
 
     /// Applies an entry of an import, and returns its outcome.
     #[cold]
-    fn take_step(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+    fn apply_import_entry(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         let (id, step) = match Step::parse(entry) {
             Some((id, Step::Finish)) => return self.finish(index, id),
             Some(step) => step,
-            // The entry is from a later release. The wrapped machine stops when it is given such an
-            // entry.
+            // The step is unknown, so the entry is from a later release. Pass it to the wrapped
+            // machine, which stops at any entry that it does not understand.
             None => return self.machine_mut().apply(index, entry),
         };
         self.skip_entry(index)?;
@@ -183,12 +196,16 @@ impl<R: Replaceable> Portable<R> {
         self.machine_mut().apply(index, &Bytes::new()).map(drop)
     }
 
-    /// Applies any step but `Finish`. An error is a refusal, which all servers agree on.
+    /// Applies any step but `Finish`. An error is not a failure of this server: it is the reason
+    /// for refusing the step, and is the same on all servers.
     fn stage(&mut self, index: Index, id: u64, step: Step) -> Result<(), String> {
-        let Some(staging) = self.staging.as_mut().filter(|it| it.progress.id == id) else {
+        let Some(staging) = self.staging.as_mut().filter(|staging| staging.progress.id == id)
+        else {
+            // This import is not in progress, so its only valid step is `Begin`.
             let Step::Begin { description, replace } = step else { return Err(SUPERSEDED.into()) };
             return self.begin(index, id, description, replace);
         };
+
         let progress = &mut staging.progress;
         progress.last_entry = index.0;
         match step {
@@ -205,7 +222,7 @@ impl<R: Replaceable> Portable<R> {
                 self.without_stall_check(Self::seal);
             }
             Step::Abandon => self.staging = None,
-            // The step is a repetition of an earlier one.
+            // The step repeats an earlier one, or is an empty part that serves as a keep-alive.
             Step::Begin { .. } | Step::Part { .. } | Step::Seal | Step::Finish => {}
         }
         Ok(())
@@ -215,6 +232,7 @@ impl<R: Replaceable> Portable<R> {
         self.machine_mut().instance().setting().edition
     }
 
+    /// Tells the staging that all parts have arrived, so that it completes its candidate.
     fn seal(&mut self) {
         let edition = self.edition();
         if let Some(staging) = &mut self.staging {
@@ -222,9 +240,9 @@ impl<R: Replaceable> Portable<R> {
         }
     }
 
-    /// Applies an ordinary entry during an import. If the entry changes the machine's edition, the
-    /// import is abandoned. Otherwise, a server that rebuilds its candidate would migrate it under
-    /// other rules than the other servers did.
+    /// Applies an ordinary entry during an import. If the entry changes the machine's edition (the
+    /// set of rules by which it applies entries), the import is abandoned. Otherwise, a server that
+    /// rebuilds its candidate would migrate it under other rules than the other servers did.
     fn apply_beside_import(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         let edition = self.edition();
         let outcome = self.machine_mut().apply(index, entry)?;
@@ -234,7 +252,8 @@ impl<R: Replaceable> Portable<R> {
         Ok(outcome)
     }
 
-    /// Starts staging an import, in place of any earlier one.
+    /// Starts staging an import, in place of any earlier one. An error is the reason for refusing
+    /// it.
     fn begin(
         &mut self,
         index: Index,
@@ -242,20 +261,30 @@ impl<R: Replaceable> Portable<R> {
         description: Bytes,
         replace: bool,
     ) -> Result<(), String> {
+        // A delayed `Begin` must neither restart a finished import nor displace a newer one.
         let is_finished = self.machine_mut().instance().sessions.is_used(id) == Some(true);
-        if is_finished || self.staging.as_ref().is_some_and(|it| it.progress.id > id) {
+        let has_newer_import =
+            self.staging.as_ref().is_some_and(|staging| staging.progress.id > id);
+        if is_finished || has_newer_import {
             return Err(SUPERSEDED.to_owned());
         }
         Description::check_size(&description)?;
         self.check_unused(replace)?;
+
         let instance = self.machine_mut().instance();
         let Setting { version, time, .. } = instance.setting();
         let factory = instance.factory.clone();
-        let length = 0;
-        let is_sealed = false;
-        let last_entry = index.0;
-        let progress =
-            Progress { id, description, replace, version, time, length, is_sealed, last_entry };
+        let progress = Progress {
+            id,
+            description,
+            replace,
+            version,
+            time,
+            length: 0,
+            is_sealed: false,
+            last_entry: index.0,
+        };
+
         // Drop the earlier import first, because both candidates would use the same directory.
         self.staging = None;
         self.staging = Some(Staging::new(progress, &self.home, &factory));
@@ -265,31 +294,41 @@ impl<R: Replaceable> Portable<R> {
     /// Applies `Finish`: replaces the state, unless that is refused or has been done already.
     fn finish(&mut self, index: Index, id: u64) -> Result<Bytes, String> {
         let instance = self.machine_mut().instance();
-        let in_force = instance.setting().version;
+        let active_version = instance.setting().version;
+        // `None` means that the import's session has expired.
         let is_finished = instance.sessions.is_used(id);
+        let sealed_staging =
+            self.staging.take_if(|staging| staging.progress.id == id && staging.progress.is_sealed);
 
-        // The verdict is the staging to put in place, `None` if there is nothing to do, or a
+        // The decision is the staging to put in place, `None` if there is nothing to do, or a
         // refusal.
-        let verdict = match self.staging.take_if(|it| it.progress.id == id && it.progress.is_sealed)
-        {
-            Some(staging) if staging.progress.version != in_force => {
+        let decision = match sealed_staging {
+            Some(staging) if staging.progress.version != active_version => {
                 Err("the version in force was raised during the import: repeat it".to_owned())
             }
             Some(staging) => self.check_unused(staging.progress.replace).map(|()| Some(staging)),
             None if is_finished == Some(false) => Err(SUPERSEDED.to_owned()),
+            // The entry repeats an earlier `Finish`, or the session has expired.
             None => Ok(None),
         };
-        let is_replaced = matches!(verdict, Ok(Some(_)));
-        match verdict {
+        let is_replaced = matches!(decision, Ok(Some(_)));
+        match decision {
             Ok(Some(staging)) => self.without_stall_check(|this| this.replace(index, staging))?,
             Ok(None) => {}
-            Err(refusal) => return self.skip_entry(index).map(|()| answer::<()>(&Err(refusal))),
+            Err(refusal) => {
+                self.skip_entry(index)?;
+                return Ok(answer::<()>(&Err(refusal)));
+            }
         }
-        // An empty request makes the session remember the entry, and marks the machine as used.
+
+        // Apply the entry as an empty request, number 1 of the import's session. The session then
+        // remembers its index, so a repeated `Finish` gets the same answer. The request also marks
+        // the machine as used.
         let outcome = self.machine_mut().apply(index, &wire::request(id, 1, iter::empty()))?;
         let version = self.machine_mut().instance().setting().version;
         Ok(match Outcome::parse(&outcome) {
             Some(Outcome::Done { index, .. }) => answer(&Ok(Imported { index: index.0, version })),
+            // The session has expired, but this very entry has replaced the state.
             _ if is_replaced => answer(&Ok(Imported { index: index.0, version })),
             // The session has expired, so it is unknown whether the import has taken effect.
             _ => outcome,
@@ -298,7 +337,7 @@ impl<R: Replaceable> Portable<R> {
 
     /// Replaces the machine's state with that of the candidate.
     fn replace(&mut self, index: Index, mut staging: Staging<R>) -> Result<(), String> {
-        let theirs = staging.setting().map_err(|why| {
+        let imported = staging.setting().map_err(|why| {
             format!(
                 "this node cannot finish the import of entry {index}, which every member could \
                  read: {why}. Fix the cause and restart the node, or start it with an empty data \
@@ -315,25 +354,34 @@ impl<R: Replaceable> Portable<R> {
             }
         }
 
-        // Switch to the new state. Neither the time nor the index offset may go backwards.
+        // Switch to the new state. Neither the time nor the offset that `Context::index` adds to
+        // log indexes may go backwards.
         let machine = staging.finish(self.machine.take().expect(IS_THERE))?;
         let instance = self.machine.get_mut().insert(machine).instance();
         let Setting { time, offset, .. } = instance.setting();
-        let setting =
-            Setting { time: theirs.time.max(time), offset: theirs.offset.max(offset), ..theirs };
+        let setting = Setting {
+            time: imported.time.max(time),
+            offset: imported.offset.max(offset),
+            ..imported
+        };
         instance.resume(setting, instance.sessions.save_all())?;
-        // No command leads from the old state to this one, so no watch may pass this entry.
+
+        // Clients that watch the machine follow it command by command, and no command leads from
+        // the old state to the imported one. So clear the history, so that no watch can continue
+        // past this entry.
         instance.history.begin_after(index);
         instance.factory.observe(&instance.state);
         Ok(())
     }
 
+    /// Answers a query about an export or an import.
     #[cold]
     fn answer_question(&self, question: Question) -> Result<Bytes, String> {
         Ok(match question {
             Question::Examine { description, replace } => {
                 let description = Description::parse(&description);
-                let checked = description.and_then(|it| it.check::<R::Machine>(R::IS_ON_DISK));
+                let checked =
+                    description.and_then(|parsed| parsed.check::<R::Machine>(R::IS_ON_DISK));
                 answer(&checked.and_then(|()| self.check_unused(replace)))
             }
             Question::IsReady(id) => answer(&match &self.staging {
@@ -341,8 +389,8 @@ impl<R: Replaceable> Portable<R> {
                 _ => Ok(false),
             }),
             Question::Progress => {
-                let progress = self.staging.as_ref().map(|it| &it.progress);
-                answer(&Ok(progress.map(|it| (it.id, it.last_entry))))
+                let progress = self.staging.as_ref().map(|staging| &staging.progress);
+                answer(&Ok(progress.map(|progress| (progress.id, progress.last_entry))))
             }
             Question::BeginExport => {
                 // Drop any earlier export, and commit first, so that the new one has all applied
@@ -361,8 +409,9 @@ impl<R: Replaceable> Portable<R> {
                 }
             }),
             Question::Describe(description) => answer(&self.describe(&description)),
-            // Release 0.1.1 does not understand this question, so any answer shows that this server
-            // can renumber.
+            // The question is whether this server makes `Context::index` jump ahead at an import.
+            // Release 0.1.1 does not, and does not understand the question, so any answer means
+            // yes.
             Question::Renumbers => answer(&Ok(())),
             Question::EndExport => {
                 self.backup.take();
@@ -373,10 +422,12 @@ impl<R: Replaceable> Portable<R> {
 
     /// Begins an export of the state without its sessions, and returns the description.
     fn begin_export(&self, machine: &mut R) -> Result<Bytes, String> {
+        // Take the sessions out for the moment, so that the export does not include them.
         let sessions = std::mem::take(&mut machine.instance().sessions);
         let chunks = machine.export();
         machine.instance().sessions = sessions;
         self.backup.replace(Some(chunks?.peekable()));
+
         let instance = machine.instance();
         let setting = instance.setting();
         let examples = &instance.factory.controls.examples;
@@ -385,14 +436,19 @@ impl<R: Replaceable> Portable<R> {
         Ok(description.to_json().into())
     }
 
-    /// Answers [`Question::Describe`]. Returns `None` while a clone of the state is still being
-    /// encoded, which empty chunks indicate. The description needs the example values that are
-    /// collected during the encoding.
+    /// Answers [`Question::Describe`]: returns the description with its schemas derived again.
+    ///
+    /// Parts of a schema can be derived only from example values, which are collected while a clone
+    /// of the state is encoded for the export. Until that encoding is done, the export yields empty
+    /// chunks, and this function returns `None`.
     fn describe(&self, description: &[u8]) -> Result<Option<Bytes>, String> {
         let is_empty = |chunk: &Result<Bytes, String>| chunk.as_ref().is_ok_and(Bytes::is_empty);
-        if self.backup.borrow_mut().as_mut().and_then(|it| it.next_if(is_empty)).is_some() {
+        let empty_chunk =
+            self.backup.borrow_mut().as_mut().and_then(|chunks| chunks.next_if(is_empty));
+        if empty_chunk.is_some() {
             return Ok(None);
         }
+
         let controls = self.with_machine(|machine| machine.instance().factory.controls.clone());
         let description = Description::parse(description)?;
         Ok(Some(description.retraced::<R::Machine>(&controls.examples).to_json().into()))
@@ -407,7 +463,7 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         self.uncommitted.set(Some(index));
         if is_of_import(entry) {
-            self.take_step(index, entry)
+            self.apply_import_entry(index, entry)
         } else if self.staging.is_some() {
             self.apply_beside_import(index, entry)
         } else {
@@ -445,7 +501,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     }
 
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
-        // The worker does not commit a machine that has applied nothing yet.
+        // The worker thread commits the machine before each detached query, but not if the machine
+        // has applied nothing yet. Make that first commit here.
         if self.uncommitted.get() == Some(Index(0)) {
             self.save(Checkpoint { index: Index(0), fingerprint: None })?;
         }
@@ -460,10 +517,11 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
-        // A commit ends a restore. If the restored import was sealed, seal its rebuilt candidate
-        // too.
-        let is_sealed = self.staging.as_ref().is_some_and(|it| it.progress.is_sealed);
-        if self.restoring.take().is_some() && is_sealed {
+        // The restore of a Raft snapshot ends with a commit. If the snapshot contained an import
+        // that was already sealed, no `Seal` entry will follow, so seal the rebuilt candidate here.
+        let was_restoring = self.restoring.take().is_some();
+        let is_sealed = self.staging.as_ref().is_some_and(|staging| staging.progress.is_sealed);
+        if was_restoring && is_sealed {
             self.seal();
         }
         self.save(checkpoint)
@@ -472,11 +530,11 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     fn export(&self) -> Result<ExportedChunks, String> {
         let mut chunks = self.machine().export()?;
         if R::IS_ON_DISK {
-            // Keep a handle to the snapshot, so that `replace` can save its rest before the files
-            // are removed.
+            // Keep a handle to the snapshot, so that `replace` can save its unread chunks before
+            // the files are removed.
             let shared = Rc::new(RefCell::new(chunks));
             let mut snapshots = self.snapshots.borrow_mut();
-            snapshots.retain(|it| it.strong_count() > 0);
+            snapshots.retain(|snapshot| snapshot.strong_count() > 0);
             snapshots.push(Rc::downgrade(&shared));
             chunks = Box::new(iter::from_fn(move || shared.borrow_mut().next()));
         }
@@ -494,7 +552,7 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {
         let Self { backup, staging, machine, home, .. } = *self;
         drop((backup, staging));
-        Ok(Self::around(machine.into_inner().expect(IS_THERE).emptied()?, home))
+        Ok(Self::wrap(machine.into_inner().expect(IS_THERE).emptied()?, home))
     }
 
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
@@ -502,17 +560,26 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
             // The first chunk tells whether the snapshot begins with a staging.
             (None, _) => {
                 let factory = self.machine_mut().instance().factory.clone();
-                let (staging, left) = Staging::resume(chunk, &self.home, &factory)?.unzip();
-                self.staging = staging;
-                self.restoring = Some(left.unwrap_or(0));
-                if left.is_some() { Ok(()) } else { self.machine_mut().import(chunk) }
+                match Staging::resume(chunk, &self.home, &factory)? {
+                    Some((staging, staged_bytes)) => {
+                        self.staging = Some(staging);
+                        self.restoring = Some(staged_bytes);
+                        Ok(())
+                    }
+                    None => {
+                        self.staging = None;
+                        self.restoring = Some(0);
+                        self.machine_mut().import(chunk)
+                    }
+                }
             }
             // The chunk belongs to the staging.
-            (Some(left @ 1..), Some(staging)) => {
+            (Some(remaining @ 1..), Some(staging)) => {
                 staging.feed(chunk);
-                self.restoring = Some(left.saturating_sub(chunk.len() as u64));
+                self.restoring = Some(remaining.saturating_sub(chunk.len() as u64));
                 Ok(())
             }
+            // The chunk belongs to the machine's own state.
             _ => self.machine_mut().import(chunk),
         }
     }

@@ -1,5 +1,9 @@
 //! A [`Simulation`] tests a custom state machine under the same random faults as the file store.
-//! The program supplies generators of commands, and the properties to check.
+//! The user's test supplies the properties to check, and *generators*: functions that *draw*
+//! (randomly generate) one command or query at a time.
+//!
+//! This file has the builder, and its entry point `check_here`. That function runs one world for
+//! each seed, and shrinks the first failure to a short scenario, the [`Counterexample`].
 //!
 //! | file | contents |
 //! |---|---|
@@ -11,7 +15,7 @@
 //! | `upgrade.rs` | compares an old and a new program |
 //! | `coverage.rs` | counts commands and replies, and warns of those that never occurred |
 //! | `shrink.rs` | finds the few calls that matter |
-//! | `counterexample.rs` | the report |
+//! | `counterexample.rs` | the report of a failure |
 
 mod counterexample;
 mod coverage;
@@ -60,19 +64,24 @@ use super::tally::CallCounts;
 use super::{Batch, Profile, Tally, World, WorldOptions};
 use crate::run::scenario_file::read_scenario_for;
 
-/// The environment variables: the seeds to run, and the one scenario to run instead.
+/// The environment variable that overrides the seeds to run.
 const SEEDS_VARIABLE: &str = "JANGADA_SEEDS";
+/// The environment variable that names a single scenario file to run instead of the seeds.
 const SCENARIO_VARIABLE: &str = "JANGADA_SCENARIO";
 
+/// The seeds that a simulation runs by default.
 const SEEDS: Range<u64> = 0..16;
-const DURATION: Duration = Duration::from_secs(5);
+/// How long the calls and faults of a world continue by default.
+const DEFAULT_DURATION: Duration = Duration::from_secs(5);
 const MAX_SERVERS: u64 = 9;
-/// The most bytes of a command or a query as JSON. The rest of its line is shorter than the margin.
+/// The maximum size of a command or a query as JSON. The JSON must fit into one line of a scenario,
+/// and 64 bytes are enough for the rest of that line.
 const MAX_JSON_BYTES: usize = MAX_LINE - 64;
 
 /// A condition that must hold for every state.
 type Invariant<S> = Arc<dyn Fn(&S) -> bool + Send + Sync>;
-type Verdict = Result<Coverage, Counterexample>;
+/// The result of a simulation: what it has exercised if it passes, or else the failure.
+type CheckResult = Result<Coverage, Counterexample>;
 
 /// Tests your own state machine in simulated clusters, under all the faults that jangada itself
 /// is tested with.
@@ -119,12 +128,14 @@ type Verdict = Result<Coverage, Counterexample>;
 /// - two servers differ in a reply or in their states;
 /// - the calls are not linearizable: a new copy of the machine, which applies the log and never
 ///   sees a snapshot, must reproduce every reply and answer that a client received;
-/// - it differs from the program that it is an [upgrade](Self::upgrade_from) of;
+/// - the machine behaves differently from the old program that it
+///   [upgrades](Self::upgrade_from);
 /// - the cluster makes no progress once the faults are over, leaves an alarm overdue, or violates a
 ///   property of Raft.
 ///
 /// If the machine [uses time](jangada_machine::Machine::USES_TIME), all clocks are set forward
-/// about once a second, by a second up to a day, so that its timeouts expire.
+/// about once a second, so that the machine's timeouts expire. Each jump is between a second and a
+/// day long.
 ///
 /// The seed controls neither a `HashMap`'s order nor the system clock. To catch a machine that
 /// depends on either, a short log is applied to up to 32 copies after some real time has passed. A
@@ -142,23 +153,26 @@ type Verdict = Result<Coverage, Counterexample>;
 pub struct Simulation<M: AnyMachine> {
     commands: Draw<M>,
     queries: Option<Draw<M>>,
-    /// Whether a generator looks at the past.
-    looks_back: bool,
+    /// Whether a generator receives the `Past`. If so, calls must be generated while a world runs,
+    /// instead of in advance.
+    uses_past: bool,
     invariants: Vec<(String, Invariant<M::State>)>,
     properties: Vec<(String, Property<M>)>,
     upgrade: Option<Upgrade>,
     seeds: Range<u64>,
     options: WorldOptions,
+    /// The scenario files to run before the seeds.
     scenarios: Vec<PathBuf>,
 }
 
 impl<M: AnyMachine> Simulation<M> {
-    /// Returns a simulation whose clients propose the commands that this function draws.
+    /// Returns a simulation whose clients propose the commands that the function `commands`
+    /// generates.
     ///
     /// Use few keys and small numbers, so that commands often affect the same data. Scenarios store
     /// the commands as JSON, in lines of at most 64 KiB.
     pub fn new(commands: impl Fn(&mut Random) -> M::Command + Send + Sync + 'static) -> Self {
-        Self { looks_back: false, ..Self::with_past(move |rng, _| commands(rng)) }
+        Self { uses_past: false, ..Self::with_past(move |rng, _| commands(rng)) }
     }
 
     /// Returns a simulation whose generator also sees the time and the earlier replies, for
@@ -221,23 +235,26 @@ impl<M: AnyMachine> Simulation<M> {
         Self {
             commands: generator::<M, _>("command", commands, Blueprint::command_from_json),
             queries: None,
-            looks_back: true,
+            uses_past: true,
             invariants: Vec::new(),
             properties: Vec::new(),
             upgrade: None,
             seeds: SEEDS,
-            options: WorldOptions { fault_duration: Some(DURATION), ..WorldOptions::default() },
+            options: WorldOptions {
+                fault_duration: Some(DEFAULT_DURATION),
+                ..WorldOptions::default()
+            },
             scenarios: Vec::new(),
         }
     }
 
-    /// Makes a third of the calls queries, which this function draws. They are linearizable, by
-    /// lease or stale.
+    /// Turns a third of the clients' calls into queries, which the function `queries` generates.
+    /// Each query is sent as a linearizable read, a lease read or a stale read.
     pub fn queries(
         self,
         queries: impl Fn(&mut Random) -> M::Query + Send + Sync + 'static,
     ) -> Self {
-        Self { looks_back: self.looks_back, ..self.queries_with_past(move |rng, _| queries(rng)) }
+        Self { uses_past: self.uses_past, ..self.queries_with_past(move |rng, _| queries(rng)) }
     }
 
     /// Adds [`queries`](Self::queries) whose generator also sees the time and the earlier replies.
@@ -246,7 +263,7 @@ impl<M: AnyMachine> Simulation<M> {
         queries: impl Fn(&mut Random, &Past<'_, M>) -> M::Query + Send + Sync + 'static,
     ) -> Self {
         let queries = Some(generator::<M, _>("query", queries, Blueprint::query_from_json));
-        Self { queries, looks_back: true, ..self }
+        Self { queries, uses_past: true, ..self }
     }
 
     /// Adds a condition that the state must satisfy: on every server, after every command, and
@@ -275,7 +292,8 @@ impl<M: AnyMachine> Simulation<M> {
 
     /// Starts each world with an earlier program of the same machine, and upgrades it during the
     /// faults. Servers are stopped or crashed for the upgrade, one by one or all at once. In half
-    /// of the worlds some servers roll back. Finally, the *raise* puts the new version in force.
+    /// of the worlds some servers roll back. Finally, a log entry called the *raise* activates the
+    /// new version.
     ///
     /// ```
     /// use jangada_lab::Simulation;
@@ -315,19 +333,19 @@ impl<M: AnyMachine> Simulation<M> {
     /// - something is new, and `VERSION` is not raised;
     /// - `migrate` panics, is not deterministic, or breaks an invariant.
     ///
-    /// Generators draw the commands of the new program throughout; until the raise, leaders refuse
-    /// those that the old one does not know. Invariants are checked from the raise on, because they
-    /// may speak of what `migrate` adds. Properties are checked throughout, and see the
-    /// [version](Step::version).
+    /// The generators produce commands of the new program throughout. Until the raise, leaders
+    /// refuse any command that the old program does not know. Invariants are checked only from the
+    /// raise on, because they may depend on data that `migrate` adds. Properties are checked
+    /// throughout, and see the [version](Step::version).
     pub fn upgrade_from<Old: AnyMachine>(mut self) -> Self {
         self.upgrade = Some(Upgrade::new::<Old, M>());
         self
     }
 
-    /// Sets the seeds, each of which is a world. The default is `0..16`.
+    /// Sets the seeds. One world is run for each seed. The default is `0..16`.
     ///
     /// # Panics
-    /// If there are none.
+    /// If the range is empty.
     #[track_caller]
     pub fn seeds(mut self, seeds: Range<u64>) -> Self {
         assert!(!seeds.is_empty(), "there are no seeds in {seeds:?}");
@@ -357,7 +375,8 @@ impl<M: AnyMachine> Simulation<M> {
     }
 
     /// Sets for how long calls and faults go on in each world, in virtual time: by default for 5 s,
-    /// with one or two hundred calls. Make it longer if the machine needs more to get interesting.
+    /// with one or two hundred calls. Make it longer if the machine needs more calls to reach
+    /// interesting states.
     ///
     /// # Panics
     /// Unless the duration is from a second to an hour.
@@ -368,13 +387,13 @@ impl<M: AnyMachine> Simulation<M> {
             possible.contains(&duration),
             "a simulated run must last from a second to an hour, not {duration:?}"
         );
-        // Scenarios count in milliseconds.
+        // Round down to whole milliseconds, the resolution of times in a scenario.
         self.options.fault_duration = Some(super::random::ms(duration.as_millis() as u64));
         self
     }
 
-    /// Adds a scenario file that is run before the seeds, such as that of a bug which must not come
-    /// back.
+    /// Adds a scenario file that is run before the seeds. For example, the counterexample of a
+    /// fixed bug can serve as a regression test.
     pub fn scenario(mut self, file: impl Into<PathBuf>) -> Self {
         self.scenarios.push(file.into());
         self
@@ -393,7 +412,7 @@ impl<M: AnyMachine> Simulation<M> {
         };
         println!("{coverage}");
         for warning in coverage.warnings() {
-            // The harness would hide what `eprintln!` writes.
+            // Avoid `eprintln!`, whose output the test harness hides if the test passes.
             drop(writeln!(io::stderr(), "warning: in the simulation of `{}`, {warning}", M::NAME));
         }
     }
@@ -402,11 +421,11 @@ impl<M: AnyMachine> Simulation<M> {
     /// in an async test, too.
     ///
     /// # Errors
-    /// The failure of the lowest seed, shrunk.
+    /// Returns the shrunk failure of the lowest seed that fails.
     ///
     /// # Panics
-    /// If a generator panics, or draws what cannot be sent or written as JSON; if an environment
-    /// variable or a scenario file is invalid; or if no thread can be started.
+    /// If a generator panics, or returns a value that cannot be sent or written as JSON; if an
+    /// environment variable or a scenario file is invalid; or if no thread can be started.
     #[track_caller]
     pub fn check(&self) -> Result<Tally, Counterexample> {
         self.coverage().map(|coverage| coverage.tally().clone())
@@ -423,22 +442,25 @@ impl<M: AnyMachine> Simulation<M> {
     #[track_caller]
     pub fn coverage(&self) -> Result<Coverage, Counterexample> {
         let caller = thread::current();
-        // The harness names each thread after its test.
+        // Find the name of the calling test, for the report. The test harness names each thread
+        // after its test.
         let test = caller.name().filter(|name| *name != "main");
-        // Worlds have runtimes of their own, which cannot start inside another.
+
+        // Run the check on a new thread. Each world starts its own async runtime, which is
+        // impossible on a thread that is already inside a runtime, as in an async test.
         let checked = thread::scope(|scope| {
             let thread = thread::Builder::new().name("world".to_owned());
             let checking = thread.spawn_scoped(scope, || self.check_here(test))?;
             checking.join().unwrap_or_else(|panic| panic::resume_unwind(panic))
         });
         match checked {
-            Ok(verdict) => verdict,
+            Ok(result) => result,
             Err(error) => panic!("cannot simulate `{}`: {error}", M::NAME),
         }
     }
 
-    /// Returns a function that panics if a state breaks an invariant. `run.rs` recognizes the
-    /// message.
+    /// Returns a function that panics if a state breaks an invariant. `run.rs` parses the panic
+    /// message, to report the invariant by name instead of as an ordinary panic.
     fn check_invariants(&self) -> impl Fn(&M::State) + Send + Sync + use<M> {
         let invariants = self.invariants.clone();
         move |state| {
@@ -448,6 +470,8 @@ impl<M: AnyMachine> Simulation<M> {
         }
     }
 
+    /// Returns the generators with which a seed is expanded to a world. Nothing has run at that
+    /// point, so they see an empty past.
     fn generators(&self) -> Generators {
         let without_past = |draw: &Draw<M>| -> Generator {
             let draw = draw.clone();
@@ -457,12 +481,12 @@ impl<M: AnyMachine> Simulation<M> {
             machine: self.blueprint(),
             commands: without_past(&self.commands),
             queries: self.queries.as_ref().map(without_past),
-            numbers_lines: self.looks_back,
+            numbers_lines: self.uses_past,
         }
     }
 
-    /// Returns the machine together with the checks of each run. `is_quiet` suppresses the output
-    /// of panics.
+    /// Returns the state machine under test, together with its *reviews*: the checks that replay
+    /// the committed log after each run. `is_quiet` suppresses the output of panics.
     fn subject(&self, is_quiet: bool) -> Subject {
         let mut reviews = Vec::<Review>::new();
         if self.upgrade.is_some() && !self.invariants.is_empty() {
@@ -473,13 +497,19 @@ impl<M: AnyMachine> Simulation<M> {
             let properties = self.properties.clone();
             reviews.push(Arc::new(move |inputs| properties::check(&properties, inputs)));
         }
-        let new_drawer = past::new_drawer(self.commands.clone(), self.queries.clone());
-        let blueprint = self.blueprint();
-        let upgrade = self.upgrade.clone();
-        Subject { blueprint, is_quiet, reviews, upgrade, new_drawer, record: None }
+
+        Subject {
+            new_drawer: past::new_drawer(self.commands.clone(), self.queries.clone()),
+            blueprint: self.blueprint(),
+            upgrade: self.upgrade.clone(),
+            is_quiet,
+            reviews,
+            record: None,
+        }
     }
 
-    /// Returns the subject with one more review, which adds to these counts.
+    /// Extends `subject` so that, after each run, it adds the kinds of commands and replies in the
+    /// log to `counts`, for the coverage report.
     fn counting(mut subject: Subject, counts: &Arc<Mutex<Counts>>) -> Subject {
         let counts = counts.clone();
         let shapes = Shapes::of::<M>(M::VERSION);
@@ -491,9 +521,13 @@ impl<M: AnyMachine> Simulation<M> {
         subject
     }
 
-    fn check_here(&self, test: Option<&str>) -> io::Result<Verdict> {
-        // Incompatible types can be detected without running any scenario.
-        if let Some(mistake) = self.upgrade.as_ref().and_then(|it| (it.check_types)()) {
+    /// Runs the whole simulation from the current thread. `test` is the name of the calling test,
+    /// if it is known.
+    fn check_here(&self, test: Option<&str>) -> io::Result<CheckResult> {
+        // An upgrade with incompatible types can be detected without running any scenario.
+        if let Some(upgrade) = &self.upgrade
+            && let Some(mistake) = (upgrade.check_types)()
+        {
             let scenario = Scenario::default();
             let violation = mistake.at(Duration::ZERO);
             return Ok(Err(Counterexample::new(
@@ -508,8 +542,9 @@ impl<M: AnyMachine> Simulation<M> {
         // If the environment names a scenario, run only that.
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         if let Some(file) = variable(SCENARIO_VARIABLE).map(PathBuf::from) {
-            // One test may simulate several machines, or one machine with and without an upgrade. A
-            // simulation that the scenario is not meant for passes.
+            // One test may simulate several machines, or one machine with and without an upgrade,
+            // and all of these simulations see the variable. If the scenario is meant for another
+            // simulation, pass without running anything.
             if let Some((name, is_upgrade)) = machine_of(&file) {
                 let lacks_upgrade = is_upgrade && self.upgrade.is_none();
                 if name != M::NAME || lacks_upgrade {
@@ -537,12 +572,14 @@ impl<M: AnyMachine> Simulation<M> {
         self.check_seeds(seeds, test)
     }
 
-    fn check_file(&self, file: &Path, test: Option<&str>) -> io::Result<Verdict> {
+    /// Runs one scenario file. A failure is reported without shrinking.
+    fn check_file(&self, file: &Path, test: Option<&str>) -> io::Result<CheckResult> {
         let counts = Arc::default();
         let is_quiet = false;
         let subject = Self::counting(self.subject(is_quiet), &counts);
         let scenario = read_scenario_for(file, Some(&subject.blueprint));
         let scenario = scenario.map_err(|failure| io::Error::other(failure.to_string()))?;
+
         let outcome = subject.run(&scenario, BTreeMap::new(), Pause::UntilNextSecond)?;
         let Some(violation) = outcome.violation else {
             return Ok(Ok(Coverage::new(M::NAME, outcome.tally, lock(&counts).clone(), None)));
@@ -550,33 +587,42 @@ impl<M: AnyMachine> Simulation<M> {
         Ok(Err(Counterexample::new(M::NAME, scenario, violation, &Origin::File(file), test)))
     }
 
-    fn check_seeds(&self, seeds: Range<u64>, test: Option<&str>) -> io::Result<Verdict> {
+    /// Runs the world of each seed, and shrinks the first failure.
+    fn check_seeds(&self, seeds: Range<u64>, test: Option<&str>) -> io::Result<CheckResult> {
         let is_quiet = true;
         let subject = self.subject(is_quiet);
         let generators = self.generators();
         let counts = Arc::default();
-        // The generated calls of the worlds that are running or have failed, by seed.
-        let records = Arc::new(Mutex::new(BTreeMap::new()));
-        let running = Self::counting(subject.clone(), &counts);
+        // A generator that uses the past produces its calls only while a world runs, and shrinking
+        // needs those calls. This map records them, by seed, for the running and the failed worlds.
+        let records = Arc::new(Mutex::new(BTreeMap::<u64, SharedRecord>::new()));
+        let counting_subject = Self::counting(subject.clone(), &counts);
 
-        // Define how a seed is expanded and run. Only the first world pauses until the next second
-        // of real time, which exposes a state machine that reads a clock in seconds.
-        let first = seeds.start;
-        let expanding = generators.clone();
-        let kept = records.clone();
-        let looks_back = self.looks_back;
-        let expand = move |seed, options| World::expand_for(Some(&expanding), seed, options);
+        // Define how the worker threads expand a seed to a world, and how they run it.
+        let first_seed = seeds.start;
+        let worker_generators = generators.clone();
+        let worker_records = records.clone();
+        let uses_past = self.uses_past;
+        let expand =
+            move |seed, options| World::expand_for(Some(&worker_generators), seed, options);
         let run = move |world: &World| {
-            let pause = if world.seed == first { Pause::UntilNextSecond } else { Pause::Short };
-            let record = looks_back.then(|| SharedRecord::of_seed(world.seed));
-            lock(&kept).extend(record.clone().map(|record| (world.seed, record)));
-            let running = Subject { record: record.clone(), ..running.clone() };
-            let outcome = running.run(&world.scenario, world.faults_by_step.clone(), pause)?;
-            if let Some(panic) = record.and_then(|it| it.lock().panic.clone()) {
+            // Only the first world pauses until the next second of real time, which exposes a state
+            // machine that reads the system clock in whole seconds.
+            let pause =
+                if world.seed == first_seed { Pause::UntilNextSecond } else { Pause::Short };
+            let record = uses_past.then(|| SharedRecord::of_seed(world.seed));
+            if let Some(record) = &record {
+                lock(&worker_records).insert(world.seed, record.clone());
+            }
+
+            let world_subject = Subject { record: record.clone(), ..counting_subject.clone() };
+            let outcome =
+                world_subject.run(&world.scenario, world.faults_by_step.clone(), pause)?;
+            if let Some(panic) = record.and_then(|record| record.lock().panic.clone()) {
                 return Err(io::Error::other(format!("a generator panics: {panic}")));
             }
             if outcome.violation.is_none() {
-                lock(&kept).remove(&world.seed);
+                lock(&worker_records).remove(&world.seed);
             }
             Ok((outcome, CallCounts::default()))
         };
@@ -593,17 +639,18 @@ impl<M: AnyMachine> Simulation<M> {
         };
 
         // Shrink the first failure into a counterexample.
-        let record = lock(&records).get(&failed.world.seed).map(|it| it.lock().clone());
+        let record = lock(&records).get(&failed.world.seed).map(|record| record.lock().clone());
         let shrunk = shrink::shrink(&subject, &generators, failed, record)?;
         let origin = Origin::World { seed: failed.world.seed, scenario: &failed.world.scenario };
         Ok(Err(Counterexample::new(M::NAME, shrunk.scenario, shrunk.violation, &origin, test)))
     }
 }
 
-/// The methods of [`Simulation`] that are for the other crates, and not for programs.
+/// The methods of [`Simulation`] that only jangada's own crates use.
 #[ext(SimulationExt)]
 pub impl<M: AnyMachine> Simulation<M> {
-    /// Returns the machine with its invariants: a copy that breaks one panics.
+    /// Returns the blueprint from which servers create their copies of the state machine. Each copy
+    /// checks the invariants, and panics if its state breaks one.
     fn blueprint(&self) -> Blueprint {
         let check = self.check_invariants();
         match &self.upgrade {
@@ -623,8 +670,9 @@ impl<M: AnyMachine> fmt::Debug for Simulation<M> {
     }
 }
 
-/// Wraps `draw` in a generator that returns JSON. The generator panics unless `read` accepts that
-/// JSON.
+/// Wraps the user's function `draw` in a generator that returns its value as JSON, the form in
+/// which a scenario stores calls. The generator panics unless `read` can parse that JSON back.
+/// `kind` is "command" or "query", for the panic message.
 fn generator<M: AnyMachine, T: Serialize + 'static>(
     kind: &'static str,
     draw: impl Fn(&mut Random, &Past<'_, M>) -> T + Send + Sync + 'static,
@@ -653,9 +701,10 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns the machine that a scenario file names, and whether the scenario upgrades it.
+/// Returns the machine that a scenario file names, and whether the scenario upgrades it. Returns
+/// `None` if the file cannot be read or parsed, or names no machine.
 fn machine_of(file: &Path) -> Option<(String, bool)> {
-    // Leave a pipe alone, because it can be read only once.
+    // Do not read a pipe here. It can be read only once, and `check_file` needs its contents.
     if !file.is_file() {
         return None;
     }
@@ -663,17 +712,19 @@ fn machine_of(file: &Path) -> Option<(String, bool)> {
     let scenario = Scenario::parse(&bytes).ok()?;
     let mut statements = scenario.statements().into_iter().map(|(_, statement)| statement);
     let Statement::Machine(name) = statements.next()? else { return None };
-    Some((name, statements.any(|it| matches!(it, Statement::Install { .. }))))
+    let is_upgrade = statements.any(|statement| matches!(statement, Statement::Install { .. }));
+    Some((name, is_upgrade))
 }
 
+/// Parses a non-empty range of seeds, such as `7..9`. A single number `N` means `0..N`.
 fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let (start, end) = text.split_once("..").unwrap_or(("0", text));
     let number = |text| jangada_text::trim(text).parse::<u64>().ok();
-    let seeds = number(start).zip(number(end)).map(|(start, end)| start..end);
-    seeds.filter(|seeds| !seeds.is_empty()).ok_or_else(|| {
-        format!(
+    match (number(start), number(end)) {
+        (Some(start), Some(end)) if start < end => Ok(start..end),
+        _ => Err(format!(
             "{SEEDS_VARIABLE} is {text:?}; set it to a number of seeds, such as 1000, or to a \
              range, such as 7..9"
-        )
-    })
+        )),
+    }
 }

@@ -7,9 +7,11 @@
 //! that a counterexample can have the JSON filled in.
 //!
 //! A reply may depend on everything before it. For example, a receipt may contain the log index,
-//! which changes when shrinking removes an earlier line. So each candidate's lines are drawn again,
-//! from the same random numbers and the same past, except that the remaining lines have their new
-//! replies. A command that used the receipt of some line then uses that line's new receipt.
+//! which changes when shrinking removes an earlier line. A later command that contains the old
+//! receipt would then be invalid. So whenever shrinking tries a shorter scenario, its lines are
+//! drawn again. Each line gets the same random numbers and the same past as before, except that the
+//! past has the new replies of the lines that remain. A command that used the receipt of some line
+//! then uses that line's new receipt.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +32,7 @@ use jangada_script::internal::{FileCommand, Json, Statement};
 use super::Random;
 use crate::run::{Answered, Drawer};
 
-/// How many of the latest calls count as recent.
+/// How many of the latest calls `Past::pick` treats as recent.
 const RECENT: usize = 8;
 /// The most calls that `pick` looks at.
 const MAX_SEARCHED: usize = 10_000;
@@ -42,36 +44,37 @@ pub struct Past<'a, M: AnyMachine> {
     calls: &'a [Exchange<M>],
 }
 
-/// A command that was applied, and the reply that its client has got.
+/// A command that was applied, and the reply that its client has received.
 #[non_exhaustive]
 pub struct Exchange<M: AnyMachine> {
     /// The command.
     pub command: M::Command,
-    /// Its reply.
+    /// The reply to the command.
     pub reply: M::Reply,
-    /// When it was applied, by the clock of [`Past::time`].
+    /// When the command was applied, by the clock of [`Past::time`].
     pub time: Duration,
-    /// The index of its entry.
+    /// The log index of the command's entry.
     pub index: u64,
 }
 
 impl<'a, M: AnyMachine> Past<'a, M> {
+    /// The empty past, before a world has begun.
     pub(super) const NONE: Self = Self { time: Duration::ZERO, calls: &[] };
 
     /// Returns what [`Context::time`](jangada_machine::Context::time) would be for a command that
-    /// was logged now. For a machine that does not use that, it is the time since the world began.
+    /// was logged now. If the machine does not use time, returns the time since the world began.
     pub fn time(&self) -> Duration {
         self.time
     }
 
-    /// Returns the commands of all clients that have been answered, in the order of the answers.
+    /// Returns the answered commands of all clients, in the order in which they were answered.
     pub fn calls(&self) -> &'a [Exchange<M>] {
         self.calls
     }
 
     /// Picks a random earlier call from which `find` extracts a value, such as a receipt, and
     /// returns that value. Half of the time it prefers a recent call, and otherwise one of any age.
-    /// It looks at up to 10,000 calls.
+    /// It looks at up to 10,000 calls, and returns `None` if `find` rejects them all.
     pub fn pick<T>(
         &self,
         rng: &mut Random,
@@ -87,6 +90,7 @@ impl<'a, M: AnyMachine> Past<'a, M> {
 }
 
 impl<M: AnyMachine> Exchange<M> {
+    /// Decodes an answered command. Returns `None` if the command or its reply cannot be decoded.
     fn of(Answered { command, reply, index, time }: &Answered) -> Option<Self> {
         let command = decode(command).ok()?;
         let reply = decode(reply).ok()?;
@@ -107,20 +111,24 @@ impl<M: AnyMachine> fmt::Debug for Exchange<M> {
     }
 }
 
-/// Draws a command or a query.
+/// A generator, which returns a random command or query as JSON.
 pub(super) type Draw<M> = Arc<dyn Fn(&mut Random, &Past<'_, M>) -> Json + Send + Sync>;
-/// Creates the drawer for one run, which keeps its calls in the given record.
+/// Creates the `Drawer` for one run: the object that the scenario runner asks for the call of each
+/// numbered line. The drawer stores the calls that it generates in the given record.
 pub(super) type NewDrawer = Arc<dyn Fn(SharedRecord) -> Rc<dyn Drawer> + Send + Sync>;
 
 /// The calls that were drawn for the numbered lines of a world, and their replies.
 #[derive(Clone, Default)]
 pub(super) struct Record {
+    /// The seed of the world. Together with a line's number, it determines the random numbers from
+    /// which that line is drawn.
     seed: u64,
     /// The drawn calls, by their line's number.
     lines: BTreeMap<u64, Line>,
     /// The commands that were answered, in the order of their answers.
     answered: Vec<Answered>,
-    /// Whether lines are drawn again, and replies replace those in `answered`.
+    /// Whether this run repeats an earlier one, as during shrinking. If so, `answered` does not
+    /// grow: a line's new reply only replaces its earlier reply.
     is_repeated: bool,
     /// The first panic of a generator.
     pub(super) panic: Option<String>,
@@ -130,11 +138,12 @@ pub(super) struct Record {
 #[derive(Clone)]
 struct Line {
     call: FileCommand,
+    /// The state machine's time when the call was drawn.
     time: Duration,
     /// How many answered commands the generator could see.
-    seen: usize,
+    past_len: usize,
     /// The position of this call in `Record::answered`, once it is answered.
-    place: Option<usize>,
+    position: Option<usize>,
 }
 
 /// A record that is shared between threads, so that it can be read even if its world never ends.
@@ -142,11 +151,12 @@ struct Line {
 pub(super) struct SharedRecord(Arc<Mutex<Record>>);
 
 impl SharedRecord {
+    /// Returns an empty record, for the first run of the world with this seed.
     pub(super) fn of_seed(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Record { seed, ..Record::default() })))
     }
 
-    /// Returns a record for a run that draws these lines again.
+    /// Returns a copy of `record`, for a run that draws the same lines again.
     pub(super) fn repeating(record: &Record) -> Self {
         Self(Arc::new(Mutex::new(Record { is_repeated: true, ..record.clone() })))
     }
@@ -156,7 +166,7 @@ impl SharedRecord {
     }
 }
 
-/// Returns the JSON of a line that is yet to be drawn.
+/// Returns the placeholder JSON of a numbered line, which is just the number.
 pub(super) fn numbered(number: u64) -> Json {
     Json::parse(&number.to_string()).expect("invariant: a number is JSON")
 }
@@ -168,11 +178,12 @@ fn json_of(call: &FileCommand) -> Option<&Json> {
     }
 }
 
+/// Returns the number that a numbered line has in place of its JSON.
 fn number_of(line: &FileCommand) -> Option<u64> {
     json_of(line)?.as_str().parse().ok()
 }
 
-/// Returns the same kind of call with other JSON.
+/// Returns a copy of a `propose` or `query` call, with its JSON replaced by `json`.
 fn with_json(call: &FileCommand, json: Json) -> FileCommand {
     match call {
         FileCommand::Query(_, consistency) => FileCommand::Query(json, *consistency),
@@ -181,12 +192,14 @@ fn with_json(call: &FileCommand, json: Json) -> FileCommand {
 }
 
 impl Record {
-    /// Replaces the numbers in a scenario by what was drawn. Lines that were never drawn are left
-    /// out.
+    /// Returns `scenario` with each numbered line replaced by the call that was drawn for it.
+    /// Numbered lines that were never drawn are left out.
     pub(super) fn fill_in(&self, scenario: &Scenario) -> Scenario {
         let statements = scenario.statements().into_iter().filter_map(|(_, mut statement)| {
             if let Statement::File { call, .. } | Statement::TryCall { call, .. } = &mut statement {
-                let drawn = json_of(&self.lines.get(&number_of(&call.command)?)?.call)?;
+                let number = number_of(&call.command)?;
+                let line = self.lines.get(&number)?;
+                let drawn = json_of(&line.call)?;
                 call.command = with_json(&call.command, drawn.clone());
             }
             Some(statement)
@@ -201,13 +214,16 @@ impl Record {
         index: Index,
         call: &FileCommand,
     ) -> Option<(FileCommand, Duration)> {
-        let is_equal =
-            |it: &Line| it.call.is_write() == call.is_write() && json_of(&it.call) == json_of(call);
-        let find = |index| {
-            let index_of = |line: &Line| line.place.map(|place| self.answered[place].index);
-            self.lines.iter().find(|(_, line)| index_of(line) == index && is_equal(line))
+        let has_same_call = |line: &Line| {
+            line.call.is_write() == call.is_write() && json_of(&line.call) == json_of(call)
         };
-        let (number, line) = find(Some(index)).or_else(|| find(None))?;
+        // The log index of a line's command, or `None` if the line has no recorded reply.
+        let index_of = |line: &Line| line.position.map(|position| self.answered[position].index);
+        let find_at = |wanted: Option<Index>| {
+            self.lines.iter().find(|(_, line)| index_of(line) == wanted && has_same_call(line))
+        };
+
+        let (number, line) = find_at(Some(index)).or_else(|| find_at(None))?;
         Some((with_json(call, numbered(*number)), line.time))
     }
 }
@@ -216,20 +232,26 @@ impl Record {
 struct TypedDrawer<M: AnyMachine> {
     commands: Draw<M>,
     queries: Option<Draw<M>>,
+    /// The descriptions of the machine's types, which tell the kind of a reply, such as `Some` or
+    /// `None`.
     shapes: Arc<Shapes>,
     record: SharedRecord,
     /// The answered commands of the record, decoded.
     calls: RefCell<Vec<Exchange<M>>>,
 }
 
+/// Returns the factory of drawers that call these generators.
 pub(super) fn new_drawer<M: AnyMachine>(commands: Draw<M>, queries: Option<Draw<M>>) -> NewDrawer {
     let shapes = Arc::new(Shapes::of::<M>(M::VERSION));
     Arc::new(move |record| {
         let calls = RefCell::new(record.lock().answered.iter().filter_map(Exchange::of).collect());
-        let commands = commands.clone();
-        let queries = queries.clone();
-        let shapes = shapes.clone();
-        Rc::new(TypedDrawer::<M> { commands, queries, shapes, record, calls })
+        Rc::new(TypedDrawer::<M> {
+            commands: commands.clone(),
+            queries: queries.clone(),
+            shapes: shapes.clone(),
+            record,
+            calls,
+        })
     })
 }
 
@@ -240,25 +262,28 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
         let generator = if line.is_write() { &self.commands } else { self.queries.as_ref()? };
 
         // A line that is drawn again sees the same part of the past as the first time.
-        let (seed, seen, place) = {
+        let (seed, past_len, position) = {
             let record = self.record.lock();
             match record.lines.get(&number) {
-                Some(earlier) => (record.seed, earlier.seen, earlier.place),
+                Some(earlier) => (record.seed, earlier.past_len, earlier.position),
                 None => (record.seed, calls.len(), None),
             }
         };
+
+        // Call the user's generator. If it panics, record the first such panic, and make no call.
         let rng = &mut Random::new(jangada_files::internal::checksum::mix(seed, number));
-        let past = Past { time, calls: &calls[..seen] };
+        let past = Past { time, calls: &calls[..past_len] };
         let is_quiet = true;
         let (json, panic) = catch_panics(is_quiet, || generator(rng, &past));
         let record = &mut *self.record.lock();
         let Some(json) = json else {
-            let panic = panic.map(|it| format!("{} (at {})", it.message, it.location));
+            let panic = panic.map(|panic| format!("{} (at {})", panic.message, panic.location));
             record.panic = record.panic.take().or(panic);
             return None;
         };
+
         let call = with_json(line, json);
-        record.lines.insert(number, Line { call: call.clone(), time, seen, place });
+        record.lines.insert(number, Line { call: call.clone(), time, past_len, position });
         Some(call)
     }
 
@@ -267,18 +292,21 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
         let calls = &mut *self.calls.borrow_mut();
         let line = number_of(line).and_then(|number| record.lines.get_mut(&number));
         let (Some(line), Some(exchange)) = (line, Exchange::of(&answered)) else { return };
-        let kind = |it: &Answered| self.shapes.reply().kind_of(&it.reply);
-        match line.place {
+
+        let reply_kind = |answered: &Answered| self.shapes.reply().kind_of(&answered.reply);
+        match line.position {
+            // In the original run, each reply is appended to the past.
             None if !record.is_repeated => {
-                line.place = Some(calls.len());
+                line.position = Some(calls.len());
                 record.answered.push(answered);
                 calls.push(exchange);
             }
-            // Replace a reply only with one of the same kind. Otherwise, the generators would pick
-            // other earlier calls than in the original run.
-            Some(place) if kind(&record.answered[place]) == kind(&answered) => {
-                record.answered[place] = answered;
-                calls[place] = exchange;
+            // In a repeated run, the new reply replaces the line's earlier reply, but only if both
+            // are of the same kind. If a `Some` became a `None`, for example, the generators would
+            // pick different earlier calls than in the original run.
+            Some(position) if reply_kind(&record.answered[position]) == reply_kind(&answered) => {
+                record.answered[position] = answered;
+                calls[position] = exchange;
             }
             _ => {}
         }

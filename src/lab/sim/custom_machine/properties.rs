@@ -18,7 +18,7 @@ use super::run::{Finding, Inputs, PROPERTY};
 pub struct Step<'a, M: AnyMachine> {
     /// The command.
     pub command: &'a M::Command,
-    /// Its reply.
+    /// The reply to the command.
     pub reply: &'a M::Reply,
     /// The state before the command. If an alarm was due, the machine has been woken already.
     pub before: &'a M::State,
@@ -27,19 +27,23 @@ pub struct Step<'a, M: AnyMachine> {
     /// The [time](jangada_machine::Context::time) of the command, or zero if the machine does not
     /// use time.
     pub time: Duration,
-    /// The index of its entry.
+    /// The log index of the command's entry.
     pub index: u64,
-    /// The version in force.
+    /// The version of the state machine that was active when the command was applied.
     pub version: u32,
 }
 
+/// A user's condition that must hold for every command.
 pub(super) type Property<M> = Arc<dyn Fn(&Step<'_, M>) -> bool + Send + Sync>;
 
-/// Returns the first property that a command breaks.
+/// Replays the inputs of a log, and checks the named properties on every command. Returns the first
+/// failure, or `None` if all properties hold.
 pub(super) fn check<M: AnyMachine>(
     properties: &[(String, Property<M>)],
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
+    // Two standalone copies of the state machine. `after` applies each input before the properties
+    // are checked, and `before` catches up afterwards.
     let mut before = Specimen::<M>::new()?;
     let mut after = Specimen::<M>::new()?;
     for &(index, input) in inputs {
@@ -56,8 +60,10 @@ pub(super) fn check<M: AnyMachine>(
                 index: index.0,
                 version: after.context().version(),
             };
-            if let Some(broken) = properties.iter().find_map(|(name, it)| step.breaks(name, it)) {
-                return Ok(Some(broken));
+            for (name, property) in properties {
+                if let Some(failure) = step.check_property(name, property) {
+                    return Ok(Some(failure));
+                }
             }
         }
         before.take(index, input)?;
@@ -66,13 +72,15 @@ pub(super) fn check<M: AnyMachine>(
 }
 
 impl<M: AnyMachine> Step<'_, M> {
-    /// Checks one property, and describes the failure if it returns `false` or panics.
-    fn breaks(&self, name: &str, holds: &Property<M>) -> Option<Finding> {
-        let remark = match catch_unwind(AssertUnwindSafe(|| holds(self))) {
+    /// Checks one property. Returns a description of the failure if `holds` returns `false` or
+    /// panics, and `None` otherwise.
+    fn check_property(&self, name: &str, holds: &Property<M>) -> Option<Finding> {
+        let panic_message = match catch_unwind(AssertUnwindSafe(|| holds(self))) {
             Ok(true) => return None,
             Ok(false) => String::new(),
             Err(panic) => format!("\n{}", panic_text(&*panic)),
         };
+
         let command = serde_json::to_string(self.command).unwrap_or_default();
         let reply = serde_json::to_string(self.reply).unwrap_or_else(|_| "its reply".to_owned());
         let mut text = format!("`propose {command}` returns {reply} at entry {}", self.index);
@@ -82,7 +90,7 @@ impl<M: AnyMachine> Step<'_, M> {
         if M::VERSION > 1 {
             text += &format!(", while version {} is active", self.version);
         }
-        Some(Finding { property: format!("{PROPERTY}\"{name}\""), text: text + &remark })
+        Some(Finding { property: format!("{PROPERTY}\"{name}\""), text: text + &panic_message })
     }
 }
 

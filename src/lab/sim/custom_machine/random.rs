@@ -1,5 +1,6 @@
-//! A program's generators get their random values from [`Random`], which depends only on the seed
-//! of the world, so that every failure can be repeated.
+//! To simulate a custom state machine, the user supplies functions that generate random commands
+//! and queries. These functions get their random values from [`Random`], which depends only on the
+//! seed of the world, so that every failure can be repeated.
 
 use std::convert::Infallible;
 
@@ -11,7 +12,8 @@ use crate::sim::random::SimRng;
 
 /// Random numbers that depend on the seed of a world alone.
 ///
-/// Its own methods need no import. It is also an `Rng` of `rand` 0.10, for everything else.
+/// The methods `range`, `choose` and `chance` work without importing a trait. For anything else,
+/// the type also implements `Rng` of `rand` 0.10.
 ///
 /// ```
 /// let mut rng = jangada_lab::Random::new(7);
@@ -38,10 +40,10 @@ impl Random {
         self.0.random_range(range)
     }
 
-    /// Returns one of these items.
+    /// Returns a clone of a random item of `among`.
     ///
     /// # Panics
-    /// If there are none.
+    /// If `among` is empty.
     #[track_caller]
     pub fn choose<T: Clone>(&mut self, among: &[T]) -> T {
         assert!(!among.is_empty(), "cannot choose from an empty list");
@@ -51,7 +53,7 @@ impl Random {
     /// Returns `true` with this probability.
     ///
     /// # Panics
-    /// If it is not from 0 to 1.
+    /// If `probability` is not between 0 and 1, inclusive.
     #[track_caller]
     pub fn chance(&mut self, probability: f64) -> bool {
         assert!(

@@ -28,13 +28,13 @@ use crate::sim::{Fault, Outcome, Tally, Violation};
 
 /// The prefix of a broken invariant's panic message, and of its property name.
 pub(super) const INVARIANT: &str = "the invariant ";
-/// The suffix of that panic message.
+/// The suffix of a broken invariant's panic message.
 pub(super) const IS_BROKEN: &str = " is broken";
 /// The prefix for a property that the user has defined.
 pub(super) const PROPERTY: &str = "the property ";
 /// The prefix for a mistake in an upgrade.
 pub(super) const UPGRADE: &str = "upgrade: ";
-/// The prefix for any other panic. The panic's location follows.
+/// The prefix for a panic that is not a broken invariant. The panic's location follows.
 pub(super) const PANIC: &str = "panic at ";
 /// The property that a machine on disk violates by returning an error.
 pub(super) const ERROR: &str = "machine_error";
@@ -44,65 +44,74 @@ pub(super) const ERROR: &str = "machine_error";
 /// did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Pause {
-    /// A pause that a clock in milliseconds, or a finer one, notices.
+    /// A pause of 2 ms, which exposes a machine that reads the clock in milliseconds or finer
+    /// units.
     Short,
-    /// A pause that a clock in seconds notices.
+    /// A pause until the system clock's next second, which also exposes a machine that reads the
+    /// clock in whole seconds.
     UntilNextSecond,
 }
 
-/// The commands, times and raises that a log gives a machine, each with its index.
+/// The inputs that a log gives a state machine, each with its log index: commands, advances of the
+/// time, and activations of a version.
 pub(super) type Inputs<'a> = [(Index, Input<'a>)];
 
-/// A failure that a review has found.
+/// A failure that a review has found. It is a `Violation` without a time.
 pub(super) struct Finding {
     pub(super) property: String,
     pub(super) text: String,
 }
 
-/// A check that replays the log of a run.
+/// A check that replays the log of a finished run. It returns `None` if it finds no failure.
 pub(super) type Review = Arc<dyn Fn(&Inputs<'_>) -> DiskResult<Option<Finding>> + Send + Sync>;
 
 /// The state machine under test, with its invariants and properties.
 #[derive(Clone)]
 pub(super) struct Subject {
     pub(super) blueprint: Blueprint,
-    /// Whether panics are not printed.
+    /// Whether to suppress the output of panics.
     pub(super) is_quiet: bool,
-    /// The further checks of each run that has had no violation.
+    /// The checks that follow each run that has ended without a violation.
     pub(super) reviews: Vec<Review>,
+    /// The old program, if an upgrade is tested.
     pub(super) upgrade: Option<Upgrade>,
-    /// Creates the generator for the placeholder lines that `past.rs` describes. It is used only if
-    /// `record` is set.
+    /// Creates the object that generates calls during the run. It is used only if `record` is set.
     pub(super) new_drawer: NewDrawer,
+    /// Receives the calls that are generated during the run. It is set only if the scenario has
+    /// placeholders in place of its calls, because the calls depend on earlier replies.
     pub(super) record: Option<SharedRecord>,
 }
 
 impl Finding {
+    /// Turns the finding into a violation that was detected at the virtual time `at`.
     pub(super) fn at(self, at: Duration) -> Violation {
         Violation { property: self.property, text: self.text, at }
     }
 }
 
 impl Pause {
+    /// Blocks the thread for the length of the pause.
     #[expect(clippy::disallowed_methods, reason = "only a faulty machine notices real time")]
-    fn pass(self) {
-        let left = match self {
+    fn sleep(self) {
+        let extra_millis = match self {
             Self::Short => 0,
             Self::UntilNextSecond => {
                 1000 - UNIX_EPOCH.elapsed().map_or(0, |now| now.subsec_millis())
             }
         };
-        std::thread::sleep(Duration::from_millis(u64::from(left) + 2));
+        std::thread::sleep(Duration::from_millis(u64::from(extra_millis) + 2));
     }
 }
 
 impl Subject {
-    /// Returns a copy that draws the calls of numbered lines, and keeps them in this record.
+    /// Returns a copy that generates a call for each placeholder line during the run, and stores
+    /// these calls in `record`.
     pub(super) fn drawing(&self, record: &SharedRecord) -> Self {
         Self { record: Some(record.clone()), ..self.clone() }
     }
 
-    /// Runs a scenario. `faults_by_step` are those of its world, if they are to be counted.
+    /// Runs a scenario. `faults_by_step` says which steps begin which faults, and is used only to
+    /// count the faults. It may be empty.
     pub(super) fn run(
         &self,
         scenario: &Scenario,
@@ -122,13 +131,13 @@ impl Subject {
     ) -> io::Result<Outcome> {
         let machine = Some(self.blueprint.clone());
         let drawer = self.record.clone().map(&*self.new_drawer);
-        let before_check: Box<dyn Fn()> = Box::new(move || pause.pass());
+        let before_check: Box<dyn Fn()> = Box::new(move || pause.sleep());
         let setup = Setup { faults_by_step, machine, drawer, before_check: Some(before_check) };
 
         // Run the scenario, and catch any panic of the state machine.
         let mut log = Vec::new();
         let mut is_upgrade = false;
-        let (done, panic) = catch_panics(self.is_quiet, || {
+        let (result, panic) = catch_panics(self.is_quiet, || {
             run_and_inspect(scenario, setup, |runner, failure| {
                 inspect(runner);
                 log = runner.machine_log();
@@ -136,13 +145,14 @@ impl Subject {
                 (count_calls(runner), failure.and_then(difference), error_of(runner))
             })
         });
-        let Some(done) = done else {
+        let Some(result) = result else {
+            // A panic has aborted the whole run, so the panic is all there is to report.
             let violation = panic.map(|panic| violation_of(panic, Duration::ZERO));
             let violation = violation.ok_or_else(|| io::Error::other("the simulation panicked"))?;
             let tally = Tally { seeds: 1, ..Tally::default() };
             return Ok(Outcome { tally, violation: Some(violation) });
         };
-        let (mut outcome, (calls, difference, error)) = done?;
+        let (mut outcome, (calls, difference, error)) = result?;
         outcome.tally.add(&calls);
 
         outcome.violation = restate(outcome.violation, panic, error, difference);
@@ -155,10 +165,14 @@ impl Subject {
             _ => None,
         };
         // A mistake in an upgrade takes precedence, because it is the cause of whatever the servers
-        // have noticed.
+        // have noticed. Next come the violation of the run itself, and then an error or a panic
+        // during the comparison of the two programs. The other reviews run only if nothing failed.
         outcome.violation = match upgrade_finding {
             Some(mistake) if mistake.property.starts_with(UPGRADE) => Some(mistake),
-            other => outcome.violation.or(other).or_else(|| self.reviews.iter().find_map(review)),
+            error_or_panic => outcome
+                .violation
+                .or(error_or_panic)
+                .or_else(|| self.reviews.iter().find_map(review)),
         };
         Ok(outcome)
     }
@@ -166,7 +180,7 @@ impl Subject {
     /// Runs one review, and turns its finding, error or panic into a violation.
     fn review(&self, review: &Review, inputs: &Inputs<'_>, at: Duration) -> Option<Violation> {
         match catch_panics(self.is_quiet, || review(inputs)) {
-            (Some(Ok(finding)), _) => finding.map(|it| it.at(at)),
+            (Some(Ok(finding)), _) => finding.map(|finding| finding.at(at)),
             (Some(Err(error)), _) => {
                 Some(Violation { property: ERROR.to_owned(), text: error.to_string(), at })
             }
@@ -176,7 +190,8 @@ impl Subject {
 }
 
 /// Restates the violation of a run in the user's terms. The state machine's `error` takes
-/// precedence, then its `panic`, and then the `difference` that an expectation has found.
+/// precedence, then its `panic`, and then the `difference` that an expectation has found. Returns
+/// `None` if there was neither a violation nor a panic.
 fn restate(
     violation: Option<Violation>,
     panic: Option<Panic>,
@@ -203,6 +218,7 @@ fn restate(
     })
 }
 
+/// Counts the clients' answered commands, answered queries, and calls with an unknown outcome.
 fn count_calls(runner: &Runner) -> Tally {
     let mut tally = Tally::default();
     for call in runner.machine_calls() {
@@ -216,7 +232,8 @@ fn count_calls(runner: &Runner) -> Tally {
     tally
 }
 
-/// Returns what an expectation has found, without the events of the servers.
+/// If the failure is an unmet `expect` line, returns what that line found instead of the expected
+/// result. Unlike the failure's full message, this text does not list the servers' events.
 fn difference(failure: &Failure) -> Option<String> {
     match failure {
         Failure::AtLine { cause, .. } => difference(cause),
@@ -225,7 +242,7 @@ fn difference(failure: &Failure) -> Option<String> {
     }
 }
 
-/// Returns the first error of a machine on disk.
+/// Returns the first error that an on-disk state machine has returned on any server.
 fn error_of(runner: &Runner) -> Option<String> {
     runner.cluster().events().latest(usize::MAX).into_iter().find_map(|event| match event.kind {
         EventKind::Failed { error: StorageError::Machine(reason), .. } => Some(reason),
@@ -233,6 +250,8 @@ fn error_of(runner: &Runner) -> Option<String> {
     })
 }
 
+/// Turns a panic into a violation. A broken invariant is identified by its name, and any other
+/// panic by its source location.
 fn violation_of(Panic { location, message }: Panic, at: Duration) -> Violation {
     let property = match message.strip_suffix(IS_BROKEN) {
         Some(invariant) if invariant.starts_with(INVARIANT) => invariant.to_owned(),
@@ -242,14 +261,15 @@ fn violation_of(Panic { location, message }: Panic, at: Duration) -> Violation {
 }
 
 impl Violation {
-    /// Whether two copies of the machine have different results. It is a matter of chance whether
-    /// two servers notice that first, or the check at the end.
+    /// Returns whether the violation means that two copies of the machine have produced different
+    /// results. Chance decides which check notices that first: the comparison of the servers' state
+    /// hashes, or the linearizability check at the end.
     pub(super) fn is_difference(&self) -> bool {
         matches!(self.property.as_str(), "linearizable" | "state_hash")
     }
 
-    /// Whether two violations count as the same failure during shrinking.
+    /// Returns whether two violations count as the same failure during shrinking.
     pub(super) fn is_like(&self, other: &Self) -> bool {
-        self.property == other.property || self.is_difference() && other.is_difference()
+        self.property == other.property || (self.is_difference() && other.is_difference())
     }
 }

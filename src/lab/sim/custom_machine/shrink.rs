@@ -6,7 +6,12 @@
 //! fast, and removing one of its lines does not disturb the others. Only a failure that no sequence
 //! reproduces is shrunk as a full cluster scenario.
 //!
-//! A *numbered line* is a placeholder for a call that is generated during the run; see `past.rs`.
+//! Three more terms are used below:
+//!
+//! - A *candidate* is a shortened scenario, which is run to see whether it still fails.
+//! - A *numbered line* is a placeholder for a call that is generated during the run, because it
+//!   depends on earlier replies. A `Record` stores the calls that were generated for such lines.
+//! - The *raise* is the log entry that activates the new version in an upgrade.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,14 +42,16 @@ const SEQUENCE_RUNS: u64 = 2000;
 const SLOW_RUNS: u64 = 60;
 /// The most runs for shrinking a full cluster scenario.
 const WORLD_RUNS: u64 = 400;
-/// A scenario with at most this many orders is not worth shrinking further with slow runs.
+/// A scenario with at most this many orders is short enough: shrinking it further is not worth runs
+/// that pause until the next second.
 const FEW_ORDERS: usize = 10;
 /// If two calls are at least this far apart, a sequence sets the clock forward instead of waiting.
-const LONG: Duration = Duration::from_secs(2);
+const LONG_GAP: Duration = Duration::from_secs(2);
 
-/// What happens after each command of a sequence.
+/// How a sequence makes the state machine go through a snapshot and a restore after each command.
 #[derive(Clone, Copy)]
 enum Interlude {
+    /// No snapshot is taken.
     Nothing,
     /// The only server restarts from a snapshot.
     Restart,
@@ -52,15 +59,17 @@ enum Interlude {
     /// a snapshot.
     Transfer,
     /// Until the raise, the only server passes its snapshot to the old program, and then back to
-    /// the new one.
+    /// the new one. After the raise, this is the same as `Restart`.
     Exchange,
 }
 
 /// One input that the state machine received in a world.
-enum Happening {
+enum MachineInput {
+    /// A command or a query.
     Call(FileCommand),
     /// The machine's time has advanced to this value.
     Time(Duration),
+    /// The new version has been activated.
     Raise,
 }
 
@@ -81,12 +90,16 @@ pub(super) fn shrink(
     record: Option<Record>,
 ) -> io::Result<Shrunk> {
     let FailedWorld { world, violation } = failed;
+
+    // Prefer a sequence, unless the world has never ended or has missed a time limit.
     if !violation.is_endless()
         && !violation.is_about_time()
         && let Some(shrunk) = shrink_as_sequence(subject, generators, failed)?
     {
         return Ok(shrunk);
     }
+
+    // Otherwise, shrink the full cluster scenario.
     let mut trials = Trials { subject, record };
     let mut fails_alike = |scenario: &Scenario| {
         trials.reproduce(scenario, Pause::Short, |found| found.is_like(violation))
@@ -94,7 +107,8 @@ pub(super) fn shrink(
     let is_about_time = violation.is_about_time();
     let mut shrinker =
         Shrinker::of_world(world, violation, is_about_time, WORLD_RUNS, &mut fails_alike);
-    // The numbers in another world would stand for other calls.
+    // Look for a smaller world that fails alike, unless the lines are numbered: `record` holds the
+    // calls of this world only, and the same numbers stand for different calls in another world.
     if !generators.numbers_lines {
         shrinker.try_smaller_worlds(world, |seed, options| {
             World::expand_for(Some(generators), seed, options)
@@ -111,39 +125,56 @@ fn shrink_as_sequence(
     generators: &Generators,
     FailedWorld { world, violation }: &FailedWorld,
 ) -> io::Result<Option<Shrunk>> {
-    // Run the world again, to collect what its state machine saw.
-    let shared = generators.numbers_lines.then(|| SharedRecord::of_seed(world.seed));
-    let running = shared.as_ref().map_or_else(|| subject.clone(), |it| subject.drawing(it));
-    let mut seen = Vec::new();
-    running.run_and_inspect(&world.scenario, BTreeMap::new(), Pause::Short, |runner| {
-        seen = happenings(runner, &subject.blueprint);
-    })?;
-    let record = shared.map(|it| it.lock().clone());
+    // Run the world again, to collect the inputs that its state machine received.
+    let shared_record = generators.numbers_lines.then(|| SharedRecord::of_seed(world.seed));
+    let recording_subject = match &shared_record {
+        Some(shared_record) => subject.drawing(shared_record),
+        None => subject.clone(),
+    };
+    let mut inputs = Vec::new();
+    recording_subject.run_and_inspect(
+        &world.scenario,
+        BTreeMap::new(),
+        Pause::Short,
+        |runner| {
+            inputs = machine_inputs(runner, &subject.blueprint);
+        },
+    )?;
+    let record = shared_record.map(|record| record.lock().clone());
+    let sequence_with =
+        |interlude| sequence(generators, &inputs, record.as_ref(), interlude, violation);
 
-    // `shrink` shrinks one sequence, or returns `None` if the sequence does not reproduce the
-    // failure.
-    let sequence = |interlude| sequence(generators, &seen, record.as_ref(), interlude, violation);
-    let shrink = |scenario: &Scenario, record, pause, limit| -> io::Result<Option<Shrunk>> {
+    // Shrinks one sequence with at most `limit` runs, or returns `None` if the sequence does not
+    // reproduce the failure.
+    let try_shrink = |scenario: &Scenario, record, pause, limit| -> io::Result<Option<Shrunk>> {
         let mut trials = Trials { subject, record };
-        let Some(first) = trials.reproduce(scenario, pause, |it| it.is_like(violation))? else {
+        let Some(first) = trials.reproduce(scenario, pause, |found| found.is_like(violation))?
+        else {
             return Ok(None);
         };
         let property = first.property.clone();
-        let mut fails_alike =
-            |scenario: &Scenario| trials.reproduce(scenario, pause, |it| it.property == property);
+        let mut fails_alike = |scenario: &Scenario| {
+            trials.reproduce(scenario, pause, |found| found.property == property)
+        };
         let shrunk = Shrinker::of_sequence(scenario, first, limit, &mut fails_alike).shrink()?;
         Ok(Some(Shrunk { scenario: trials.fill_in(&shrunk.scenario), ..shrunk }))
     };
 
     // Try the plain sequence of calls first.
-    let calm = sequence(Interlude::Nothing);
-    let mut shrunk = shrink(&calm, record.clone(), Pause::Short, SEQUENCE_RUNS)?;
-    // Without a pause, a dependency on a clock in seconds shows only while the scenario is long. So
-    // retry with a pause if the result is missing or still long.
-    if violation.is_difference() && shrunk.as_ref().is_none_or(|it| it.orders > FEW_ORDERS) {
-        let (best, record) =
-            shrunk.as_ref().map_or((&calm, record.clone()), |it| (&it.scenario, None));
-        shrunk = shrink(best, record, Pause::UntilNextSecond, SLOW_RUNS)?.or(shrunk);
+    let plain = sequence_with(Interlude::Nothing);
+    let mut shrunk = try_shrink(&plain, record.clone(), Pause::Short, SEQUENCE_RUNS)?;
+
+    // Copies of a machine that reads the system clock in whole seconds differ only if a new second
+    // begins during the run, which a short scenario rarely sees. So if the result is missing or
+    // still long, retry with runs that pause until the next second.
+    let is_missing_or_long = shrunk.as_ref().is_none_or(|shrunk| shrunk.orders > FEW_ORDERS);
+    if violation.is_difference() && is_missing_or_long {
+        let (best, record) = match &shrunk {
+            // A shrunk scenario has its calls filled in, and so needs no record.
+            Some(shrunk) => (&shrunk.scenario, None),
+            None => (&plain, record.clone()),
+        };
+        shrunk = try_shrink(best, record, Pause::UntilNextSecond, SLOW_RUNS)?.or(shrunk);
     }
 
     // If the calls alone do not fail, add a snapshot and a restore of some kind after each command.
@@ -154,7 +185,8 @@ fn shrink_as_sequence(
     interludes.push(Interlude::Transfer);
     for interlude in interludes {
         if shrunk.is_none() {
-            shrunk = shrink(&sequence(interlude), record.clone(), Pause::Short, SEQUENCE_RUNS)?;
+            let scenario = sequence_with(interlude);
+            shrunk = try_shrink(&scenario, record.clone(), Pause::Short, SEQUENCE_RUNS)?;
         }
     }
     Ok(shrunk)
@@ -173,6 +205,8 @@ impl Trials<'_> {
         let Some(record) = &mut self.record else {
             return reproduce(self.subject, scenario, pause, wanted);
         };
+
+        // Generate the calls anew. If the candidate still fails, keep them for later candidates.
         let shared = SharedRecord::repeating(record);
         let found = reproduce(&self.subject.drawing(&shared), scenario, pause, &wanted)?;
         let drawn = std::mem::take(&mut *shared.lock());
@@ -181,7 +215,7 @@ impl Trials<'_> {
             return Ok(found);
         }
 
-        // A second run is pointless if the newly generated calls are the previous ones.
+        // Run the candidate with the previous calls, unless the first run has used the same calls.
         let as_before = record.fill_in(scenario);
         if drawn.panic.is_none() && drawn.fill_in(scenario) == as_before {
             Ok(None)
@@ -190,14 +224,21 @@ impl Trials<'_> {
         }
     }
 
+    /// Returns `scenario` with its numbered lines, if any, replaced by the recorded calls.
     fn fill_in(&self, scenario: &Scenario) -> Scenario {
-        self.record.as_ref().map_or_else(|| scenario.clone(), |record| record.fill_in(scenario))
+        match &self.record {
+            Some(record) => record.fill_in(scenario),
+            None => scenario.clone(),
+        }
     }
 }
 
-/// Runs a scenario, and returns its violation if that is `wanted`. The seed does not control a
-/// clock or a `HashMap`, so a difference between copies must appear three times in a row, unless
-/// the runs are slow. A scenario that failed by luck could be neither shrunk further nor replayed.
+/// Runs a scenario, and returns its violation if `wanted` accepts it.
+///
+/// A difference between two copies of the machine may come from the system clock or a `HashMap`,
+/// which the seed does not control. A scenario that failed only by luck could be neither shrunk
+/// further nor replayed, so such a difference must appear in three runs in a row. The slow runs
+/// with `Pause::UntilNextSecond` are not repeated.
 fn reproduce(
     subject: &Subject,
     scenario: &Scenario,
@@ -207,47 +248,56 @@ fn reproduce(
     let mut runs = 0;
     loop {
         runs += 1;
-        match subject.run(scenario, BTreeMap::new(), pause)?.violation.filter(&wanted) {
-            Some(found) if found.is_difference() && pause == Pause::Short && runs < 3 => {}
-            found => return Ok(found),
+        let found = subject.run(scenario, BTreeMap::new(), pause)?.violation.filter(&wanted);
+        let is_difference = found.as_ref().is_some_and(Violation::is_difference);
+        let must_repeat = is_difference && pause == Pause::Short && runs < 3;
+        if !must_repeat {
+            return Ok(found);
         }
     }
 }
 
 /// Returns the inputs of a run in log order, with each query after the last entry that it has seen.
 /// Unanswered queries come last, because one of them may have ended the run with a panic.
-fn happenings(runner: &Runner, machine: &Blueprint) -> Vec<(Index, Happening)> {
+fn machine_inputs(runner: &Runner, machine: &Blueprint) -> Vec<(Index, MachineInput)> {
+    // Commands, times and raises come from the log.
     let log = runner.machine_log();
-    let mut calls = Vec::new();
-    for (index, input) in specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..]))) {
-        let happening = match input {
+    let mut inputs = Vec::new();
+    for (index, logged) in specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..]))) {
+        let input = match logged {
             Input::Command(_, command) => {
-                let json = Json::parse(&machine.command_to_json(command)).ok();
-                json.map(FileCommand::Propose).map(Happening::Call)
+                let Ok(json) = Json::parse(&machine.command_to_json(command)) else { continue };
+                MachineInput::Call(FileCommand::Propose(json))
             }
-            Input::Time(time) => Some(Happening::Time(ms(time))),
-            Input::Raise(_) => Some(Happening::Raise),
-            Input::Found(_) => None,
+            Input::Time(time) => MachineInput::Time(ms(time)),
+            Input::Raise(_) => MachineInput::Raise,
+            Input::Found(_) => continue,
         };
-        calls.extend(happening.map(|it| (index, it)));
+        inputs.push((index, input));
     }
+
+    // Queries are not logged, so they come from the clients' history.
     for call in runner.machine_calls().iter().filter(|call| call.read.is_some()) {
         let index = match call.outcome {
             MachineOutcome::Answered { index, .. } => index,
             MachineOutcome::Unknown | MachineOutcome::NotApplied => Index(u64::MAX),
         };
-        let json = Json::parse(&machine.query_to_json(&call.request)).ok();
-        let query = json.map(|json| FileCommand::Query(json, Consistency::Linearizable));
-        calls.extend(query.map(|query| (index, Happening::Call(query))));
+        if let Ok(json) = Json::parse(&machine.query_to_json(&call.request)) {
+            let query = FileCommand::Query(json, Consistency::Linearizable);
+            inputs.push((index, MachineInput::Call(query)));
+        }
     }
-    calls.sort_by_key(|(index, _)| *index);
-    calls
+
+    // The sort is stable, so a query stays after the commands with the same index.
+    inputs.sort_by_key(|(index, _)| *index);
+    inputs
 }
 
-/// Builds the sequence that replays these inputs, with the interlude after each command.
+/// Builds the sequence that replays these inputs, with the interlude after each command. If there
+/// is a `record`, the calls are written as numbered lines.
 fn sequence(
     generators: &Generators,
-    happenings: &[(Index, Happening)],
+    inputs: &[(Index, MachineInput)],
     record: Option<&Record>,
     interlude: Interlude,
     violation: &Violation,
@@ -260,39 +310,45 @@ fn sequence(
         statements.push(install(Program::New, Servers::All));
     }
 
-    // `reach` returns the statement that advances to a time: a wait or, for a long gap, a clock
-    // jump.
-    let mut reach = |time: Duration| {
+    // Returns the statement that advances the sequence to `time`: a wait or, for a long gap, a
+    // clock jump. Returns `None` if no time needs to pass.
+    let mut advance_to = |time: Duration| {
         let time = ms(time.as_millis() as u64);
         let before = now.unwrap_or(time);
         now = Some(time.max(before));
         match time.saturating_sub(before) {
             Duration::ZERO => None,
-            passed if passed >= LONG && uses_time => Some(jump(passed)),
+            passed if passed >= LONG_GAP && uses_time => Some(jump(passed)),
             passed => Some(Statement::Wait(Wait::Time(passed))),
         }
     };
 
-    // Turn each happening into statements, and add the interlude after each write.
-    for (index, happening) in happenings {
-        let command = match (happening, record) {
-            (Happening::Time(time), _) => {
-                statements.extend(reach(*time));
+    // Turn each input into statements, and add the interlude after each write.
+    for (index, input) in inputs {
+        let command = match (input, record) {
+            (MachineInput::Time(time), _) => {
+                if let Some(advance) = advance_to(*time) {
+                    statements.push(advance);
+                }
                 continue;
             }
-            (Happening::Raise, _) => {
+            (MachineInput::Raise, _) => {
                 if !is_raised {
                     statements.push(Statement::Raise);
                 }
                 is_raised = true;
                 continue;
             }
-            (Happening::Call(command), None) => command.clone(),
-            (Happening::Call(command), Some(record)) => {
+            (MachineInput::Call(command), None) => command.clone(),
+            (MachineInput::Call(command), Some(record)) => {
                 let Some((line, time)) = record.line_of(*index, command) else { continue };
-                // The call's generator may have put the time into the command.
-                if !uses_time && line.is_write() {
-                    statements.extend(reach(time));
+                // If the machine does not use time, the log has no times. The generator may still
+                // have put the time into the command, so advance to when the call was generated.
+                if !uses_time
+                    && line.is_write()
+                    && let Some(advance) = advance_to(time)
+                {
+                    statements.push(advance);
                 }
                 line
             }
@@ -305,7 +361,8 @@ fn sequence(
         }
     }
 
-    // Let the servers finish. A server checks its clock only once a second.
+    // Let the servers finish. Wait a second longer if the machine uses time, because a server
+    // checks its clock only once a second.
     statements.push(wait(if uses_time { 2000 } else { 1000 }));
     if violation.is_difference() {
         statements.push(Statement::Expect(Expectation::Linearizable));
@@ -314,6 +371,7 @@ fn sequence(
 }
 
 impl Interlude {
+    /// Returns the cluster settings that a sequence with this interlude needs.
     fn settings(self) -> Vec<Setting> {
         match self {
             Self::Nothing | Self::Restart | Self::Exchange => vec![Setting::Servers(1)],
@@ -324,6 +382,8 @@ impl Interlude {
         }
     }
 
+    /// Returns the statements that follow each command. `is_raised` is `false` while the new
+    /// version of an upgrade is not active yet.
     fn statements(self, is_raised: bool) -> Vec<Statement> {
         let snapshot = Statement::Try(Order::Snapshot(Servers::All));
         let crash = |id| Statement::Try(Order::Crash(ServerId(id).into()));
@@ -338,16 +398,18 @@ impl Interlude {
             }
             Self::Restart | Self::Exchange => vec![snapshot, wait(10), crash(1), recover(1)],
             Self::Transfer => {
-                let missed_entry = progress();
-                // The follower needs a heartbeat to apply the command. Its leader keeps entries for
-                // it until it has been silent for an election timeout.
                 vec![
+                    // Server 3 needs a heartbeat to apply the command.
                     wait(60),
+                    // Commit an entry that server 3 misses.
                     crash(3),
-                    missed_entry,
+                    progress(),
+                    // The leader keeps entries for a follower until that follower has not responded
+                    // for an election timeout. Wait that long, and then compact the log.
                     wait(400),
                     snapshot,
                     wait(10),
+                    // Server 3 can only catch up by receiving the snapshot.
                     recover(3),
                     wait(200),
                 ]

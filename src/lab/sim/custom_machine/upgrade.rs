@@ -5,9 +5,10 @@
 //! versions run. The direct comparison finds the first command that differs, and can report the
 //! cause.
 //!
-//! The *raise* is the log entry that puts the new version in force. Until then, both programs must
+//! The *raise* is the log entry that activates the new version. Until then, both programs must
 //! behave identically. A `Specimen` is a standalone copy of a state machine, outside any cluster.
-//! `Shapes` describes the serialized types of a state machine.
+//! `Shapes` describes the serialized types of a state machine. A `Since` field of the state is
+//! stored only from a certain version on, and a `Before` field only until a certain version.
 
 use std::sync::Arc;
 
@@ -45,13 +46,14 @@ const NEW_VARIANT: Mistake = Mistake(
 );
 
 impl Mistake {
+    /// Returns the report of this mistake: the evidence, followed by the advice.
     fn with(&self, evidence: &str) -> Finding {
         let text = format!("{evidence}\n\n{}", self.1).trim_end().to_owned();
         Finding { property: format!("{UPGRADE}{}", self.0), text }
     }
 }
 
-/// The old program of a simulation.
+/// The old program of a simulated upgrade, and the checks that compare it with the new program.
 #[derive(Clone)]
 pub(super) struct Upgrade {
     pub(super) old: Blueprint,
@@ -69,11 +71,14 @@ impl Upgrade {
     }
 }
 
+/// Returns the first mistake that the names, versions and types of the two programs show.
 fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
+    // Compare the types as they are stored before the raise, while the old version is active.
     let old = Shapes::of::<Old>(Old::VERSION);
     let new = Shapes::of::<New>(Old::VERSION);
     let old_version = Old::VERSION;
     let version = New::VERSION;
+
     if Old::NAME != New::NAME {
         let evidence = format!("The old program has the `NAME` `{}`: keep that.", Old::NAME);
         return Some(OTHER_TYPES.with(&evidence));
@@ -91,6 +96,9 @@ fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
         );
         return Some(OTHER_TYPES.with(&evidence));
     }
+
+    // If the stored state would change in some later version, a field refers to a version that the
+    // new program never reaches.
     if Shapes::of::<New>(version) != Shapes::of::<New>(u32::MAX) {
         let evidence = format!("A `Since` or a `Before` names a version above {version}.");
         return Some(LOW_VERSION.with(&evidence));
@@ -98,8 +106,9 @@ fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
     None
 }
 
-/// Calls `check` on the state directly after the migration. Servers check the invariants only after
-/// the next command.
+/// Calls `check`, which panics if an invariant is broken, on the state directly after the
+/// migration. The servers would miss that state, because they check the invariants only after the
+/// next command.
 pub(super) fn check_migration<M: AnyMachine>(
     inputs: &Inputs<'_>,
     check: impl Fn(&M::State),
@@ -115,33 +124,35 @@ pub(super) fn check_migration<M: AnyMachine>(
     Ok(None)
 }
 
-/// What is done to two copies before each input.
+/// What `first_difference` does to its two copies of the state machine before each input.
 #[derive(Clone, Copy)]
 enum Treatment {
     Nothing,
-    /// The second is restored from its snapshot.
+    /// The second copy is restored from its own snapshot, which resets any field that is not
+    /// stored.
     Restore,
-    /// Both are told that this version is in force.
+    /// The active version of both copies is set to this value, without a migration.
     Pretend(u32),
 }
 
 /// The first input after which two copies differ.
 struct Difference {
     /// How many inputs were applied, including the one that shows the difference.
-    inputs: usize,
-    /// The call, as "`propose 5`".
+    input_count: usize,
+    /// A description of that input for the report, such as "`propose 5`".
     call: String,
-    what: What,
+    kind: DifferenceKind,
 }
 
 /// How two copies differ.
-enum What {
+enum DifferenceKind {
     /// The first copy cannot read the command.
     Command,
-    /// The replies of both.
+    /// The replies differ. Contains the encoded replies of the first and the second copy.
     Replies([Vec<u8>; 2]),
-    /// The state of the second.
+    /// The states differ. Contains the stored state of the second copy.
     State(Stored),
+    /// The copies have set different alarms.
     Alarm,
 }
 
@@ -153,7 +164,8 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     // The two programs must agree only until the version is raised.
     let is_raise =
         |(_, input): &(_, Input<'_>)| matches!(input, Input::Raise(to) if *to > Old::VERSION);
-    let inputs = &inputs[..inputs.iter().position(is_raise).unwrap_or(inputs.len())];
+    let raise_position = inputs.iter().position(is_raise).unwrap_or(inputs.len());
+    let inputs = &inputs[..raise_position];
     if let Some(finding) = check_hidden_types::<Old, New>(inputs)? {
         return Ok(Some(finding));
     }
@@ -163,21 +175,25 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     let Some(found) = first_difference::<Old, New>(inputs, Treatment::Nothing)? else {
         return if is_same_version { unreachable_rule::<Old, New>(inputs) } else { Ok(None) };
     };
-    let inputs = &inputs[..found.inputs];
-    let is_unknown = matches!(found.what, What::Command);
-    let is_reliable =
-        is_unknown || (is_deterministic::<Old>(inputs)? && is_deterministic::<New>(inputs)?);
-    if !is_reliable {
-        // The machine is not deterministic, which the ordinary checks find and explain better.
+    let inputs = &inputs[..found.input_count];
+
+    // A machine that is not deterministic differs even from itself, so the upgrade is not to blame.
+    // Leave that case to the ordinary checks, which explain it better.
+    let is_unknown_command = matches!(found.kind, DifferenceKind::Command);
+    let is_caused_by_upgrade = is_unknown_command
+        || (is_deterministic::<Old>(inputs)? && is_deterministic::<New>(inputs)?);
+    if !is_caused_by_upgrade {
         return Ok(None);
     }
 
     // Describe the difference.
     let call = &found.call;
     let mut mistake = CHANGED_RULE;
-    let evidence = match &found.what {
-        What::Command => format!("The old program cannot read {call}, and stops at its entry."),
-        What::Replies([before, now]) => {
+    let evidence = match &found.kind {
+        DifferenceKind::Command => {
+            format!("The old program cannot read {call}, and stops at its entry.")
+        }
+        DifferenceKind::Replies([before, now]) => {
             if old.reply().lacks_variant_of(now) {
                 mistake = NEW_VARIANT;
             }
@@ -185,18 +201,22 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
             let now = to_json::<New::Reply>(now);
             format!("{call} returns {before} in the old program, and {now} in the new one.")
         }
-        What::State(stored) if stored.iter().any(|(_, it)| old.state().lacks_variant_of(it)) => {
+        DifferenceKind::State(stored)
+            if stored.iter().any(|(_, encoded)| old.state().lacks_variant_of(encoded)) =>
+        {
             mistake = NEW_VARIANT;
             let variants = new.state().variants_beyond(old.state()).join("` or `");
             format!("After {call}, the state of the new program has `{variants}`.")
         }
-        What::State(_) => format!("After {call}, the two programs have different states."),
-        What::Alarm => format!("After {call}, the two programs have different alarms."),
+        DifferenceKind::State(_) => {
+            format!("After {call}, the two programs have different states.")
+        }
+        DifferenceKind::Alarm => format!("After {call}, the two programs have different alarms."),
     };
 
     // Look for a more specific cause. A difference that disappears when the state is restored
     // before each input comes from a field that is not stored yet.
-    if is_same_version || is_unknown {
+    if is_same_version || is_unknown_command {
         mistake = LOW_VERSION;
     } else if first_difference::<Old, New>(inputs, Treatment::Restore)?.is_none() {
         mistake = READS_SINCE;
@@ -204,34 +224,43 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     Ok(Some(mistake.with(&evidence)))
 }
 
-/// Compares those parts of the types that can be discovered only from actual values, which are
-/// taken from the run's commands and states.
+/// Compares the parts of the types that `check_types` cannot see.
+///
+/// A type's shape is discovered by deserializing made-up values. If a field rejects them all, such
+/// as an ID with a strict format, the fields after it stay hidden. This function collects real
+/// values from the run's commands and states, and repeats the comparison with those examples.
 fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
     let examples = Examples::default();
     let version = Old::VERSION;
-    let mut commands = examples.in_commands::<Old>();
-    let mut states = examples.in_states::<Old>(version);
+    let mut command_collector = examples.in_commands::<Old>();
+    let mut state_collector = examples.in_states::<Old>(version);
     let mut copy = Specimen::<Old>::new()?;
     for &(index, input) in inputs {
-        match input {
-            _ if commands.is_done() && states.is_done() => break,
-            Input::Command(_, it) if decode::<Old::Command>(it).is_err() => break,
-            Input::Command(_, it) => commands.look_at(it),
-            _ => {}
+        if command_collector.is_done() && state_collector.is_done() {
+            break;
+        }
+        if let Input::Command(_, command) = input {
+            // The old program cannot continue past a command that it cannot read.
+            if decode::<Old::Command>(command).is_err() {
+                break;
+            }
+            command_collector.look_at(command);
         }
         copy.take(index, input)?;
-        for (_, it) in &copy.stored(version)? {
-            states.look_at(it);
+        for (_, encoded) in &copy.stored(version)? {
+            state_collector.look_at(encoded);
         }
     }
+
     let checked = Shapes::traced_with::<Old>(version, examples.all()).check_read_by::<New>(version);
     Ok(checked.err().map(|difference| OTHER_TYPES.with(&difference)))
 }
 
-/// Detects a forgotten `VERSION` increase: the new program would behave differently in the next
-/// version, which it never reaches.
+/// Detects a forgotten `VERSION` increase, when both programs have the same version. It replays the
+/// inputs as if the next version were active. If the new program `M` then behaves differently, it
+/// has a rule for a version that it never reaches.
 fn unreachable_rule<Old: AnyMachine, M: AnyMachine>(
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
@@ -244,13 +273,15 @@ fn unreachable_rule<Old: AnyMachine, M: AnyMachine>(
         "{} would do something else in version {next}, but both programs have version {version}.",
         found.call
     );
-    Ok(is_deterministic::<M>(inputs)?.then(|| LOW_VERSION.with(&evidence)))
+    if is_deterministic::<M>(inputs)? { Ok(Some(LOW_VERSION.with(&evidence))) } else { Ok(None) }
 }
 
-/// Whether copies of the machine agree on these inputs. It takes several trials, because the few
-/// items of a `HashMap` often come in the same order by chance.
+/// Returns whether copies of the machine agree on these inputs. It takes several trials, because
+/// the few items of a `HashMap` often come in the same order by chance.
 fn is_deterministic<M: AnyMachine>(inputs: &Inputs<'_>) -> DiskResult<bool> {
-    for _ in 0..(256 / inputs.len().max(1)).clamp(2, 16) {
+    // Replay about 256 inputs in total, so that a shorter log gets more trials.
+    let trials = (256 / inputs.len().max(1)).clamp(2, 16);
+    for _ in 0..trials {
         if first_difference::<M, M>(inputs, Treatment::Nothing)?.is_some() {
             return Ok(false);
         }
@@ -258,24 +289,29 @@ fn is_deterministic<M: AnyMachine>(inputs: &Inputs<'_>) -> DiskResult<bool> {
     Ok(true)
 }
 
-/// Applies the inputs to a copy of `A` and a copy of `B`, until they differ.
+/// Applies the inputs to a copy of `A` and a copy of `B`, and returns the first difference between
+/// them, or `None` if they agree throughout.
 fn first_difference<A: AnyMachine, B: AnyMachine>(
     inputs: &Inputs<'_>,
     treatment: Treatment,
 ) -> DiskResult<Option<Difference>> {
     let mut first = Specimen::<A>::new()?;
     let mut second = Specimen::<B>::new()?;
-    for (count, &(index, input)) in (1..).zip(inputs) {
-        let found = |what| {
+    for (input_count, &(index, input)) in (1..).zip(inputs) {
+        let difference = |kind| {
             let call = match input {
-                Input::Command(_, it) => format!("`propose {}`", to_json::<B::Command>(it)),
+                Input::Command(_, command) => {
+                    format!("`propose {}`", to_json::<B::Command>(command))
+                }
                 Input::Raise(version) => format!("the migration to version {version}"),
                 Input::Found(_) | Input::Time(_) => "a call of `wake`".to_owned(),
             };
-            Ok(Some(Difference { inputs: count, call, what }))
+            Ok(Some(Difference { input_count, call, kind }))
         };
-        if matches!(input, Input::Command(_, it) if decode::<A::Command>(it).is_err()) {
-            return found(What::Command);
+        if let Input::Command(_, command) = input
+            && decode::<A::Command>(command).is_err()
+        {
+            return difference(DifferenceKind::Command);
         }
 
         match treatment {
@@ -288,24 +324,29 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
         }
 
         // Give the input to both copies, and compare their replies.
-        let calls = first.calls();
-        if let (Some(one), Some(other)) = (first.take(index, input)?, second.take(index, input)?) {
-            let replies = [encode(&one)?, encode(&other)?];
+        let calls_before = first.calls();
+        let first_reply = first.take(index, input)?;
+        let second_reply = second.take(index, input)?;
+        if let (Some(first_reply), Some(second_reply)) = (first_reply, second_reply) {
+            let replies = [encode(&first_reply)?, encode(&second_reply)?];
             if replies[0] != replies[1] {
-                return found(What::Replies(replies));
+                return difference(DifferenceKind::Replies(replies));
             }
         }
 
-        // Compare the states and the alarms only if the input has called the state machine.
-        if first.calls() > calls {
+        // Compare the states and the alarms only if the input has run the state machine's code. For
+        // example, an advance of the time runs nothing unless an alarm is due.
+        if first.calls() > calls_before {
             let version = first.context().version();
-            let one = first.stored(version)?;
-            let other = second.stored(version)?;
-            if !one.iter().map(|(hash, _)| hash).eq(other.iter().map(|(hash, _)| hash)) {
-                return found(What::State(other));
+            let first_state = first.stored(version)?;
+            let second_state = second.stored(version)?;
+            let first_hashes = first_state.iter().map(|(hash, _)| hash);
+            let second_hashes = second_state.iter().map(|(hash, _)| hash);
+            if !first_hashes.eq(second_hashes) {
+                return difference(DifferenceKind::State(second_state));
             }
             if first.context().alarm() != second.context().alarm() {
-                return found(What::Alarm);
+                return difference(DifferenceKind::Alarm);
             }
         }
     }

@@ -4,7 +4,11 @@
 //!   scenario can run without the generators.
 //! - Servers often restart from snapshots.
 //! - If the state machine uses time, the clocks are set forward.
-//! - If an upgrade is tested, the servers' programs are replaced.
+//! - If an upgrade is tested, the servers' programs are replaced, and the new version is then
+//!   *raised*, which means activated.
+//!
+//! A *generator* is the user's function that returns a random command or query. In the `Adapter`'s
+//! methods, `time` is how long the world's faults continue, and `at` is a time since its start.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,21 +29,23 @@ use crate::sim::Fault;
 use crate::sim::faults::ScenarioBuilder;
 use crate::sim::random::{SimRng, ms};
 
-/// The minimum and maximum calls per second that replace one `clients` statement. Clients wait for
-/// their answers, but background calls do not, so at the clients' nominal rate calls would only
-/// pile up.
-const RATE: [f64; 2] = [15.0, 50.0];
+/// The minimum rate, in calls per second, of the calls that replace one `clients` statement.
+const MIN_RATE: f64 = 15.0;
+/// The maximum rate, in calls per second, of the calls that replace one `clients` statement. A
+/// client waits for an answer before its next call, whereas these calls start in the background on
+/// a fixed schedule. At the clients' nominal rate, they would only pile up.
+const MAX_RATE: f64 = 50.0;
 /// The most calls that replace a short burst of clients.
-const BURST: u64 = 16;
+const BURST_CALLS: u64 = 16;
 /// The mean time between two restarts from a snapshot.
 const RESTART_EVERY: Duration = Duration::from_millis(1500);
 /// The mean time between two jumps of all clocks.
 const JUMP_EVERY: Duration = Duration::from_millis(1000);
 /// The choices for the minimum length of a jump, in seconds. A jump is up to twice as long, and at
 /// most a day.
-const JUMPS: [u64; 10] = [1, 3, 10, 30, 30, 60, 300, 1800, 7200, 86_400];
+const JUMP_SECONDS: [u64; 10] = [1, 3, 10, 30, 30, 60, 300, 1800, 7200, 86_400];
 
-/// Draws a command or a query.
+/// Returns a random command or query as JSON.
 pub(super) type Generator = Arc<dyn Fn(&mut Random) -> Json + Send + Sync>;
 
 /// A custom state machine, and the generators of its calls.
@@ -49,25 +55,27 @@ pub(crate) struct Generators {
     pub(super) commands: Generator,
     pub(super) queries: Option<Generator>,
     /// Whether each line gets a number in place of its call, which is then generated only when the
-    /// line is reached.
+    /// line is reached. This is needed if the calls depend on earlier replies.
     pub(super) numbers_lines: bool,
 }
 
-/// Adapts one world.
+/// Rewrites the scenario of one world for a custom state machine.
 pub(crate) struct Adapter<'a> {
     generators: &'a Generators,
     /// The random numbers for the user's generators.
     random: Random,
     /// The adapter's own random numbers, independent of those of the faults and of the generators.
     rng: SimRng,
+    /// How many servers the cluster starts with.
     servers: u64,
     /// How many calls have been added.
     calls: u64,
 }
 
 impl Generators {
-    /// Returns the first lines of a scenario. For an upgrade, they install the old program and make
-    /// a call, because a cluster's first call puts the version of its current program in force.
+    /// Returns the first lines of a scenario, which name the state machine. For an upgrade, they
+    /// also install the old program and make a call. A cluster's first call activates the version
+    /// of the program that it runs at that moment, so this starts the cluster at the old version.
     pub(crate) fn heading(&self) -> Vec<Statement> {
         let mut lines = vec![Statement::Machine(self.machine.name().to_owned())];
         if self.is_upgrade() {
@@ -91,12 +99,13 @@ pub(super) fn install(program: Program, servers: Servers) -> Statement {
     Statement::Install { program, servers }
 }
 
+/// Returns an `expect progress` line, which commits a new entry and makes a linearizable read.
 pub(super) fn progress() -> Statement {
     Statement::Expect(Expectation::Progress { within: ms(5000) })
 }
 
-/// Sets all clocks forward. Unlike waiting, this takes no simulated time, however long the
-/// machine's timeouts are.
+/// Returns the line that sets all clocks forward. Unlike waiting, this takes no simulated time,
+/// however long the machine's timeouts are.
 pub(super) fn jump(by: Duration) -> Statement {
     Statement::Order(Order::ClockJump {
         servers: Servers::All,
@@ -105,17 +114,19 @@ pub(super) fn jump(by: Duration) -> Statement {
     })
 }
 
-fn attempt(time: Duration, line: Statement) -> Statement {
-    Statement::TryFor { time, line: Box::new(line) }
+/// Wraps `line` so that it may fail, and is abandoned after `timeout`.
+fn attempt(timeout: Duration, line: Statement) -> Statement {
+    Statement::TryFor { time: timeout, line: Box::new(line) }
 }
 
 impl Adapter<'_> {
-    /// Draws when servers take snapshots on their own.
+    /// Returns random settings for the servers' automatic snapshots.
     pub(crate) fn snapshots(&mut self) -> Snapshots {
         Snapshots { every: self.rng.within(5, 50), keep: *self.rng.choose(&[0, 0, 5, 20]) }
     }
 
-    /// Has servers take a snapshot and restart from it, whatever the other faults are.
+    /// Makes a random server take a snapshot and restart from it every so often, whatever the
+    /// world's other faults are.
     pub(in crate::sim) fn add_restarts(&mut self, script: &mut ScenarioBuilder, time: Duration) {
         let mut at = self.rng.duration_around(RESTART_EVERY);
         while at < time {
@@ -132,9 +143,12 @@ impl Adapter<'_> {
     /// clients would run.
     pub(in crate::sim) fn replace_clients(&mut self, script: &mut ScenarioBuilder) {
         for (from, clients) in script.take_clients() {
-            let rate = (clients.count as f64 / clients.every.as_secs_f64()).clamp(RATE[0], RATE[1]);
+            let nominal_rate = clients.count as f64 / clients.every.as_secs_f64();
+            let rate = nominal_rate.clamp(MIN_RATE, MAX_RATE);
             let calls = (rate * clients.time.as_secs_f64()) as u64;
-            for _ in 0..calls.max(BURST.min(2 * clients.count)) {
+            // At that rate, a short burst would get hardly any calls. Give it two for each client.
+            let min_calls = BURST_CALLS.min(2 * clients.count);
+            for _ in 0..calls.max(min_calls) {
                 let at = from + ms(self.rng.below(clients.time.as_millis().max(1) as u64));
                 script.add(at, self.call(&clients));
             }
@@ -146,8 +160,8 @@ impl Adapter<'_> {
         let mut at = Duration::ZERO;
         while self.generators.machine.uses_time() && at < time {
             at += self.rng.duration_around(JUMP_EVERY);
-            let least = 1000 * *self.rng.choose(&JUMPS);
-            script.add(at, jump(self.rng.millis(least, 2 * least)));
+            let min_millis = 1000 * *self.rng.choose(&JUMP_SECONDS);
+            script.add(at, jump(self.rng.millis(min_millis, 2 * min_millis)));
         }
     }
 
@@ -166,25 +180,26 @@ impl Adapter<'_> {
             _ => vec![(Program::New, some), (Program::Old, some), (Program::New, all)],
         };
 
-        // The rounds share the middle of the run equally.
+        // The upgrade begins after 10 to 25 % of the run, and ends after 50 to 75 %. The rounds
+        // share that time equally. `percent` and `end` are in milliseconds.
         let percent = time.as_millis() as u64 / 100;
         let mut at = ms(self.rng.within(10, 25) * percent);
         let end = self.rng.within(50, 75) * percent;
-        let length = (end - at.as_millis() as u64) / rounds.len() as u64;
+        let round_millis = (end - at.as_millis() as u64) / rounds.len() as u64;
 
         // Each round replaces its servers one by one or, sometimes, all at once. All rounds start
         // at the same server, so that a rollback affects those that were upgraded.
         let first = self.server();
         for (program, count) in rounds {
-            let servers = (0..count).map(|place| ServerId(1 + (first.0 + place) % all));
+            let servers = (0..count).map(|offset| ServerId(1 + (first.0 + offset) % all));
             let groups: Vec<Servers> = match self.rng.below(5) {
                 0 => vec![Servers::Only(servers.collect::<BTreeSet<_>>().into_iter().collect())],
                 _ => servers.map(Servers::from).collect(),
             };
-            let each = length / groups.len() as u64;
+            let group_millis = round_millis / groups.len() as u64;
             for servers in groups {
-                self.replace(script, program, servers, at, each);
-                at += ms(each);
+                self.replace(script, program, servers, at, group_millis);
+                at += ms(group_millis);
             }
         }
 
@@ -208,48 +223,56 @@ impl Adapter<'_> {
         at: Duration,
         within: u64,
     ) {
-        let down = at + ms(within / 8);
-        let back = at + self.rng.millis(within / 8, within);
+        let stop_at = at + ms(within / 8);
+        let restart_at = at + self.rng.millis(within / 8, within);
         match self.rng.below(3) {
             0 => script.order(at, Order::Snapshot(servers.clone())),
-            1 => script.order(back, Order::Snapshot(Servers::Leader)),
+            1 => script.order(restart_at, Order::Snapshot(Servers::Leader)),
             _ => {}
         }
-        let end = if self.rng.below(2) == 0 { Order::Crash } else { Order::Stop };
-        script.order(down, end(servers.clone()));
-        script.add(down, attempt(ms(1000), install(program, servers.clone())));
-        script.order(back, Order::Recover(servers));
+
+        let crash_or_stop = if self.rng.below(2) == 0 { Order::Crash } else { Order::Stop };
+        script.order(stop_at, crash_or_stop(servers.clone()));
+        script.add(stop_at, attempt(ms(1000), install(program, servers.clone())));
+        script.order(restart_at, Order::Recover(servers));
     }
 
-    /// Adapts the final checks of a world. The calls that replace their clients all start at once.
+    /// Adapts the statements that end a world by repairing the faults and checking the cluster. A
+    /// `clients` statement among them is replaced by calls that all start at once.
     pub(crate) fn adapt_checks(&mut self, mut checks: Vec<Statement>) -> Vec<Statement> {
         if self.generators.is_upgrade() {
             // Complete the upgrade: install the new program first, and raise the version once the
             // cluster works.
-            let healthy = checks.iter().position(|it| *it == progress()).map_or(0, |it| it + 1);
-            checks.insert(healthy, Statement::Raise);
+            let first_progress = checks.iter().position(|check| *check == progress());
+            let raise_position = first_progress.map_or(0, |position| position + 1);
+            checks.insert(raise_position, Statement::Raise);
             checks.insert(0, install(Program::New, Servers::All));
         }
+
         let uses_time = self.generators.machine.uses_time();
         let adapt = |statement| match statement {
-            // No client calls any more, so the leader must wake the machine by itself.
+            // Once all calls have finished, jump far ahead so that alarms become due. No command
+            // carries the new time into the log, so the leader must wake the machine by itself.
             Statement::Wait(Wait::Jobs) if uses_time => {
                 vec![statement, jump(MAX_DURATION), Statement::Expect(Expectation::Woken)]
             }
-            Statement::Clients(clients) => (0..BURST).map(|_| self.call(&clients)).collect(),
-            // `expect linearizable` compares the states.
+            Statement::Clients(clients) => (0..BURST_CALLS).map(|_| self.call(&clients)).collect(),
+            // A custom state machine has no files. `expect linearizable` compares its states
+            // instead.
             Statement::Expect(Expectation::State { state: ClusterState::FilesEqual, .. }) => vec![],
             other => vec![other],
         };
         checks.into_iter().flat_map(adapt).collect()
     }
 
-    /// Draws a call. Some go to one server only, whether that leads or not.
+    /// Returns the line for one random call in place of `clients`. One in six calls is sent only to
+    /// a random server, even if that server is not the leader.
     fn call(&mut self, clients: &Clients) -> Statement {
-        let at = match clients.at {
+        let server = match clients.at {
             None if self.rng.below(6) == 0 => Some(OneServer::Number(self.server())),
-            at => at,
+            server => server,
         };
+
         let Generators { commands, queries, numbers_lines, .. } = self.generators;
         self.calls += 1;
         let mut draw = |generator: &Generator| {
@@ -261,9 +284,10 @@ impl Adapter<'_> {
             }
             _ => FileCommand::Propose(draw(commands)),
         };
-        Statement::TryCall { call: FileCall { at, command }, background: true }
+        Statement::TryCall { call: FileCall { at: server, command }, background: true }
     }
 
+    /// Returns a random initial member.
     fn server(&mut self) -> ServerId {
         ServerId(self.rng.within(1, self.servers))
     }

@@ -1,6 +1,10 @@
 //! No replay reproduces a run in real time exactly. To answer `why` about one, this module replays
 //! its orders in virtual time. It names a cause only if the *symptom*, the event or state that the
-//! question asks about, occurs there too.
+//! question asks about, occurs in the replay too.
+//!
+//! An answer has two parts: the *verdict*, which names the orders that caused the symptom, and the
+//! *chain* of events that led to it. Only a replay can give a verdict. The chain can also be built
+//! from the events that the real run has recorded.
 
 mod restage;
 
@@ -23,11 +27,11 @@ use crate::replay::Timeline;
 pub struct LiveRun {
     /// The number of servers, the seed and the kind of disks.
     pub settings: (u64, u64, DiskKind),
-    /// The statements that were executed, and when, if all of them are known.
+    /// The statements that were executed, each with its time, or `None` if some are not known.
     pub lines: Option<Vec<(Time, String)>>,
     /// The latest events.
     pub events: Vec<TraceEvent>,
-    /// The latest votes and refusals. Other messages are not recorded.
+    /// The latest messages that grant or refuse a vote. Other messages are not recorded.
     pub votes: Vec<TraceEvent>,
     /// The status of the cluster when the question is asked.
     pub status: ClusterStatus,
@@ -38,7 +42,7 @@ pub struct LiveRun {
 /// names no cause.
 ///
 /// # Errors
-/// If a runtime cannot be created, or nobody waits for the answer any more.
+/// If a runtime cannot be created, or `given_up` returns `true`, which cancels the question.
 pub fn explain_live(
     given_up: &dyn Fn() -> bool,
     live: LiveRun,
@@ -51,14 +55,15 @@ pub fn explain_live(
         return Ok(Answer::not_yet(at, now));
     }
 
+    // The real run has not recorded what the logs contained earlier. Two questions depend on that.
     if let AnyQuestion::Overwritten(..) = inquiry.question {
         return restage::explain(given_up, &live, inquiry.question, at);
     }
-    let LiveRun { settings, lines, mut events, votes, status } = live;
+    let LiveRun { settings, mut lines, mut events, votes, status } = live;
     if matches!(inquiry.question, AnyQuestion::NotCommitted(_)) && at < now {
-        let instead =
+        let reason =
             "What the logs contained at that time is not known any more: ask without `at`.";
-        return Ok(Answer::not_true(instead.to_owned()));
+        return Ok(Answer::not_true(reason.to_owned()));
     }
 
     // Add the recorded votes only for a question about a vote. Other explanations count messages,
@@ -74,7 +79,7 @@ pub fn explain_live(
     let mut observation = Observation { run_log, statuses: vec![status], servers };
     let symptom = match Symptom::find(inquiry.question, at, &observation) {
         Ok(symptom) => symptom,
-        Err(instead) => return Ok(Answer::not_true(instead)),
+        Err(reason) => return Ok(Answer::not_true(reason)),
     };
     if symptom.at() < now {
         // The current status of the servers says nothing about that earlier moment.
@@ -82,43 +87,60 @@ pub fn explain_live(
     }
 
     let inquiry = AnyInquiry { at: None, ..*inquiry };
-    let mut lines = lines;
     if let Some(lines) = &mut lines {
-        // Every line has its time, so there is no need to wait.
+        // The replay starts every line at its recorded time, so `wait` lines are not needed.
         lines.retain(|(_, line)| !line.starts_with("wait"));
     }
 
-    // `again` replays the lines in virtual time. It returns the answer only if the replay shows the
-    // same incident. `added` is the position of a line that was not part of the real run.
-    let again = |lines: &[(Time, String)], added: Option<usize>| -> io::Result<Option<Answer>> {
+    // `replay` replays the lines in virtual time. It returns the answer only if the replay shows
+    // the same incident. `added` is the position of a line that was not part of the real run.
+    let replay = |lines: &[(Time, String)], added: Option<usize>| -> io::Result<Option<Answer>> {
         let Some(timeline) = Timeline::recorded(settings, lines) else { return Ok(None) };
         let mut answer = explain_unless(given_up, &timeline, added.as_slice(), &inquiry, at)?;
-        // In the replay, `leader` may refer to another server, so name the causes by the servers
-        // that were meant in the real run.
-        let mut meant = lines.to_vec();
-        let forced = added.map(|added| (added, meant.remove(added)));
-        let mut meant = resolved(meant, &observation.run_log);
-        if let Some((added, line)) = forced {
-            meant.insert(added, line);
-        }
-        for cause in answer.verdict.causes_mut() {
-            cause.text.clone_from(&meant[cause.step].1);
-        }
+        name_real_servers(&mut answer.verdict, lines, added, &observation.run_log);
 
-        let confirms = !matches!(answer.verdict, Verdict::NotTrue | Verdict::Unconfirmed)
-            && answer.symptom.as_ref().is_some_and(|it| it.is_same_incident(&symptom, &timing));
-        Ok(confirms.then_some(answer))
+        let has_verdict = !matches!(answer.verdict, Verdict::NotTrue | Verdict::Unconfirmed);
+        let is_confirmed = has_verdict
+            && answer
+                .symptom
+                .as_ref()
+                .is_some_and(|replayed| replayed.is_same_incident(&symptom, &timing));
+        Ok(is_confirmed.then_some(answer))
     };
 
     // If the plain replay confirms nothing, try again with the original leader forced into place.
     let answer = match lines {
-        Some(lines) => match again(&lines, None)? {
-            None => replay_with_forced_leader(&symptom, &observation.run_log, lines, again)?,
+        Some(lines) => match replay(&lines, None)? {
+            None => replay_with_forced_leader(&symptom, &observation.run_log, lines, replay)?,
             answer => answer,
         },
         None => None,
     };
     Ok(symptom.into_answer(answer, &observation, timing))
+}
+
+/// Rewrites the causes in a replay's verdict, so that they name the servers that the orders hit in
+/// the real run. For example, `crash leader` becomes `crash 2`: in the replay, `leader` may have
+/// meant another server. `added` is the position of a line that was not part of the real run.
+fn name_real_servers(
+    verdict: &mut Verdict,
+    lines: &[(Time, String)],
+    added: Option<usize>,
+    run_log: &RunLog,
+) {
+    // The real run has no event for the added line, so set that line aside while the others are
+    // matched with their events.
+    let mut real_lines = lines.to_vec();
+    let added_line = added.map(|position| (position, real_lines.remove(position)));
+    let mut resolved_lines = resolved(real_lines, run_log);
+    if let Some((position, line)) = added_line {
+        resolved_lines.insert(position, line);
+    }
+
+    for cause in verdict.causes_mut() {
+        let (_, text) = &resolved_lines[cause.step];
+        cause.text.clone_from(text);
+    }
 }
 
 /// Replays the run with an extra order, which makes the original leader stand for election at the
@@ -127,11 +149,14 @@ pub fn explain_live(
 /// This is needed if another server leads in the plain replay, so that the orders against the
 /// original leader have no effect. That is the usual case after an election or two, because
 /// timeouts in real time never match those in virtual time.
+///
+/// Returns `None` if the symptom involves no known leader, or if this replay confirms nothing
+/// either.
 fn replay_with_forced_leader(
     symptom: &Symptom,
     run_log: &RunLog,
     mut lines: Vec<(Time, String)>,
-    again: impl Fn(&[(Time, String)], Option<usize>) -> io::Result<Option<Answer>>,
+    replay: impl Fn(&[(Time, String)], Option<usize>) -> io::Result<Option<Answer>>,
 ) -> io::Result<Option<Answer>> {
     let (leader, elected) = match *symptom {
         Symptom::LostLeadership { server, since, .. } => (server, Some(since)),
@@ -144,14 +169,18 @@ fn replay_with_forced_leader(
         _ => return Ok(None),
     };
     let Some(elected) = elected else { return Ok(None) };
-    let place = lines.partition_point(|(at, _)| *at <= elected);
-    lines.insert(place, (elected, Order::Timeout(leader.into()).to_string()));
-    // Without a symptom, the chain is built from the recorded events.
-    Ok(again(&lines, Some(place))?.map(|it| Answer { symptom: None, ..it }))
+
+    let position = lines.partition_point(|(at, _)| *at <= elected);
+    lines.insert(position, (elected, Order::Timeout(leader.into()).to_string()));
+    let answer = replay(&lines, Some(position))?;
+
+    // Remove the replay's symptom from the answer. `Symptom::into_answer` then takes only the
+    // verdict from this altered replay, and builds the chain from the events of the real run.
+    Ok(answer.map(|answer| Answer { symptom: None, ..answer }))
 }
 
 /// Replaces `leader` and `followers` in the orders with the servers that they meant in the real
-/// run.
+/// run. To find those servers, it matches each line with the order that `run_log` recorded for it.
 fn resolved(mut lines: Vec<(Time, String)>, run_log: &RunLog) -> Vec<(Time, String)> {
     // Each line ends when the next one begins.
     let ends = lines.iter().skip(1).map(|(began, _)| Some(*began)).chain([None]);
@@ -169,18 +198,18 @@ fn resolved(mut lines: Vec<(Time, String)>, run_log: &RunLog) -> Vec<(Time, Stri
             _ => continue,
         };
 
-        // Skip the orders from before this line: an interrupted line is not recorded, but its order
-        // is.
+        // Skip any recorded orders from before this line. They come from interrupted lines, which
+        // are missing from `lines` although their orders were carried out.
         while carried_out.next_if(|(at, _)| *at + Duration::from_millis(1) < *began).is_some() {}
         for order in orders {
             let kind = discriminant(&*order);
-            // An order has no event if it was refused or is too old. The next event then belongs to
-            // a later line.
-            let own = |(at, meant): &(Time, &Order)| {
-                end.is_none_or(|end| *at < end) && discriminant(*meant) == kind
+            // An order is missing from the run log if it was refused or is too old. The next
+            // recorded order then belongs to a later line, so check its time and its kind.
+            let is_of_this_line = |(at, recorded): &(Time, &Order)| {
+                end.is_none_or(|end| *at < end) && discriminant(*recorded) == kind
             };
-            if let Some((_, meant)) = carried_out.next_if(own) {
-                order.clone_from(meant);
+            if let Some((_, recorded)) = carried_out.next_if(is_of_this_line) {
+                order.clone_from(recorded);
             }
         }
         *line = statement.to_string();

@@ -19,9 +19,10 @@ use crate::why::{explain_unless, trial};
 
 /// An election timeout this soon after `timer ... expire` is assumed to be the effect of that
 /// order.
-const AT_ONCE: Duration = Duration::from_millis(20);
+const EXPIRE_ORDER_WINDOW: Duration = Duration::from_millis(20);
 
-/// Answers a question about the past of the logs, which a run in real time does not record.
+/// Answers a question about what the logs contained earlier, which a run in real time does not
+/// record. The work is cancelled as soon as `given_up` returns `true`.
 pub(super) fn explain(
     given_up: &dyn Fn() -> bool,
     live: &LiveRun,
@@ -29,9 +30,9 @@ pub(super) fn explain(
     at: Time,
 ) -> io::Result<Answer> {
     if let Some((timeline, added)) = timeline(live) {
-        let thorough = false;
-        let replay =
-            trial::run(&timeline, &BTreeSet::new(), &[at], RunLog::new(thorough))?.observation;
+        let keeps_all_messages = false;
+        let run_log = RunLog::new(keeps_all_messages);
+        let replay = trial::run(&timeline, &BTreeSet::new(), &[at], run_log)?.observation;
         // The replay is trusted only if it has the same elections as the real run.
         if replay.run_log.elected() == RunLog::of(&live.events, at).elected() {
             let inquiry = AnyInquiry { question, at: None };
@@ -39,30 +40,44 @@ pub(super) fn explain(
             return Ok(Answer { replayed: true, ..answer });
         }
     }
-    let instead = "What the logs contained earlier is not known any more, and a replay of this \
+    let reason = "What the logs contained earlier is not known any more, and a replay of this \
         session behaves differently. `jangada --virtual` can always answer this.";
-    Ok(Answer::not_true(instead.to_owned()))
+    Ok(Answer::not_true(reason.to_owned()))
 }
 
 /// Returns a timeline of the run in which election timers fire only when they did originally. Also
-/// returns the steps that were added to control the timers.
+/// returns the indexes of the steps that were added to control the timers. Returns `None` if the
+/// run's lines are not all known, or are too long.
 fn timeline(live: &LiveRun) -> Option<(Timeline, Vec<usize>)> {
-    let typed =
-        live.lines.as_ref()?.iter().filter_map(|(at, line)| Some((*at, non_blocking(line)?)));
+    let typed_lines = live.lines.as_ref()?;
 
-    // Merge the timer orders with the typed lines. The flag marks a line as added.
-    let mut lines: Vec<_> = timeouts(&live.events).into_iter().map(|line| (line, true)).collect();
-    lines.extend(typed.map(|line| (line, false)));
-    lines.sort_by_key(|((at, _), _)| *at);
-    let added = lines.iter().enumerate().filter(|(_, (_, is_added))| *is_added);
-    let added = added.map(|(step, _)| step).collect();
-    let lines: Vec<_> = lines.into_iter().map(|(line, _)| line).collect();
+    // Merge the timer orders with the typed lines, as `(time, text, is_added)`.
+    let mut merged = Vec::new();
+    for (at, order) in timer_orders(&live.events) {
+        merged.push((at, order, true));
+    }
+    for (at, line) in typed_lines {
+        if let Some(line) = non_blocking(line) {
+            merged.push((*at, line, false));
+        }
+    }
+    merged.sort_by_key(|(at, _, _)| *at);
+
+    let mut lines = Vec::new();
+    let mut added = Vec::new();
+    for (step, (at, line, is_added)) in merged.into_iter().enumerate() {
+        lines.push((at, line));
+        if is_added {
+            added.push(step);
+        }
+    }
     Some((Timeline::recorded(live.settings, &lines)?, added))
 }
 
-/// Rewrites a line so that it does not wait, which would delay the timer orders after it. Calls are
-/// moved to the background. Returns `None` for waits and other expectations, which are not needed
-/// because every line has its time.
+/// Rewrites a line so that it does not block, because that would delay the timer orders after it. A
+/// call is moved to the background, even if it is part of an expectation. Returns `None` for waits
+/// and for all other expectations, which are not needed because every line starts at its recorded
+/// time.
 fn non_blocking(line: &str) -> Option<String> {
     use jangada_script::internal::Expectation::{Refused, Unknown};
     match jangada_script::internal::parse(line, &Variables::new()) {
@@ -77,16 +92,19 @@ fn non_blocking(line: &str) -> Option<String> {
 }
 
 /// Returns the orders that repeat the election timeouts among these events, and allow no others.
-fn timeouts(events: &[TraceEvent]) -> Vec<(Time, String)> {
+fn timer_orders(events: &[TraceEvent]) -> Vec<(Time, String)> {
     let mut orders = vec![(Time::default(), "timer all hold".to_owned())];
-    let mut ordered = None;
+    // When the user last made a timer expire. That order is replayed with the typed lines, so the
+    // timeout that it caused must not get a second order here.
+    let mut last_expire_order = None;
     for TraceEvent { at, kind, .. } in events {
         match kind {
             TraceKind::OrderIssued { order, .. } if order.ends_with("expire") => {
-                ordered = Some(*at);
+                last_expire_order = Some(*at);
             }
             TraceKind::Became { server, why: RoleChangeReason::ElectionTimeout, .. }
-                if ordered.is_none_or(|ordered| at.since(ordered) > AT_ONCE) =>
+                if last_expire_order
+                    .is_none_or(|ordered| at.since(ordered) > EXPIRE_ORDER_WINDOW) =>
             {
                 orders.push((*at, format!("timer {} expire", server.0)));
             }
