@@ -5,16 +5,17 @@ use std::ops::Range;
 
 use crate::text::number;
 
+/// The range that a request asks for, before the size of the object is known.
 #[derive(Clone, Copy)]
 pub(crate) enum ByteRange {
-    /// The bytes from `first` on, up to and including `last`.
+    /// `bytes=FIRST-LAST`, which includes `last`, or `bytes=FIRST-`, which extends to the end.
     From { first: u64, last: Option<u64> },
-    /// This many bytes at the end.
+    /// `bytes=-LENGTH`: this many bytes at the end of the object.
     Last(u64),
 }
 
 impl ByteRange {
-    /// Returns `None` for a malformed range, and for several.
+    /// Parses the value of the header. Returns `None` if it is malformed, or lists several ranges.
     pub(crate) fn parse(header: &str) -> Option<Self> {
         let header = header.to_ascii_lowercase().replace(' ', "");
         // Amazon parses offsets as signed 64-bit numbers, so larger ones are malformed.
@@ -30,7 +31,8 @@ impl ByteRange {
         }
     }
 
-    /// Returns the bytes that it selects in an object of this size, if there are any.
+    /// Returns the offsets that this range selects in an object of `size` bytes, or `None` if it
+    /// selects no byte.
     pub(crate) fn within(self, size: u64) -> Option<Range<u64>> {
         let selected = match self {
             Self::From { first, last } => first..last.map_or(size, |last| size.min(last + 1)),

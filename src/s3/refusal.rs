@@ -14,12 +14,13 @@ const MAX_TEXT: usize = 300;
 pub struct Refusal {
     /// The S3 error code.
     pub code: String,
-    /// What the client was told.
+    /// The error message that was sent to the client.
     pub reason: String,
     /// The method, the bucket and the key; empty if the request could not be read.
     pub request: String,
-    /// The access key, but only if its signature was valid: a client with swapped settings sends
-    /// its secret in this place.
+    /// The ID of the access key, but only if the signature was valid. An unverified ID is unsafe to
+    /// log: a client that has swapped the ID and the secret in its settings sends the secret as the
+    /// ID.
     pub access_key: Option<String>,
 }
 
@@ -31,16 +32,16 @@ impl Refusal {
         head: Option<&Head>,
         access_key: Option<String>,
     ) -> Option<Self> {
-        let is_answer = match error.status {
+        let is_normal_answer = match error.status {
             StatusCode::NOT_FOUND => head.is_some_and(|head| head.method.is_safe()),
             StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE => true,
             _ => false,
         };
-        if is_answer {
+        if is_normal_answer {
             return None;
         }
 
-        let request = |head: &Head| {
+        let describe_request = |head: &Head| {
             shortened(
                 format!("{} /{}/{}", head.method, head.bucket, head.key).trim_end_matches('/'),
             )
@@ -48,18 +49,23 @@ impl Refusal {
         Some(Self {
             code: error.code.as_str().to_owned(),
             reason: shortened(&error.message),
-            request: head.map(request).unwrap_or_default(),
+            request: head.map(describe_request).unwrap_or_default(),
             access_key,
         })
     }
 }
 
-/// Truncates a text after `MAX_TEXT` characters, or where a signature would begin. A presigned URL
-/// that was encoded twice has its signature in the key or in the name of a parameter.
+/// Truncates a text after `MAX_TEXT` characters, or earlier where a signature would begin.
+///
+/// A signature can appear in the text if a client has percent-encoded a presigned URL a second
+/// time. The URL's query then becomes part of the object key, or of the name of a parameter.
 fn shortened(text: &str) -> String {
     let lowercase = text.to_ascii_lowercase();
-    let signature = ["signature=", "signature%"].iter().filter_map(|it| lowercase.find(it)).min();
-    let limit = text.char_indices().nth(MAX_TEXT).map(|(place, _)| place);
-    let end = signature.into_iter().chain(limit).min();
-    end.map_or_else(|| text.to_owned(), |end| format!("{}…", &text[..end]))
+    let signature_start =
+        ["signature=", "signature%"].iter().filter_map(|it| lowercase.find(it)).min();
+    let length_limit = text.char_indices().nth(MAX_TEXT).map(|(offset, _)| offset);
+    match signature_start.into_iter().chain(length_limit).min() {
+        Some(end) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
 }

@@ -12,7 +12,7 @@ use crate::gate::admission::OWNER;
 use crate::host::Body;
 use crate::xml::Xml;
 
-/// The region of every bucket. A signature may name any.
+/// The region that is reported for every bucket. A request may be signed for any region.
 pub(crate) const REGION: &str = "us-east-1";
 
 /// The number of headers to reserve space for, which is enough for most responses.
@@ -25,6 +25,7 @@ pub(crate) trait WithHeader: Sized {
     /// Sets a header. An invalid name or value is ignored.
     fn set(&mut self, name: &str, value: &str);
 
+    /// Like `set`, but returns the response, for chaining.
     fn with(mut self, name: &str, value: &str) -> Self {
         self.set(name, value);
         self
@@ -39,6 +40,8 @@ impl WithHeader for Response {
     }
 }
 
+/// Returns a response without content. It gets `Content-Length: 0`, unless its status forbids a
+/// body.
 pub(crate) fn empty(status: StatusCode) -> Response {
     let has_length = !matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     let mut response =
@@ -48,10 +51,13 @@ pub(crate) fn empty(status: StatusCode) -> Response {
     response
 }
 
+/// Returns a 200 response with an XML document. `content` writes the children of the `root`
+/// element.
 pub(crate) fn document(root: &str, content: impl FnOnce(&mut Xml)) -> Response {
     of_xml(Xml::document(root, content))
 }
 
+/// Returns a 200 response whose body is the finished document `xml`.
 pub(crate) fn of_xml(xml: Bytes) -> Response {
     Response::new(Body::Full(xml)).with(CONTENT_TYPE.as_str(), "application/xml")
 }
@@ -74,9 +80,11 @@ pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<
     response
 }
 
-/// Writes what an error is about, in the elements that Amazon has for its code.
+/// Writes the elements that name the subject of an error, such as the missing key. Which elements
+/// these are depends on the error code, as in Amazon's responses.
 fn write_subject(xml: &mut Xml, error: &S3Error, head: &Head) {
-    // In a copy or a rename, the missing bucket or key may be that of the source.
+    // In a copy or a rename, a missing bucket or key may be the source rather than the target that
+    // the URL names. So neither is named in that case.
     let has_source = head.all_headers().any(|(name, _)| name.ends_with("-source"));
     match error.code {
         S3ErrorCode::NoSuchKey | S3ErrorCode::NoSuchBucket if has_source => {}
@@ -97,7 +105,8 @@ fn write_subject(xml: &mut Xml, error: &S3Error, head: &Head) {
     xml.text("Resource", head.uri.path());
 }
 
-/// The response of a server that cannot take a request now. Clients send it again.
+/// Returns the error `SlowDown`, for a server that cannot take a request now. Clients respond to it
+/// by retrying the request.
 pub fn slow_down(message: &str) -> http02::Response<Body> {
     of_error(&s3_error!(SlowDown, "{message}"), None, None)
 }
@@ -106,19 +115,20 @@ pub fn slow_down(message: &str) -> http02::Response<Body> {
 /// browser give it a separate origin, run none of its scripts, and not sniff other content as HTML.
 /// Audio and video keep the server's origin, without which the browser's player may not fetch them.
 pub(crate) fn restrict_browsers(response: &mut Response) {
-    // On a 304, a browser would replace the policy that it has cached with the content.
+    // A 304 has no content type by which to choose the policy. Send none, because the browser would
+    // use it in place of the policy that it has cached along with the content.
     if response.status() == StatusCode::NOT_MODIFIED {
         return;
     }
     let headers = response.headers_mut();
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+    let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let policy =
-        if kind.is_some_and(is_playable) { "sandbox allow-same-origin" } else { "sandbox" };
+        if content_type.is_some_and(is_playable) { "sandbox allow-same-origin" } else { "sandbox" };
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
-/// Writes an `Owner` or an `Initiator`.
+/// Writes an `Owner` or an `Initiator` element. All buckets and objects have the same owner.
 pub(crate) fn write_owner(xml: &mut Xml, element: &str) {
     xml.element(element, |xml| {
         xml.text("ID", OWNER);

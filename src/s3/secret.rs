@@ -15,18 +15,20 @@ impl RootKey {
         Self(blake3::derive_key("jangada S3 root key 1", material))
     }
 
-    /// Returns a value that is the same for the same key, and reveals nothing about it.
+    /// Returns a fingerprint of this root key, which reveals nothing about the key. Each access key
+    /// is stored with the fingerprint of the root key that its secret derives from.
     pub fn check(&self) -> [u8; 32] {
         blake3::derive_key("jangada S3 root key check 1", &self.0)
     }
 
-    /// Returns the secret of an access key: 40 letters and digits. Users keep it, so the derivation
-    /// must never change.
+    /// Returns the secret of an access key: 40 letters and digits. Users have saved their secrets,
+    /// so the derivation must never change.
     pub fn secret(&self, access_key_id: &str) -> String {
         const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
         let mut bytes = [0; 40];
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         hasher.update(access_key_id.as_bytes()).finalize_xof().fill(&mut bytes);
+
         // The modulo makes eight characters slightly likelier than the others. The secret still has
         // more than 220 bits of entropy.
         bytes.iter().map(|&byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()])).collect()
@@ -37,9 +39,9 @@ impl RootKey {
 /// the store, so the server itself checks its rights.
 #[derive(Clone)]
 pub struct ChosenKey {
-    /// Its ID and its rights.
+    /// The ID and the permissions of the access key.
     pub key: AccessKey,
-    /// Its secret.
+    /// The secret with which clients sign their requests.
     pub secret: String,
 }
 

@@ -1,5 +1,9 @@
-//! The entry point of the S3 API. [`Service`] takes a request through the gate, verifies its
-//! signature, runs its operation, and turns any error into a response.
+//! The entry point of the S3 API. The server passes each HTTP request to a [`Service`], which
+//! parses it, verifies its signature, runs its operation, and turns any error into a response.
+//!
+//! Verifying a signature takes the secret of the access key. For a key in the store, that secret is
+//! derived from the key's ID and the *root key*, which every server has. A *chosen* key is instead
+//! defined in the server's settings, together with its secret.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -29,11 +33,14 @@ pub struct Service {
     host: Rc<dyn Host>,
     domains: Domains,
     root: RootKey,
-    /// The root key from before a rotation. It is valid only for the access keys that it created.
+    /// The root key from before a rotation. It is valid only for the access keys that were created
+    /// while it was current.
     previous_root: Option<RootKey>,
-    /// These keys, by ID, take precedence over those of the store.
+    /// The access keys from the server's settings, by ID. They take precedence over keys in the
+    /// store.
     chosen: BTreeMap<String, ChosenKey>,
     verifier: Verifier,
+    /// The cache that the requests of this thread share.
     remembered: Remembered,
     /// The ID of the last request. It starts at the service's creation time in nanoseconds.
     request_id: Cell<u64>,
@@ -74,11 +81,13 @@ impl Service {
     /// not always to its end.
     pub async fn answer(self: &Rc<Self>, request: http02::Request<RequestBody>) -> Answer {
         let (parts, body) = request.into_parts();
-        let is_head = parts.method == Method::HEAD;
+        let is_head_method = parts.method == Method::HEAD;
+
         self.request_id.set(self.request_id.get().wrapping_add(1));
         let mut request_id = hex(&self.request_id.get().to_be_bytes());
         request_id.make_ascii_uppercase();
 
+        // Parse the URL and the headers, and carry out the request.
         let mut operation = Operation::Unknown;
         let mut signer = None;
         let (head, result) = match Head::parse(parts, &self.domains) {
@@ -90,8 +99,11 @@ impl Service {
             Err(error) => (None, Err(error)),
         };
 
+        // Looking up CORS rules at the leader is allowed only for a request that was authenticated,
+        // or counted against the anonymous rate limit.
+        let may_ask_leader = signer.is_some();
+
         // An error becomes a response for the client, and possibly a refusal for the caller to log.
-        let is_admitted = signer.is_some();
         let signer = signer.filter(|key| key != AccessKey::ANONYMOUS);
         let (mut response, refusal) = match result {
             Ok(response) => (response, None),
@@ -101,6 +113,7 @@ impl Service {
             ),
         };
 
+        // Add the request ID and the CORS headers.
         const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
         response
             .headers_mut()
@@ -110,16 +123,17 @@ impl Service {
             && let Some(origin) = head.header("origin")
             && operation != Operation::Preflight
         {
-            Box::pin(cors::share(&*self.host, head, origin, is_admitted, &mut response)).await;
+            Box::pin(cors::share(&*self.host, head, origin, may_ask_leader, &mut response)).await;
         }
 
-        // SDKs ask for the region without a signature, and read it from the refusal.
+        // Name the region in every response about a bucket, even in an error. SDKs discover the
+        // region with an unsigned request, and read this header from the refusal.
         if head.is_some_and(|head| !head.bucket.is_empty() && head.key.is_empty()) {
             response.set("x-amz-bucket-region", REGION);
         }
 
         response::restrict_browsers(&mut response);
-        if is_head && let Body::Full(bytes) = response.body() {
+        if is_head_method && let Body::Full(bytes) = response.body() {
             *response.body_mut() = Body::Omitted(bytes.len() as u64);
         }
         Answer { operation: operation.name(), response, refusal }
@@ -138,7 +152,8 @@ impl Service {
         if operation == Operation::PostObject {
             return Box::pin(self.respond_to_form(head, body, signer, now)).await;
         }
-        // A preflight has the URL of the request that it asks about, and so perhaps its signature.
+        // A CORS preflight is always anonymous. It repeats the URL of the request that it asks
+        // about, so any signature in that URL belongs to the other request.
         if operation == Operation::Preflight || Claim::is_missing(head) {
             return Box::pin(self.respond_to_anybody(head, operation, body, signer, now)).await;
         }
@@ -148,10 +163,10 @@ impl Service {
         operation.admit(head)?;
         let wire = Wire::new(head, chain, body)?;
 
-        // These operations verify stored bytes first, which can take so long that the response must
-        // begin before they finish.
+        // Copies and `CompleteMultipartUpload` verify stored bytes, which can take longer than a
+        // client's read timeout. `respond_in_time` then begins the response before they finish.
         if operation.reuses_stored_bytes() {
-            // The operation may outlast this call.
+            // The operation may outlast this call, so its future must own its inputs.
             let service = Rc::clone(self);
             let head = head.clone();
             let access_key = access_key.clone();
@@ -172,6 +187,7 @@ impl Service {
         }
     }
 
+    /// Runs a read as if the request had no signature.
     async fn read_as_anybody(
         &self,
         head: &Head,
@@ -200,6 +216,8 @@ impl Service {
         }
         *signer = Some(access_key.to_owned());
         form.check_policy(&mut file, now.as_secs())?;
+
+        // Store the file with the `PutObject` request that the form's fields stand for.
         let put = form.to_put(head)?;
         Operation::PutObject.admit(&put)?;
         let written =
@@ -224,6 +242,7 @@ impl Service {
         if operation == Operation::Preflight {
             return cors::preflight(&*self.host, head).await;
         }
+
         operation.admit(head)?;
         // Refuse `response-*` parameters, or a link could have any public object served as HTML.
         if head.query.keys().any(|name| name.starts_with("response-")) {
@@ -249,6 +268,7 @@ impl Service {
         }
     }
 
+    /// Returns the context in which an operation runs on behalf of `access_key`.
     fn call<'a>(&'a self, head: &'a Head, access_key: &'a str, now: Duration) -> Call<'a> {
         let chosen = self.chosen.get(access_key).map(|it| &it.key);
         Call { host: &*self.host, head, access_key, chosen, now, remembered: &self.remembered }
@@ -262,8 +282,9 @@ impl Service {
         let root = self.root_of(&access_key).await?;
         let secret = || self.secret(root, &access_key);
         let mut verified = self.verifier.verify(head, &claim, secret);
-        // Amazon reads a `+` in a path as a space, and other stores as a plus. The signature tells
-        // which the client means.
+
+        // Amazon reads a `+` in a path as a space, and other stores as a plus. If the signature
+        // does not match with a plus, try a space: the signature shows which the client means.
         if verified.is_err()
             && let Some(spaced) = head.with_plus_as_space()
             && let Ok(chain) = self.verifier.verify(&spaced, &Claim::of(&spaced, now)?, secret)
@@ -277,13 +298,19 @@ impl Service {
         }
     }
 
+    /// Returns the secret of an access key, from the server's settings or else derived from `root`.
     fn secret(&self, root: &RootKey, access_key: &str) -> String {
-        self.chosen.get(access_key).map_or_else(|| root.secret(access_key), |it| it.secret.clone())
+        match self.chosen.get(access_key) {
+            Some(chosen) => chosen.secret.clone(),
+            None => root.secret(access_key),
+        }
     }
 
     /// Returns the root key from which the secret of an access key is derived.
     ///
-    /// Trying both root keys would let the holder of the previous one sign for new access keys.
+    /// After a rotation, this looks up which root key the access key was created with. Accepting a
+    /// signature from either root key would be unsafe: whoever knows the previous root key could
+    /// then sign for new access keys.
     async fn root_of(&self, access_key: &str) -> S3Result<&RootKey> {
         let Some(previous) = &self.previous_root else { return Ok(&self.root) };
         if self.chosen.contains_key(access_key) {
@@ -308,8 +335,8 @@ impl Service {
     }
 
     /// Returns a more specific error for a wrong signature, if the access key is unknown or was
-    /// created with another root key. A secret can be derived for any ID, so verification alone
-    /// cannot tell.
+    /// created with another root key. A secret can be derived for any ID, even one that does not
+    /// exist, so verification alone cannot tell these cases from a wrong secret.
     async fn explain(&self, error: S3Error, access_key: &str) -> S3Error {
         if self.chosen.contains_key(access_key) {
             return error;
@@ -327,8 +354,9 @@ impl Service {
     }
 }
 
-/// Whether an anonymous read was denied.
+/// Returns whether `error` means that an anonymous read was denied.
 fn is_denial(error: &S3Error) -> bool {
-    // A leader of a version without public reads answers with `InvalidAccessKeyId`.
+    // If the leader runs an older release without public reads, it takes the anonymous access key
+    // for an unknown one, which results in `InvalidAccessKeyId`.
     matches!(error.code, S3ErrorCode::AccessDenied | S3ErrorCode::InvalidAccessKeyId)
 }

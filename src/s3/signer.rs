@@ -9,7 +9,8 @@ use ring::{digest, hmac};
 
 use crate::text::{hex, http_date, url_encode, xml_date};
 
-/// A request and the key that signs it. What is changed after signing is not covered.
+/// A builder for a request, with the access key that signs it. The signature does not cover changes
+/// that are made after signing.
 #[derive(Clone)]
 pub struct Request {
     pub(crate) method: String,
@@ -22,20 +23,23 @@ pub struct Request {
     /// The time of the signature, in seconds since 1970.
     pub(crate) time: u64,
     pub(crate) region: &'static str,
-    /// Whether `finish` is to add no signature, because there is one already or none is wanted.
+    /// If set, `finish` adds no signature: the request is either signed already, or meant to be
+    /// anonymous.
     pub(crate) is_signed: bool,
-    /// The size of the pieces in which the body arrives, and the error that follows them.
+    /// The size of the pieces in which a test delivers the body.
     #[cfg(test)]
     pub(crate) piece: usize,
+    /// An error that a test delivers after the last piece.
     #[cfg(test)]
     pub(crate) failure: Option<std::io::ErrorKind>,
 }
 
-/// Encodes a key or the value of a parameter.
+/// Percent-encodes an object key or the value of a query parameter.
 pub fn encode(text: &str) -> String {
     url_encode(text).into_owned()
 }
 
+/// Returns the SHA-256 of `bytes` in hexadecimal.
 pub(crate) fn sha256(bytes: &[u8]) -> String {
     hex(digest::digest(&digest::SHA256, bytes).as_ref())
 }
@@ -60,22 +64,24 @@ impl Request {
         }
     }
 
-    /// Sets the header `name` to the time of the signature, formatted by `form`.
-    pub(crate) fn dated(self, name: &str, form: fn(u64) -> String) -> Self {
-        let date = form(self.time);
+    /// Sets the header `name` to the time of the signature, formatted by `format_date`.
+    pub(crate) fn dated(self, name: &str, format_date: fn(u64) -> String) -> Self {
+        let date = format_date(self.time);
         self.header(name, date)
     }
 
-    /// Sets a header, and replaces any other of its name.
+    /// Sets a header, and removes any earlier headers with the same name.
     pub fn header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.without(name).repeated(name, value)
     }
 
+    /// Adds a header, and keeps any earlier headers with the same name.
     pub(crate) fn repeated(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.headers.push((name.to_owned(), value.as_ref().to_vec()));
         self
     }
 
+    /// Removes all headers with this name.
     pub(crate) fn without(mut self, name: &str) -> Self {
         self.headers.retain(|(known, _)| known != name);
         self
@@ -88,7 +94,8 @@ impl Request {
         Self { body, ..request }
     }
 
-    /// Sends the request without a signature, unless it has one already.
+    /// Keeps `finish` from adding a signature. The request is then anonymous, unless it was signed
+    /// before. The signing methods call this, too, so that no request is signed twice.
     pub fn anonymous(self) -> Self {
         Self { is_signed: true, ..self }
     }
@@ -99,7 +106,7 @@ impl Request {
         self.with_signature().0
     }
 
-    /// Signs in the query, which is then valid for so many seconds.
+    /// Puts the signature into the query, which makes a presigned URL that is valid for `seconds`.
     pub fn presigned(mut self, seconds: i64) -> Self {
         let names = self.canonical_headers().into_keys().collect::<Vec<_>>().join("%3B");
         let credential = format!("{}/{}", self.key.0, self.scope()).replace('/', "%2F");
@@ -116,10 +123,10 @@ impl Request {
     /// Signs with Signature Version 2. The request must have no query, `Content-Type` or
     /// `Content-MD5`.
     pub fn signed_v2(self) -> Self {
-        let this = if self.is_dated() { self } else { self.dated("date", http_date) };
-        let date = this.canonical_headers().remove("date").unwrap_or_default();
-        let value = format!("AWS {}:{}", this.key.0, this.signature_v2(&date));
-        this.header("authorization", value).anonymous()
+        let request = if self.is_dated() { self } else { self.dated("date", http_date) };
+        let date = request.canonical_headers().remove("date").unwrap_or_default();
+        let value = format!("AWS {}:{}", request.key.0, request.signature_v2(&date));
+        request.header("authorization", value).anonymous()
     }
 
     /// Signs like [`signed_v2`](Self::signed_v2), but in the query.
@@ -131,25 +138,29 @@ impl Request {
         self.anonymous()
     }
 
-    /// Turns the body into the file of a form with these fields. Its policy has these `conditions`,
-    /// which are JSON values with commas between them, and lasts for so many seconds.
+    /// Turns the request into a browser upload: a signed form with these `fields`, whose file is
+    /// the current body. The form's policy expires after `seconds`, and has these `conditions`,
+    /// which are comma-separated JSON values.
     pub fn in_form(self, fields: &[(&str, &str)], conditions: &str, seconds: u64) -> Self {
+        // Build and sign the policy. It must also cover the fields that describe the signature.
         let credential = format!("{}/{}", self.key.0, self.scope());
         let date = self.date();
-        let signing = [
+        let signing_fields = [
             ("x-amz-algorithm", "AWS4-HMAC-SHA256"),
             ("x-amz-credential", &credential),
             ("x-amz-date", &date),
         ];
-        let covered = signing.map(|(name, value)| format!(r#"{{"{name}":"{value}"}}"#)).join(",");
+        let covered =
+            signing_fields.map(|(name, value)| format!(r#"{{"{name}":"{value}"}}"#)).join(",");
         let end = xml_date(self.time + seconds);
         let policy = BASE64
             .encode(format!(r#"{{"expiration":"{end}","conditions":[{covered},{conditions}]}}"#));
         let signature = self.sign_text(&policy);
-        let signed = [("policy", &*policy), ("x-amz-signature", &signature)];
+        let policy_fields = [("policy", &*policy), ("x-amz-signature", &signature)];
 
+        // Encode all fields as `multipart/form-data`, with the file last.
         let start = "--form-boundary\r\nContent-Disposition: form-data; name=";
-        let fields = fields.iter().chain(&signing).chain(&signed);
+        let fields = fields.iter().chain(&signing_fields).chain(&policy_fields);
         let fields: Vec<_> =
             fields.map(|(name, value)| format!("{start}\"{name}\"\r\n\r\n{value}\r\n")).collect();
         let front = format!("{}{start}\"file\"; filename=\"a; b.png\"\r\n\r\n", fields.concat());
@@ -159,7 +170,8 @@ impl Request {
             .anonymous()
     }
 
-    /// Frames the body in chunks without signatures, and a trailer such as `name:value`.
+    /// Frames the body in unsigned chunks of `size` bytes, followed by `trailer`, which has the
+    /// form `name:value`.
     pub fn in_chunks(self, size: usize, trailer: &str) -> Self {
         let mut framed = Vec::new();
         for chunk in self.body.chunks(size) {
@@ -169,11 +181,14 @@ impl Request {
         self.announce("STREAMING-UNSIGNED-PAYLOAD-TRAILER", Some(trailer)).body(framed)
     }
 
-    /// Signs the request, each chunk of its body, and the trailer.
+    /// Frames the body in chunks of `size` bytes, and signs the request, each chunk and the
+    /// trailer.
     pub fn in_signed_chunks(self, size: usize, trailer: Option<&str>) -> Self {
         let suffix = if trailer.is_some() { "-TRAILER" } else { "" };
         let mode = format!("STREAMING-AWS4-HMAC-SHA256-PAYLOAD{suffix}");
         let (request, mut previous) = self.announce(&mode, trailer).with_signature();
+
+        // Each signature covers the previous one. An empty chunk ends the body.
         let mut framed = Vec::new();
         for chunk in request.body.chunks(size).chain([&b""[..]]) {
             let hashes = format!("{previous}\n{}\n{}", sha256(b""), sha256(chunk));
@@ -196,12 +211,12 @@ impl Request {
 
     /// Signs the request, unless that was done. Fails if its target or a header is malformed.
     pub fn finish(self) -> http02::Result<http02::Request<Vec<u8>>> {
-        let this = if self.is_signed { self } else { self.signed() };
-        let mut request = http02::Request::builder().method(&*this.method).uri(&this.target);
-        for (name, value) in this.headers {
-            request = request.header(name, value);
+        let request = if self.is_signed { self } else { self.signed() };
+        let mut builder = http02::Request::builder().method(&*request.method).uri(&request.target);
+        for (name, value) in request.headers {
+            builder = builder.header(name, value);
         }
-        request.body(this.body)
+        builder.body(request.body)
     }
 
     pub(crate) fn add_query(&mut self, query: &str) {
@@ -221,25 +236,29 @@ impl Request {
 
     /// Adds the `Authorization` header of Signature Version 4, and also returns the signature.
     fn with_signature(self) -> (Self, String) {
-        let known = self.canonical_headers().remove("x-amz-content-sha256");
-        let hash = known.unwrap_or_else(|| sha256(&self.body));
+        // Add the date and the hash of the body, unless the caller has set those headers.
+        let preset_hash = self.canonical_headers().remove("x-amz-content-sha256");
+        let hash = preset_hash.unwrap_or_else(|| sha256(&self.body));
         let date = self.date();
-        let this = if self.is_dated() { self } else { self.header("x-amz-date", date) };
-        let this = this.header("x-amz-content-sha256", &hash);
-        let names = this.canonical_headers().into_keys().collect::<Vec<_>>().join(";");
-        let id = &this.key.0;
-        let scope = this.scope();
-        let signature = this.signature(&hash);
+        let request = if self.is_dated() { self } else { self.header("x-amz-date", date) };
+        let request = request.header("x-amz-content-sha256", &hash);
+
+        let names = request.canonical_headers().into_keys().collect::<Vec<_>>().join(";");
+        let id = &request.key.0;
+        let scope = request.scope();
+        let signature = request.signature(&hash);
         let value = format!(
             "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
         );
-        (this.header("authorization", value).anonymous(), signature)
+        (request.header("authorization", value).anonymous(), signature)
     }
 
     fn is_dated(&self) -> bool {
         self.headers.iter().any(|(name, _)| name == "date" || name == "x-amz-date")
     }
 
+    /// Returns the headers to sign, by name: all except `content-length`. The values of a repeated
+    /// header are joined with commas.
     fn canonical_headers(&self) -> BTreeMap<String, String> {
         let mut headers = BTreeMap::<_, Vec<_>>::new();
         for (name, value) in self.headers.iter().filter(|(name, _)| name != "content-length") {
@@ -250,21 +269,27 @@ impl Request {
 
     /// Builds the canonical request, with `hash` as the hash of the body, and signs it.
     fn signature(&self, hash: &str) -> String {
+        // Sort the query parameters by name.
         let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
         let pairs: BTreeMap<_, _> =
             pairs.map(|it| it.split_once('=').unwrap_or((it, ""))).collect();
         let query: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let query = query.join("&").replace('/', "%2F");
+
+        // List the headers, with each run of white space collapsed to one space.
         let headers = self.canonical_headers();
         let squeezed = |value: &str| Vec::from_iter(value.split_ascii_whitespace()).join(" ");
         let lines: Vec<_> =
             headers.iter().map(|(name, value)| format!("{name}:{}\n", squeezed(value))).collect();
         let names = headers.into_keys().collect::<Vec<_>>().join(";");
-        let query = query.join("&").replace('/', "%2F");
+
         let canonical = [&self.method, path, &query, &lines.concat(), &names, hash].join("\n");
         self.sign("AWS4-HMAC-SHA256", &sha256(canonical.as_bytes()))
     }
 
+    /// Builds the "string to sign" of Signature Version 4, and returns its signature. `kind` is the
+    /// first line of that string, and `hashes` its last lines.
     fn sign(&self, kind: &str, hashes: &str) -> String {
         let date = self.date();
         let scope = self.scope();
@@ -274,11 +299,14 @@ impl Request {
     /// Derives the signing key with one HMAC for each part of the scope. A last HMAC signs `text`.
     fn sign_text(&self, text: &str) -> String {
         let secret = format!("AWS4{}", self.key.1).into_bytes();
-        hex(&self.scope().split('/').chain([text]).fold(secret, |key, text| {
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
-        }))
+        let signature = self.scope().split('/').chain([text]).fold(secret, |key, input| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), input.as_bytes()).as_ref().to_vec()
+        });
+        hex(&signature)
     }
 
+    /// Returns the signature of Version 2. `date` is the `Date` header, or the expiry time of a
+    /// presigned URL.
     fn signature_v2(&self, date: &str) -> String {
         let mut headers = self.canonical_headers();
         headers.retain(|name, _| name.starts_with("x-amz-"));
@@ -289,10 +317,12 @@ impl Request {
         BASE64.encode(hmac::sign(&key, text.as_bytes()))
     }
 
+    /// Returns the time of the signature in the form `20060301T120000Z`.
     fn date(&self) -> String {
         xml_date(self.time).replace(['-', ':'], "").replace(".000", "")
     }
 
+    /// Returns the credential scope, such as `20060301/us-east-1/s3/aws4_request`.
     fn scope(&self) -> String {
         format!("{}/{}/s3/aws4_request", &self.date()[..8], self.region)
     }

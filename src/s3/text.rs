@@ -11,11 +11,12 @@ use time::format_description::well_known::{Iso8601, Rfc2822};
 
 use crate::codes::{S3Result, s3_error};
 
-/// What is escaped in a key.
+/// The characters that are percent-encoded in an object key: all except letters, digits and
+/// `-._~/`.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
-/// Parses decimal digits, and nothing else.
+/// Parses a number that consists only of decimal digits. Unlike `str::parse`, it accepts no sign.
 pub(crate) fn number<T: FromStr>(text: &str) -> Option<T> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -68,6 +69,7 @@ pub(crate) fn parse_date(text: &str) -> Option<u64> {
 }
 
 /// Converts the date formats of RFC 9110, and other spellings of the time zone, to RFC 2822.
+/// Returns an empty string if `text` has none of these formats.
 fn as_mail_date(text: &str) -> String {
     let mut words: Vec<_> = text.split([' ', ',']).filter(|word| !word.is_empty()).collect();
     if words.first().is_some_and(|weekday| weekday.starts_with(char::is_alphabetic)) {
@@ -78,10 +80,12 @@ fn as_mail_date(text: &str) -> String {
         [date, time, zone] => (date.replace('-', " "), time, zone),
         // `Sun Nov  6 08:49:37 1994`
         [month, day, time, year] => ([day, month, year].join(" "), time, "GMT"),
+        // `Sun, 06 Nov 1994 08:49:37 GMT`
         [day, month, year, time, zone] => ([day, month, year].join(" "), time, zone),
         _ => return String::new(),
     };
-    // Java writes `GMT+00:00`.
+
+    // Java writes the zone as `GMT+00:00`, which RFC 2822 spells `+0000`.
     let offset = zone.trim_start_matches("GMT").trim_start_matches("UTC").replace(':', "");
     format!("{date} {time} {}", if offset.is_empty() { "GMT" } else { &offset })
 }
@@ -108,16 +112,18 @@ fn fill_in_date(pattern: &str, seconds: u64) -> String {
     let (hour, minute, second) = time.to_hms();
     let pairs = [(year / 100) as u8, (year % 100) as u8, month.into(), day, hour, minute, second];
     let digits = pairs.map(|pair| [b'0' + pair / 10, b'0' + pair % 10]);
+
     let mut text = Vec::from(pattern);
-    for (place, digit) in text.iter_mut().filter(|it| **it == b'#').zip(digits.as_flattened()) {
-        *place = *digit;
+    let placeholders = text.iter_mut().filter(|byte| **byte == b'#');
+    for (placeholder, digit) in placeholders.zip(digits.as_flattened()) {
+        *placeholder = *digit;
     }
     String::from_utf8(text).expect("dates are ASCII")
 }
 
 /// Converts seconds to a duration, capped so that the year has four digits.
 fn since_1970(seconds: u64) -> Duration {
-    /// The end of the year 9999. The native API accepts any time.
+    /// The end of the year 9999. A file can have a later time, because the native API accepts any.
     const LATEST: u64 = 253_402_300_799;
     Duration::from_secs(seconds.min(LATEST))
 }

@@ -46,27 +46,32 @@ pub struct Completion {
 pub fn complete(line: &str, cursor: usize, context: &CompletionContext) -> Completion {
     // Move the cursor back to a character boundary within the line.
     let cursor = (0..=cursor.min(line.len())).rev().find(|&at| line.is_char_boundary(at));
-    let before = &line[..cursor.unwrap_or(0)];
-    let lower = before.to_ascii_lowercase();
-    let (words, start) = split(&lower);
-    let partial = &before[start..];
+    let before_cursor = &line[..cursor.unwrap_or(0)];
+
+    // `partial` is the word that is being typed, and `words` are the complete words before it.
+    let lowercase = before_cursor.to_ascii_lowercase();
+    let (words, start) = split(&lowercase);
+    let partial = &before_cursor[start..];
+
     let mut completion = Completion { start, ..Completion::default() };
     if let Some(name) = partial.strip_prefix('$') {
         let variables = context.variables.iter().filter(|variable| variable.starts_with(name));
         completion.candidates.extend(variables.map(|variable| format!("${variable}")));
         return completion;
     }
-    for argument in arguments_after(&words).split('/') {
-        completion.add(argument, partial, context);
+    for alternative in arguments_after(&words).split('/') {
+        completion.add(alternative, partial, context);
     }
     completion
 }
 
-/// Splits `text` into its complete words, and returns the offset of the incomplete last one.
+/// Returns the complete words of `text`, and the byte offset at which the incomplete last word
+/// starts. That word is empty if `text` ends with a space.
 fn split(text: &str) -> (Vec<&str>, usize) {
     let mut words = Vec::new();
     let mut at = 0;
     loop {
+        // Skip the spaces before the next word.
         at = text.len() - text[at..].trim_start_matches([' ', '\t']).len();
         let rest = &text[at..];
         let length = match rest.chars().next() {
@@ -87,15 +92,19 @@ fn quoted_length(text: &str, quote: char) -> Option<usize> {
         if c == quote && !escaped {
             return Some(at + 1);
         }
+        // A backslash escapes the next character, but only in double quotes.
         escaped = quote == '"' && c == '\\' && !escaped;
     }
     None
 }
 
-/// Returns the alternatives that may follow these words, which are in lower case.
+/// Returns the `/`-separated alternatives that may follow these words, which are in lower case.
 fn arguments_after(words: &[&str]) -> &'static str {
     match words {
         [] => "COMMAND",
+
+        // These statements contain another one. Skip the outer words, and complete the inner
+        // statement.
         ["&"] | ["expect", "unknown"] => "FILE-COMMAND/at",
         ["expect", "reply" | "answer", _, .., "to"] => "propose/query/at",
         ["expect", "refused", "because", _] => "FILE-COMMAND/ORDER/at",
@@ -110,36 +119,42 @@ fn arguments_after(words: &[&str]) -> &'static str {
         ["expect", "refused", first, ..] if *first != "because" => arguments_after(&words[2..]),
         ["if-lock", _, _, _, change @ ..] if !change.is_empty() => arguments_after(change),
         ["try", order @ ..] if !order.is_empty() => arguments_after(order),
+
+        // The table cannot describe these arguments, because they depend on earlier arguments.
         ["why", question @ ..] => why::arguments_after(question),
         ["duplicate"] => "message/next/every",
         ["drop" | "hold" | "release" | "deliver" | "duplicate", "message", ..] => "",
         ["duplicate", "next" | "every", ..] => arguments_of(keywords::all(), "drop", &words[1..]),
+
+        // `expect` has its own table, in which some keywords have two words, such as `no leader`.
         ["expect", "no"] => "leader/file/learners/holder",
         ["expect", "no", second, arguments @ ..] => {
             arguments_of(EXPECTATIONS, &format!("no {second}"), arguments)
         }
-        ["expect", demand, arguments @ ..] => arguments_of(EXPECTATIONS, demand, arguments),
+        ["expect", condition, arguments @ ..] => arguments_of(EXPECTATIONS, condition, arguments),
+
         ["let", _, "=", first, arguments @ ..] | [first, arguments @ ..] => {
             arguments_of(keywords::all(), first, arguments)
         }
     }
 }
 
-/// Finds the keyword `word` among `words`, and returns the alternatives for its next argument,
-/// after those in `rest`.
+/// Finds the keyword `name` in `table`, and returns the alternatives for the argument that follows
+/// `typed_arguments`. Returns an empty string if the keyword is unknown, or lists no further
+/// argument.
 fn arguments_of(
-    words: impl IntoIterator<Item = &'static Keyword>,
-    word: &str,
-    rest: &[&str],
+    table: impl IntoIterator<Item = &'static Keyword>,
+    name: &str,
+    typed_arguments: &[&str],
 ) -> &'static str {
-    let word = keywords::find(words, word);
-    word.and_then(|word| word.arguments.split(' ').nth(rest.len())).unwrap_or_default()
+    let Some(keyword) = keywords::find(table, name) else { return "" };
+    keyword.arguments.split(' ').nth(typed_arguments.len()).unwrap_or_default()
 }
 
 impl Completion {
-    /// Adds the candidates for one alternative of an argument that begin with `partial`.
-    fn add(&mut self, argument: &'static str, partial: &str, context: &CompletionContext) {
-        match argument {
+    /// Expands `alternative` into candidates, and adds those that begin with `partial`.
+    fn add(&mut self, alternative: &'static str, partial: &str, context: &CompletionContext) {
+        match alternative {
             "" | "_" => {}
             "COMMAND" => self.add_words(keywords::all(), partial),
             "EXPECTATION" => self.add_words(EXPECTATIONS.iter(), partial),
@@ -157,9 +172,10 @@ impl Completion {
             }
             "SIGN" => self.add_matching(Bound::SIGNS, partial),
             "PROPERTY" => self.add_matching(Property::ALL.iter().map(|it| it.name()), partial),
+            // A word of the glossary. Words that are also keywords are offered by `COMMAND`.
             "WORD" => {
-                let is_new = |name: &&str| keywords::find(keywords::all(), name).is_none();
-                self.add_matching(glossary::names().filter(is_new), partial);
+                let is_not_keyword = |name: &&str| keywords::find(keywords::all(), name).is_none();
+                self.add_matching(glossary::names().filter(is_not_keyword), partial);
             }
             "KIND" => self.add_matching(MESSAGE_KINDS, partial),
             "BUG" => {
@@ -190,12 +206,15 @@ impl Completion {
         }
     }
 
+    /// Adds the `names` that begin with `partial`, in quotes if they need any. An opening quote in
+    /// `partial` is ignored.
     fn add_names(&mut self, names: &[String], partial: &str) {
-        let begun = partial.trim_start_matches(['"', '\'']);
-        let names = names.iter().filter(|name| name.starts_with(begun));
+        let prefix = partial.trim_start_matches(['"', '\'']);
+        let names = names.iter().filter(|name| name.starts_with(prefix));
         self.candidates.extend(names.map(|name| MaybeQuoted(name).to_string()));
     }
 
+    /// Adds the `words` that begin with `partial`, ignoring case.
     fn add_matching(&mut self, words: impl IntoIterator<Item = &'static str>, partial: &str) {
         let partial = partial.to_ascii_lowercase();
         let matching =
@@ -206,11 +225,17 @@ impl Completion {
     /// Completes a comma-separated list of server numbers. Each candidate is the list so far,
     /// followed by a number that is not yet in it.
     fn add_numbers(&mut self, partial: &str, context: &CompletionContext) {
-        let (list, last) = partial.rfind(',').map_or(("", partial), |at| partial.split_at(at + 1));
-        let last = last.trim_start_matches(['s', 'S']);
-        let named: Vec<&str> = list.split(',').collect();
+        // For `1,2,S3`, `list` is `1,2,` and `digits` is `3`.
+        let (list, last) = match partial.rfind(',') {
+            Some(comma) => partial.split_at(comma + 1),
+            None => ("", partial),
+        };
+        let digits = last.trim_start_matches(['s', 'S']);
+
+        let listed: Vec<&str> = list.split(',').collect();
         let numbers = context.servers.iter().map(|server| server.0.to_string());
-        let fresh = numbers.filter(|n| n.starts_with(last) && !named.contains(&n.as_str()));
-        self.candidates.extend(fresh.map(|number| format!("{list}{number}")));
+        let matching = numbers
+            .filter(|number| number.starts_with(digits) && !listed.contains(&number.as_str()));
+        self.candidates.extend(matching.map(|number| format!("{list}{number}")));
     }
 }

@@ -24,6 +24,7 @@ pub fn check_line(line: &str) {
         holders: vec!["ada".to_owned()],
         variables: variables.keys().cloned().collect(),
     };
+
     match parse(line, &variables) {
         Ok(Some(statement)) => {
             let text = statement.to_string();
@@ -32,9 +33,12 @@ pub fn check_line(line: &str) {
         Ok(None) => {}
         Err(error) => {
             assert!(line.get(error.span.clone()).is_some() && !error.message.is_empty());
-            assert!(error.excerpt(line).lines().all(|line| line.chars().count() < 200));
+            // The excerpt must stay short, however long the line is.
+            assert!(error.excerpt(line).lines().all(|row| row.chars().count() < 200));
         }
     }
+
+    // The positions include those inside a character, and one beyond the end of the line.
     for cursor in 0..=line.len() + 1 {
         assert!(line.get(complete(line, cursor, &context).start..).is_some());
     }

@@ -6,13 +6,14 @@
 pub(crate) struct Definition {
     /// The word, followed by its synonyms and related words.
     pub(crate) names: &'static [&'static str],
-    /// A few sentences; `code` is in backticks.
+    /// The definition, in a few sentences. Commands and identifiers are in backticks.
     pub(crate) text: &'static str,
-    /// Where the paper or the thesis explains it; empty if the word is jangada's own.
+    /// The section of the Raft paper, or of Ongaro's thesis on Raft, that explains the word. It is
+    /// empty if the word is jangada's own.
     pub(crate) section: &'static str,
 }
 
-/// Returns all definitions, in the order in which the paper needs them.
+/// Returns all definitions, in the order in which a reader of the Raft paper needs them.
 pub(crate) fn glossary() -> &'static [Definition] {
     GLOSSARY
 }
@@ -25,12 +26,13 @@ pub(crate) fn find(word: &str) -> Option<&'static Definition> {
         Some((index, term)) if is_number(index) && is_number(term) => "4@1",
         _ => word,
     };
-    let normalize = |word: &str| word.to_lowercase().replace(['-', '_', ' '], "");
+
+    let normalize = |text: &str| text.to_lowercase().replace(['-', '_', ' '], "");
     let word = normalize(word);
-    let look_up = |word: &str| {
+    let look_up = |wanted: &str| {
         GLOSSARY
             .iter()
-            .find(|definition| definition.names.iter().any(|name| normalize(name) == word))
+            .find(|definition| definition.names.iter().any(|name| normalize(name) == wanted))
     };
     look_up(&word).or_else(|| look_up(word.strip_suffix('s')?))
 }

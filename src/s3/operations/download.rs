@@ -1,5 +1,8 @@
-//! Streams large response bodies. Each reserves its memory from the host first, so that many slow
-//! clients cannot exhaust the server.
+//! Streams large S3 response bodies: the content of an object (`Paged`), or a large XML document
+//! (`InMemoryBody`). Copies also use `Paged`, to hash their source.
+//!
+//! Each stream first reserves its memory from the `Host`, the server that runs the S3 service. This
+//! keeps many slow clients from exhausting the server's memory.
 
 use std::io;
 use std::ops::Range;
@@ -29,21 +32,29 @@ pub(super) struct Paged {
     _memory: Option<Reservation>,
 }
 
-/// Marks the offset at which the store expects a read to continue, after it has returned the
-/// beginning of a range (an `Excerpt`). The store keeps the content for that read even if the file
-/// is deleted. An S3 client cannot continue reading a deleted object, so dropping the bookmark
-/// tells the store to release the content.
+/// A guard that tells the store when nobody is going to read the rest of a range.
+///
+/// After the store has returned the beginning of a range (an `Excerpt`), it expects a read of the
+/// rest, and keeps the content for that read even if the file is deleted. A request may end without
+/// that read, and an S3 client cannot continue reading a deleted object later. So dropping the
+/// guard tells the store to release the content.
+///
+/// The guard holds a client of the local server, the file's UUID, and the offset of the expected
+/// read. It holds `None` if there is nothing to release.
 pub(super) struct Bookmark(Option<(Client, Uuid, u64)>);
 
-/// A body that is complete in memory.
-struct Held {
+/// A body that is complete in memory. It is a stream only so that it can own its reservation until
+/// the body has been sent.
+struct InMemoryBody {
+    /// The bytes that have not been passed to the host yet.
     rest: Bytes,
     _memory: Option<Reservation>,
 }
 
 impl Call<'_> {
     /// Starts to read a range of a file. The caller has already checked the access key's
-    /// permission. `loaded` is the beginning of the range, if that was read before.
+    /// permission. `loaded` holds the first bytes of the range if the caller has already read them,
+    /// and is empty otherwise.
     pub(super) async fn download(
         &self,
         uuid: Uuid,
@@ -58,12 +69,17 @@ impl Call<'_> {
     /// Returns the bookmark for the rest of an excerpt. It is inactive if the store expects no
     /// further read.
     pub(super) fn bookmark(&self, Excerpt { file, span, bytes, .. }: &Excerpt) -> Bookmark {
-        let next = span.start + bytes.len() as u64;
-        let is_expected = !bytes.is_empty() && next < span.end;
-        Bookmark(is_expected.then(|| (self.host.local(), file.info.uuid, next)))
+        let next_offset = span.start + bytes.len() as u64;
+        let store_expects_read = !bytes.is_empty() && next_offset < span.end;
+        if store_expects_read {
+            Bookmark(Some((self.host.local(), file.info.uuid, next_offset)))
+        } else {
+            Bookmark(None)
+        }
     }
 
-    /// Reserves memory for a large document, for as long as the client takes to read it.
+    /// Reserves memory for the body of `response`, for as long as the client takes to read it. A
+    /// response whose body is small, or is already a stream, is returned unchanged.
     pub(super) async fn hold_memory(&self, mut response: Response) -> S3Result<Response> {
         if let Body::Full(bytes) = response.body()
             && bytes.len() > SMALL_BODY
@@ -71,7 +87,7 @@ impl Call<'_> {
             let rest = bytes.clone();
             let _memory = self.reserve(Direction::Response, rest.len()).await?;
             *response.body_mut() =
-                Body::Stream(rest.len() as u64, Box::pin(Held { rest, _memory }));
+                Body::Stream(rest.len() as u64, Box::pin(InMemoryBody { rest, _memory }));
         }
         Ok(response)
     }
@@ -93,7 +109,8 @@ impl Drop for Bookmark {
 }
 
 impl Paged {
-    /// Reads the whole range into `hasher`.
+    /// Reads the whole range into `hasher`, and returns the digests. Corrupted content is reported
+    /// as an internal error, and any other failure to read as `ServiceUnavailable`.
     pub(super) async fn hash(self, mut hasher: Hasher) -> S3Result<Digests> {
         let read = self.pages.for_each(|bytes| hasher.update(bytes)).await;
         read.map_err(|error| match error.get_ref().and_then(|it| it.downcast_ref()) {
@@ -112,7 +129,7 @@ impl Stream for Paged {
     }
 }
 
-impl Stream for Held {
+impl Stream for InMemoryBody {
     type Item = io::Result<Bytes>;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -1,4 +1,9 @@
-//! The S3 operations that read an object, a range or a part of it, or only its metadata.
+//! Implements `GetObject`, `HeadObject` and `GetObjectAttributes`, which read an object, a range or
+//! a part of it, or only its metadata.
+//!
+//! `GetObject` begins with one query for an *excerpt*: the object's metadata together with the
+//! first of the requested bytes. If the excerpt does not hold all of the requested bytes, the rest
+//! is streamed.
 
 use std::ops::Range;
 
@@ -20,11 +25,12 @@ use crate::response::{Response, WithHeader, document, empty, quoted};
 use crate::text::{http_date, parse_date};
 use crate::xml::Xml;
 
-/// What a request wants of an object.
+/// Which bytes of an object a request asks for.
 #[derive(Clone, Copy)]
 enum Wanted {
     Whole,
     Range(ByteRange),
+    /// One part of a multipart object, counted from 1.
     Part(u32),
 }
 
@@ -37,13 +43,18 @@ impl Call<'_> {
         // If the object does not match `If-Range`, the range is ignored and the object is read
         // again.
         if matches!(wanted, Wanted::Range(_)) && !if_range_holds(head, &excerpt.file) {
+            // Dropping a bookmark tells the store that the rest of the range will not be read.
             drop(self.bookmark(&excerpt));
             wanted = Wanted::Whole;
             excerpt = self.excerpt(wanted).await?;
         }
+
+        // The store keeps the content for a read of the remaining bytes. If this function returns
+        // without starting that read, the `bookmark` guard releases the content.
         let bookmark = self.bookmark(&excerpt);
         let Excerpt { file, span, bytes, .. } = excerpt;
 
+        // Evaluate the conditional headers, such as `If-None-Match`.
         let etag = file.etag();
         let modified = seconds(file.attributes.modified);
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
@@ -53,7 +64,7 @@ impl Call<'_> {
             .with("etag", &quoted(&etag))
             .with("last-modified", &http_date(modified));
 
-        // The response is partial if a range or a part was requested, unless that is empty.
+        // A request for a range or a part gets the status 206, unless it selects no bytes.
         let size = file.info.size;
         let range = match wanted {
             Wanted::Range(range) => range.within(size),
@@ -69,6 +80,7 @@ impl Call<'_> {
             response.set("x-amz-mp-parts-count", &file.parts.to_string());
         }
 
+        // Set the headers that describe the object.
         response.set("accept-ranges", "bytes");
         attributes::set_headers(&mut response, &file.attributes);
         set_overrides(&mut response, head)?;
@@ -99,8 +111,7 @@ impl Call<'_> {
         Ok(response)
     }
 
-    /// Reads the object's metadata and the first bytes of what is wanted, at most `SMALL_BODY`,
-    /// with one query.
+    /// Reads the object's metadata and up to `SMALL_BODY` of the `wanted` bytes, with one query.
     async fn excerpt(&self, wanted: Wanted) -> S3Result<Excerpt> {
         let (span, length) = match wanted {
             Wanted::Whole => (Span::From(0), None),
@@ -110,8 +121,9 @@ impl Call<'_> {
             Wanted::Range(ByteRange::Last(length)) => (Span::Last(length), None),
             Wanted::Part(number) => (Span::Part(number), None),
         };
-        let most = if self.head.method == Method::HEAD { 0 } else { SMALL_BODY as u64 };
-        let limit = length.map_or(most, |length| length.min(most));
+        let max_bytes = if self.head.method == Method::HEAD { 0 } else { SMALL_BODY as u64 };
+        let limit = length.map_or(max_bytes, |length| length.min(max_bytes));
+
         match self.reader(Access::Read).get(&self.lookup_name()?, span, limit).await.or_s3() {
             Err(error)
                 if matches!(wanted, Wanted::Part(_)) && error.code == S3ErrorCode::InvalidPart =>
@@ -131,8 +143,8 @@ impl Call<'_> {
         file: &FileDetails,
         wanted: Wanted,
     ) -> S3Result {
-        let Some(whole) = checksum_of(file) else { return Ok(()) };
-        let kind = whole.kind();
+        let Some(object_checksum) = checksum_of(file) else { return Ok(()) };
+        let kind = object_checksum.kind();
         let checksum = match wanted {
             Wanted::Range(_) => None,
             Wanted::Part(number) if file.parts > 0 => {
@@ -140,7 +152,8 @@ impl Call<'_> {
                 let part = parts.get(number as usize - 1);
                 part.and_then(|part| Checksum::from_stored(part.checksum.as_deref()))
             }
-            Wanted::Whole | Wanted::Part(_) => Some(whole),
+            // An object that was not uploaded in parts counts as a single part.
+            Wanted::Whole | Wanted::Part(_) => Some(object_checksum),
         };
         if let Some(checksum) = checksum {
             checksum.set_header(response);
@@ -152,25 +165,31 @@ impl Call<'_> {
     /// Returns the parts from which a multipart object was assembled.
     async fn layout(&self, file: &FileDetails) -> S3Result<Vec<JoinedPart>> {
         let parts = self.reader(Access::Read).layout(file.info.uuid).await.or_s3()?;
-        // An append keeps the file's UUID, but discards its list of parts.
+        // The counts differ if the file was appended to since `file` was read: an append keeps the
+        // file's UUID, but discards its list of parts.
         if parts.len() != file.parts as usize {
             return Err(s3_error!(ServiceUnavailable, "the object has changed while it was read"));
         }
         Ok(parts)
     }
 
+    /// Handles `GetObjectAttributes`, which returns the attributes that the header
+    /// `x-amz-object-attributes` lists.
     pub(super) async fn get_object_attributes(&self) -> S3Result<Response> {
         const ALL: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
         let head = self.head;
-        let asked = head.header("x-amz-object-attributes").unwrap_or_default();
-        let known = |name: &str| ALL.into_iter().find(|it| it.eq_ignore_ascii_case(name.trim()));
-        let asked: Vec<_> = asked.split(',').filter_map(known).collect();
+        let header = head.header("x-amz-object-attributes").unwrap_or_default();
+        let canonical_name =
+            |name: &str| ALL.into_iter().find(|it| it.eq_ignore_ascii_case(name.trim()));
+        let asked: Vec<_> = header.split(',').filter_map(canonical_name).collect();
         if asked.is_empty() {
             return Err(s3_error!(
                 InvalidArgument,
                 "`x-amz-object-attributes` must list one or more of {ALL:?}"
             ));
         }
+
+        // The list of parts is paginated. `page` holds the zero-based indexes of the parts to list.
         let after = head.number_header("x-amz-part-number-marker")?.unwrap_or(0);
         let limit = head.number_header("x-amz-max-parts")?.unwrap_or(u64::MAX);
         let page = after..after.saturating_add(limit.min(MAX_LISTING as u64));
@@ -187,7 +206,9 @@ impl Call<'_> {
         let checksum = checksum_of(&file);
         let response = document("GetObjectAttributesResponse", |xml| {
             xml.optional("ETag", asked.contains(&"ETag").then_some(&etag));
-            if let Some(checksum) = checksum.as_ref().filter(|_| asked.contains(&"Checksum")) {
+            if asked.contains(&"Checksum")
+                && let Some(checksum) = &checksum
+            {
                 xml.element("Checksum", |xml| checksum.write_with_kind(xml));
             }
             if let Some(parts) = &parts {
@@ -201,6 +222,7 @@ impl Call<'_> {
 }
 
 impl Wanted {
+    /// Reads the header `Range` and the parameter `partNumber` of a request.
     fn of(head: &Head) -> S3Result<Self> {
         match (head.header("range"), head.parameter("partNumber")) {
             (None, None) => Ok(Self::Whole),
@@ -213,6 +235,7 @@ impl Wanted {
     }
 }
 
+/// Returns the S3 checksum that is stored with a file, if it has one.
 pub(super) fn checksum_of(file: &FileDetails) -> Option<Checksum> {
     Checksum::from_stored(file.attributes.checksum.as_deref())
 }
@@ -232,15 +255,16 @@ fn not_modified(head: &Head, file: &FileDetails) -> Response {
     response
 }
 
-/// Whether `If-Range` is absent, or matches the object's ETag or modification time.
+/// Returns whether `If-Range` is absent, or matches the object's ETag or modification time.
 fn if_range_holds(head: &Head, file: &FileDetails) -> bool {
-    head.header("if-range").is_none_or(|known| {
-        unquoted(known) == file.etag()
-            || parse_date(known) == Some(seconds(file.attributes.modified))
+    head.header("if-range").is_none_or(|validator| {
+        unquoted(validator) == file.etag()
+            || parse_date(validator) == Some(seconds(file.attributes.modified))
     })
 }
 
-/// Sets the headers that the parameters `response-*` ask for.
+/// Sets the headers that the query parameters `response-*` ask for. For example,
+/// `response-content-type` overrides the object's `Content-Type`.
 fn set_overrides(response: &mut Response, head: &Head) -> S3Result {
     for (parameter, value) in &head.query {
         let Some(name) = parameter.strip_prefix("response-") else { continue };
@@ -255,6 +279,7 @@ fn set_overrides(response: &mut Response, head: &Head) -> S3Result {
     Ok(())
 }
 
+/// Returns the error 416 for a range that lies outside an object of `size` bytes.
 pub(super) fn unsatisfiable(size: u64) -> S3Error {
     let mut error = s3_error!(InvalidRange, "the range is outside the object of {size} bytes");
     error.header = Some(("content-range", format!("bytes */{size}")));

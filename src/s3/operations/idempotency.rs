@@ -1,18 +1,24 @@
 //! Makes writes idempotent: every retry gets the response of the first attempt, if the client
 //! identifies the write with a client token or an SDK invocation ID.
 //!
-//! The file store looks up the idempotency key of a command before anything else. But an operation
-//! may refuse a request before it sends its command, based on the state at that time. Such a
-//! refusal passes through this module, and is returned only if no other response is recorded for
-//! the key.
+//! In this module, an *attempt* is one HTTP request of a write. The *head* of a request is its URL
+//! and headers, and its *content* is the uploaded data. A *key* is an idempotency key, which is
+//! derived from the client's ID for the write. The file store records the answer to the first
+//! command with a given key, and returns that answer for every later command with the key.
 //!
-//! In this module, a *key* is an idempotency key, and an *attempt* is one HTTP request of a write.
-//! The *head* of a request is its URL and headers, and its *content* is the uploaded data. To
-//! *decline* is to record a refusal under a key, and to *recall* is to read what is recorded.
+//! Three cases need more than attaching a key to the command:
 //!
-//! A key has a serial number, which starts at 0. An attempt that loses a race with another write is
-//! told to retry, but the store has recorded its refusal. So the retry skips to the next serial
-//! number. All attempts try the numbers in the same order, so only one of them is applied.
+//! 1. An operation may refuse a request before it sends any command, because of the state that it
+//!    has read. For a retry, that refusal can be wrong: the source of a copy may have been deleted
+//!    after the first attempt succeeded. So such a refusal goes through `change` or `receive`, and
+//!    is returned only if no other answer is recorded under the key. To *decline* is to record a
+//!    refusal under a key, and to *recall* is to read what is recorded.
+//! 2. The key of an upload covers the MD5 of the content, so it is unknown until the whole content
+//!    has been read. A large upload therefore has a second key, for its head alone: see `receive`.
+//! 3. An attempt that loses a race with another write fails with an error that asks the client to
+//!    retry. But the store has recorded the refusal, and would repeat it for every retry. So a key
+//!    has a serial number, which starts at 0, and the retry skips to the next number. All attempts
+//!    try the numbers in the same order, so at most one attempt is applied.
 
 use http02::StatusCode;
 use jangada_engine::internal::prelude::*;
@@ -28,13 +34,17 @@ use crate::gate::Operation;
 use crate::host::{Direction, Reservation};
 use crate::payload::Payload;
 
-/// The code under which the store remembers that an attempt was allowed to upload its content.
+/// The code of a pseudo-refusal which records that an attempt was *admitted*: it passed the checks,
+/// and was allowed to upload its content. The record has the form of a refusal because `decline`
+/// stores a refusal under a key without changing any file.
 const ADMITTED: &str = "admitted";
 
+/// The result of sending a command to the cluster.
 pub(super) type Outcome = Result<ClientResponse, ClientError>;
 
 /// A command that an operation has prepared.
 pub(super) struct Change {
+    /// The client through which to send the command.
     pub(super) writer: Client,
     pub(super) command: Command,
     /// The UUID and the revision of the file that the command was prepared from, if the command
@@ -42,7 +52,7 @@ pub(super) struct Change {
     pub(super) pinned: Option<(String, u64)>,
 }
 
-/// What has become of the content of a request.
+/// The result of `Call::receive`, which reads the content of a request.
 #[expect(clippy::large_enum_variant, reason = "the large one is the usual one, and is not stored")]
 pub(super) enum Received {
     /// The content is uploaded, and waits for the command that commits it. The client carries the
@@ -52,8 +62,9 @@ pub(super) enum Received {
     Answered(Box<Answer>),
 }
 
-/// Why the command of a write is not sent.
+/// An error that has occurred before the command of a write was sent.
 struct Failure {
+    /// The error for the client, unless an earlier attempt has another answer.
     error: S3Error,
     /// The refusal to record under the key; `None` if the error is temporary.
     refusal: Option<Refusal>,
@@ -70,7 +81,8 @@ impl Call<'_> {
     }
 
     /// Sends a prepared command under the request's idempotency key. If the preparation has failed,
-    /// that error is returned, unless an earlier attempt has another answer.
+    /// that error is returned, unless an earlier attempt has another answer. `content` is what
+    /// identifies the request besides its head, such as its body.
     pub(super) async fn change(
         &self,
         content: &[u8],
@@ -80,31 +92,37 @@ impl Call<'_> {
             let Change { writer, command, .. } = prepared?;
             return answer(writer.change(command, &[]).await);
         };
+
+        // Both loops skip the serial numbers under which earlier attempts have lost a race.
         match prepared.map_err(Failure::from) {
             Ok(Change { writer, command, pinned }) => loop {
-                let done = writer.with_key(key).change(command.clone(), &[]).await;
-                if !advance_serial(&mut key, &done, pinned.as_ref()) {
-                    return answer(done);
+                let outcome = writer.with_key(key).change(command.clone(), &[]).await;
+                let should_resend = advance_serial(&mut key, &outcome, pinned.as_ref());
+                if !should_resend {
+                    return answer(outcome);
                 }
             },
             Err(failure) => loop {
-                let Some(done) = self.decline_or_recall(key, &failure).await? else {
+                let Some(outcome) = self.decline_or_recall(key, &failure).await? else {
                     return Err(failure.error);
                 };
-                if !advance_serial(&mut key, &done, None) {
-                    return answer(done);
+                let should_resend = advance_serial(&mut key, &outcome, None);
+                if !should_resend {
+                    return answer(outcome);
                 }
             },
         }
     }
 
-    /// Reads the content of a request and uploads it, unless `checked`, the result of the caller's
-    /// checks, is an error. `part` is the number of a part as text, and empty for an object.
+    /// Reads the content of a request, and sends it to the cluster with `upload`. `checked` is the
+    /// result of the caller's checks; if it is an error, nothing is uploaded. `part` is the part
+    /// number as text for `UploadPart`, and empty for `PutObject`.
     ///
-    /// The idempotency key of a content covers its MD5, so it cannot be looked up until the whole
-    /// content has been read. But a large content should be refused before it is sent. So the store
-    /// also records whether the first attempt was admitted, under a key for the request's head. A
-    /// refused content is read only if that attempt was admitted.
+    /// A request may be refused only if no earlier attempt has succeeded. Finding that out takes
+    /// the idempotency key, which covers the MD5 of the whole content. But a large upload should be
+    /// refused before the client sends it. So a second key, which depends only on the request's
+    /// head, records whether the first attempt was *admitted*, that is, allowed to upload. If it
+    /// was not, no attempt has succeeded, and the request is refused without reading its content.
     pub(super) async fn receive(
         &self,
         payload: &mut Payload,
@@ -112,6 +130,7 @@ impl Call<'_> {
         checked: S3Result,
         upload: impl AsyncFnOnce(&Client, &mut Payload) -> Result<Staged, ClientError>,
     ) -> S3Result<Received> {
+        // A content that may exceed one chunk must pass further checks before it is uploaded.
         let length = payload.length();
         let is_large = length.is_none_or(|length| length > CHUNK_BYTES as u64);
         let head_key = if is_large { self.key_of_head(part, length) } else { None };
@@ -123,6 +142,7 @@ impl Call<'_> {
             return Box::pin(self.refuse_content(payload, part, head_key, error.into())).await;
         }
 
+        // Reserve the memory through which the content passes.
         let direction = if is_large { Direction::ChunkedRequest } else { Direction::Request };
         let memory = self.reserve(direction, payload.memory()).await?;
         let mut writer = self.writer()?;
@@ -131,7 +151,8 @@ impl Call<'_> {
         }
 
         // Record the admission concurrently with the upload, so that it does not delay the content.
-        let (is_first, staged) = match head_key {
+        // `admitted` is `Ok(true)` if this attempt is known to be the first that was admitted.
+        let (admitted, staged) = match head_key {
             Some(key) => {
                 let both =
                     async { tokio::join!(biased; admit(&writer, key), upload(&writer, payload)) };
@@ -140,32 +161,39 @@ impl Call<'_> {
             None => (Ok(false), upload(&writer, payload).await),
         };
 
-        match (is_first, staged) {
+        match (admitted, staged) {
             (Ok(_), Ok(staged)) => {
-                let key = self.key_of_content(payload, part).await?;
-                let writer = key.map(|key| writer.with_key(key)).unwrap_or(writer);
+                if let Some(key) = self.key_of_content(payload, part).await? {
+                    writer = writer.with_key(key);
+                }
                 Ok(Received::Staged(writer, staged, memory))
             }
             // The admission has failed, for example because an earlier attempt was refused.
-            (Err(refused), staged) => {
+            (Err(error), staged) => {
                 if let Ok(staged) = staged {
                     Box::pin(staged.discard()).await;
                 }
-                Err(refused)
+                Err(error)
             }
+            // An append at offset 0 has lost a race with another write, so the client must retry.
             (Ok(_), Err(error)) if self.is_overtaken(&error) => Err(changed_meanwhile()),
             // The upload has failed, but an earlier attempt may have an answer that takes
             // precedence.
             (Ok(is_first), Err(error)) => {
+                // If the cluster did not accept the upload and disks are full, name those disks.
                 let is_not_done = matches!(error, ClientError::NotDone(_));
                 let mut failure = Failure::from(error);
                 if is_not_done && let Some(disks) = self.host.full_disks().await {
                     let reason = &failure.error.message;
                     failure.error = full(&format!("{reason}; {disks}"));
                 }
+
+                // The first attempt has no earlier answer to look up, and a temporary error need
+                // not be recorded.
                 if is_first && failure.refusal.is_none() {
                     return Err(failure.error);
                 }
+
                 drop(memory);
                 Box::pin(self.refuse_content(payload, part, None, failure)).await
             }
@@ -173,8 +201,8 @@ impl Call<'_> {
     }
 
     /// Refuses a request whose content was not read to its end, unless an earlier attempt has
-    /// another answer. `head_key` is given if it is not yet known whether an earlier attempt was
-    /// admitted.
+    /// another answer. If `head_key` is given, it is used first to find out whether an earlier
+    /// attempt was admitted.
     async fn refuse_content(
         &self,
         payload: &mut Payload,
@@ -182,32 +210,37 @@ impl Call<'_> {
         head_key: Option<IdempotencyKey>,
         failure: Failure,
     ) -> S3Result<Received> {
-        if self.id().is_none() || !failure.may_contradict() {
+        if self.id().is_none() || !failure.implies_not_applied() {
             return Err(failure.error);
         }
 
         // If no earlier attempt was admitted, none can have succeeded, so the content is not
         // needed.
         if let Some(key) = head_key {
-            let Some(first) = self.decline_or_recall(key, &failure).await? else {
+            let Some(recorded) = self.decline_or_recall(key, &failure).await? else {
                 return Err(failure.error);
             };
-            admission(first)?;
+            admitted_attempt(recorded)?;
         }
 
         // Read and discard the rest of the content, because the key depends on its MD5.
         let _memory = self.reserve(Direction::Request, payload.memory()).await?;
         while payload.next().await.map_err(ClientError::Source).or_s3()?.is_some() {}
-        let first = match self.key_of_content(payload, part).await? {
+
+        let recorded = match self.key_of_content(payload, part).await? {
             Some(key) => self.decline_or_recall(key, &failure).await?,
             None => None,
         };
-        let first = first.ok_or(failure.error)?;
-        Ok(Received::Answered(Box::new(self.answer_to_content(first)?)))
+        let recorded = recorded.ok_or(failure.error)?;
+        Ok(Received::Answered(Box::new(self.answer_to_content(recorded)?)))
     }
 
-    /// Returns the key of a content that was read to its end. It skips the serial numbers of
-    /// attempts that were [overtaken](Self::is_overtaken), as [`advance_serial`] does for copies.
+    /// Returns the key of an upload whose content was read to its end, or `None` if the client has
+    /// given the write no ID.
+    ///
+    /// An append at offset 0 can lose a race with a write that creates or deletes the object. The
+    /// key skips the serial numbers under which earlier attempts have lost such a race, as
+    /// [`advance_serial`] does for copies.
     async fn key_of_content(
         &self,
         payload: &Payload,
@@ -216,31 +249,35 @@ impl Call<'_> {
         let Some(mut key) = self.key(&content_of(payload, part)?) else { return Ok(None) };
         while self.appends_at_zero()
             && key.serial + 1 < KEY_WINDOW
-            && let Some(Err(first)) = Box::pin(self.host.reader().with_key(key).recall()).await
-            && self.is_overtaken(&first)
+            && let Some(Err(recorded)) = Box::pin(self.host.reader().with_key(key).recall()).await
+            && self.is_overtaken(&recorded)
         {
             key.serial += 1;
         }
         Ok(Some(key))
     }
 
-    /// Returns the [`answer`] to a write with a content, or asks for another attempt.
-    pub(super) fn answer_to_content(&self, done: Outcome) -> S3Result<Answer> {
-        match done {
+    /// Converts the outcome of an upload like [`answer`]. But if an append at offset 0 has lost a
+    /// race with another write, returns an error that asks the client to retry.
+    pub(super) fn answer_to_content(&self, outcome: Outcome) -> S3Result<Answer> {
+        match outcome {
             Err(error) if self.is_overtaken(&error) => Err(changed_meanwhile()),
-            done => answer(done),
+            outcome => answer(outcome),
         }
     }
 
-    /// Returns the first answer under `key`, which takes precedence over `failure`. A final refusal
-    /// is recorded, and so becomes that answer if there was none. Returns `None` if nothing is
-    /// recorded, or if the failure cannot contradict an earlier answer.
+    /// Returns the outcome that is recorded under `key`, which takes precedence over `failure`. If
+    /// the key has no outcome yet and `failure` is a final refusal, records and returns that
+    /// refusal.
+    ///
+    /// Returns `None` if the caller should report `failure` itself: either nothing is recorded, or
+    /// the failure leaves open whether the write was applied.
     async fn decline_or_recall(
         &self,
         key: IdempotencyKey,
         failure: &Failure,
     ) -> S3Result<Option<Outcome>> {
-        if !failure.may_contradict() {
+        if !failure.implies_not_applied() {
             return Ok(None);
         }
         let client = self.writer()?.with_key(key);
@@ -251,24 +288,32 @@ impl Call<'_> {
     }
 
     /// Returns the ID that the client has given the write, and whether that is a client token
-    /// rather than an SDK invocation ID.
+    /// rather than an SDK invocation ID. Returns `None` if the request has neither.
     fn id(&self) -> Option<(&str, bool)> {
         if is_on(Bug::PartsHaveNoKey) && self.head.parameter("partNumber").is_some() {
             return None;
         }
         let token = self.head.header("x-amz-client-token");
-        Some((token.or_else(|| self.head.header("amz-sdk-invocation-id"))?, token.is_some()))
+        let id = token.or_else(|| self.head.header("amz-sdk-invocation-id"))?;
+        Some((id, token.is_some()))
     }
 
     /// Returns the request's idempotency key; `None` if the client has given the write no ID.
     fn key(&self, content: &[u8]) -> Option<IdempotencyKey> {
         let (id, is_token) = self.id()?;
         let fingerprint = self.fingerprint(content);
-        // S3 refuses a client token that is reused for a different request. It promises nothing
-        // about invocation IDs, so a different request with the same one gets a key of its own.
+
+        // S3 refuses a client token that is reused for a different request. So all requests with
+        // the same token share a client ID, and the store refuses those with another fingerprint.
+        // S3 promises nothing about invocation IDs, so there the fingerprint is hashed into the
+        // client ID, and a different request gets a key of its own.
         let scope = if is_token { 0 } else { fingerprint };
-        let who = hash([self.access_key.as_bytes(), id.as_bytes(), &scope.to_le_bytes()]);
-        Some(IdempotencyKey { client: who | IdempotencyKey::ONE_SHOT, serial: 0, fingerprint })
+        let client_id = hash([self.access_key.as_bytes(), id.as_bytes(), &scope.to_le_bytes()]);
+        Some(IdempotencyKey {
+            client: client_id | IdempotencyKey::ONE_SHOT,
+            serial: 0,
+            fingerprint,
+        })
     }
 
     /// Returns the key under which the admission of an upload is recorded. It depends only on what
@@ -277,21 +322,30 @@ impl Call<'_> {
         let (id, _) = self.id()?;
         let fingerprint = self.fingerprint(part.as_bytes());
         let length = length.unwrap_or(u64::MAX);
-        let [head, length] = [fingerprint, length].map(u64::to_le_bytes);
-        let who = hash([self.access_key.as_bytes(), id.as_bytes(), &head, &length]);
-        Some(IdempotencyKey { client: who | IdempotencyKey::ONE_SHOT, serial: 0, fingerprint })
+        let client_id = hash([
+            self.access_key.as_bytes(),
+            id.as_bytes(),
+            &fingerprint.to_le_bytes(),
+            &length.to_le_bytes(),
+        ]);
+        Some(IdempotencyKey {
+            client: client_id | IdempotencyKey::ONE_SHOT,
+            serial: 0,
+            fingerprint,
+        })
     }
 
     /// Hashes what the request asks for. Headers that may differ in a retry are left out, because a
     /// retry may go to another server, at another time.
     fn fingerprint(&self, content: &[u8]) -> u64 {
         let head = self.head;
-        let matters = |&(name, _): &(&str, &str)| match name.strip_prefix("x-amz-") {
+        let identifies_request = |&(name, _): &(&str, &str)| match name.strip_prefix("x-amz-") {
             Some(rest) => !["date", "security-token", "user-agent"].contains(&rest),
             None => name.starts_with("if-") || attributes::is_stored(name),
         };
-        let mut headers: Vec<_> = head.all_headers().filter(matters).collect();
+        let mut headers: Vec<_> = head.all_headers().filter(identifies_request).collect();
         headers.sort_unstable();
+
         let upload = head.parameter("uploadId").unwrap_or_default();
         let request = [Operation::of(head).name(), &head.bucket, &head.key, upload];
         let texts = request.into_iter().chain(headers.into_iter().flat_map(<[&str; 2]>::from));
@@ -302,7 +356,7 @@ impl Call<'_> {
 impl Failure {
     /// Returns whether a client would conclude from this failure that the write was not applied.
     /// That conclusion would be wrong if an earlier attempt has succeeded.
-    fn may_contradict(&self) -> bool {
+    fn implies_not_applied(&self) -> bool {
         if is_on(Bug::S3RefusesOwnRetry) {
             return false;
         }
@@ -313,12 +367,15 @@ impl Failure {
 /// Converts an error that an operation has found before it sent its command.
 impl From<S3Error> for Failure {
     fn from(error: S3Error) -> Self {
-        // Only a 4xx error is final. Its status is recorded with its code, for `to_s3`.
-        let refusal = Some(error.status).filter(StatusCode::is_client_error).map(|status| {
-            let code = format!("{} {}", status.as_u16(), error.code.as_str());
-            Refusal::Declined { code, detail: error.message.clone() }
-        });
-        Self { error, refusal }
+        // Only a 4xx error is final.
+        if !error.status.is_client_error() {
+            return Self { error, refusal: None };
+        }
+
+        // Record the status with the code, as in `404 NoSuchKey`, so that `to_s3` can restore both.
+        let code = format!("{} {}", error.status.as_u16(), error.code.as_str());
+        let refusal = Refusal::Declined { code, detail: error.message.clone() };
+        Self { error, refusal: Some(refusal) }
     }
 }
 
@@ -334,18 +391,20 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Records that an attempt may upload its content, unless an earlier one was refused. Returns
-/// whether no attempt was admitted before.
+/// Records under `key` that this attempt may upload its content. Returns whether it is the first
+/// attempt to be admitted. Fails if the first attempt was refused.
 async fn admit(writer: &Client, key: IdempotencyKey) -> S3Result<bool> {
-    let attempt = writer.new_uuid().to_string();
-    let admitted = Refusal::Declined { code: ADMITTED.to_owned(), detail: attempt.clone() };
-    Ok(admission(writer.with_key(key).decline(admitted).await)? == attempt)
+    // The store returns the first record under the key. A random ID shows whose record that is.
+    let this_attempt = writer.new_uuid().to_string();
+    let record = Refusal::Declined { code: ADMITTED.to_owned(), detail: this_attempt.clone() };
+    let first_attempt = admitted_attempt(writer.with_key(key).decline(record).await)?;
+    Ok(first_attempt == this_attempt)
 }
 
 /// Interprets the answer under the key of a request's head. Returns the ID of the first admitted
 /// attempt, or the error with which the first attempt was refused.
-fn admission(first: Outcome) -> S3Result<String> {
-    match first {
+fn admitted_attempt(recorded: Outcome) -> S3Result<String> {
+    match recorded {
         Err(ClientError::Refused(Refusal::Declined { code, detail })) if code == ADMITTED => {
             Ok(detail)
         }
@@ -354,18 +413,18 @@ fn admission(first: Outcome) -> S3Result<String> {
     }
 }
 
-/// Advances `key` to its next serial number if `done` says that a pinned file has changed. Returns
-/// whether to send the command again under the new number.
+/// Advances `key` to its next serial number if the command was refused because a file no longer has
+/// the required revision. Returns whether to send the command again under the new number.
 ///
-/// That is the case if the refusal was recorded for an earlier attempt, which had pinned another
-/// revision and was told to retry. If this attempt's own revision is out of date, or the numbers
-/// are used up, the refusal stands.
+/// `pinned` is the UUID and the revision that this attempt requires. If the refusal names another
+/// revision, it was recorded for an earlier attempt, so this attempt may still succeed. The refusal
+/// stands if it names this attempt's own revision, or if the serial numbers are used up.
 fn advance_serial(
     key: &mut IdempotencyKey,
-    done: &Outcome,
+    outcome: &Outcome,
     pinned: Option<&(String, u64)>,
 ) -> bool {
-    let Err(ClientError::Refused(Refusal::RevisionChanged { file, expected, .. })) = done else {
+    let Err(ClientError::Refused(Refusal::RevisionChanged { file, expected, .. })) = outcome else {
         return false;
     };
     key.serial += 1;
@@ -378,11 +437,13 @@ fn content_of(payload: &Payload, part: &str) -> S3Result<Vec<u8>> {
     Ok([&payload.digests()?.md5[..], part.as_bytes()].concat())
 }
 
-/// Returns the answer to a write, which may be a refusal that was remembered.
-pub(super) fn answer(done: Outcome) -> S3Result<Answer> {
-    done.map(|done| done.answer).map_err(to_s3)
+/// Converts the outcome of a write to the store's answer, or to an S3 error. That error may be a
+/// refusal that an earlier attempt has recorded.
+pub(super) fn answer(outcome: Outcome) -> S3Result<Answer> {
+    outcome.map(|response| response.answer).map_err(to_s3)
 }
 
+/// Returns the error for an answer whose type does not fit the command.
 pub(super) fn unexpected() -> S3Error {
     failed(&"the cluster returned an unexpected response")
 }
@@ -406,7 +467,7 @@ fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     for field in fields {
         hasher.update(&(field.len() as u64).to_le_bytes()).update(field);
     }
-    let mut first = [0; 8];
-    hasher.finalize_xof().fill(&mut first);
-    u64::from_le_bytes(first)
+    let mut digest = [0; 8];
+    hasher.finalize_xof().fill(&mut digest);
+    u64::from_le_bytes(digest)
 }

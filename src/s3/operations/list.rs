@@ -1,5 +1,8 @@
 //! The S3 operations that list the contents of a bucket page by page. They share the handling of
 //! prefixes, delimiters and the encoding of keys.
+//!
+//! S3 identifies an object by its *key* within a bucket, whereas the file store uses the *name*
+//! `BUCKET/KEY`. What S3 calls a *common prefix* is a folder in the store's listing.
 
 use std::borrow::Cow;
 
@@ -23,11 +26,14 @@ struct Page<'a> {
     bucket: &'a str,
     prefix: &'a str,
     delimiter: Option<&'a str>,
+    /// The maximum number of entries on the page.
     limit: u64,
+    /// Whether the client has asked for URL-encoded keys in the response.
     is_url_encoded: bool,
 }
 
 impl Call<'_> {
+    /// Handles `ListObjects` (version 1), whose page begins after the key in `marker`.
     pub(super) async fn list_objects(&self) -> S3Result<Response> {
         let page = Page::of(self.head, "max-keys")?;
         let marker = self.head.parameter("marker").unwrap_or_default();
@@ -41,6 +47,7 @@ impl Call<'_> {
         }))
     }
 
+    /// Handles `ListObjectsV2`.
     pub(super) async fn list_objects_v2(&self) -> S3Result<Response> {
         let head = self.head;
         if head.parameter("list-type") != Some("2") {
@@ -53,8 +60,12 @@ impl Call<'_> {
         let start = head.parameter("start-after");
         let after = match token.filter(|token| !token.is_empty()) {
             None => start.unwrap_or_default().to_owned(),
-            Some(token) => (BASE64.decode(token).ok().and_then(|key| String::from_utf8(key).ok()))
-                .ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is not valid"))?,
+            Some(token) => {
+                let key = BASE64.decode(token).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+                key.ok_or_else(|| {
+                    s3_error!(InvalidArgument, "the continuation token is not valid")
+                })?
+            }
         };
 
         let listing = self.browse(&page, &after).await?;
@@ -76,7 +87,8 @@ impl Call<'_> {
         }))
     }
 
-    /// Lists each object as its only version.
+    /// Handles `ListObjectVersions`. Buckets have no versioning, so each object is listed once,
+    /// with the version ID `null`.
     pub(super) async fn list_object_versions(&self) -> S3Result<Response> {
         let page = Page::of(self.head, "max-keys")?;
         let marker = self.head.parameter("key-marker").unwrap_or_default();
@@ -102,6 +114,7 @@ impl Call<'_> {
         }))
     }
 
+    /// Handles `ListMultipartUploads`, which lists the uploads that are in progress.
     pub(super) async fn list_multipart_uploads(&self) -> S3Result<Response> {
         let page = Page::of(self.head, "max-uploads")?;
         let marker = self.head.parameter("key-marker").unwrap_or_default();
@@ -116,10 +129,12 @@ impl Call<'_> {
 
         let reader = self.reader(Access::Read);
         let listing = reader.multiparts(page.after(marker), after_id.transpose()?).await.or_s3()?;
+
         // The next page begins after the last upload or the last common prefix, whichever sorts
         // later.
         let last_upload = listing.uploads.last().map(|it| (&it.upload.name, Some(it.upload.id)));
-        let last = last_upload.max(listing.folders.last().map(|folder| (folder, None)));
+        let last_prefix = listing.folders.last().map(|folder| (folder, None));
+        let last = last_upload.max(last_prefix);
 
         Ok(document("ListMultipartUploadsResult", |xml| {
             xml.text("Bucket", page.bucket);
@@ -142,14 +157,16 @@ impl Call<'_> {
         }))
     }
 
+    /// Reads one page of objects and common prefixes, which begins after the key `after`.
     async fn browse(&self, page: &Page<'_>, after: &str) -> S3Result<Listing> {
         self.reader(Access::Read).browse(page.after(after)).await.or_s3()
     }
 }
 
 impl<'a> Page<'a> {
-    /// Reads the parameters of a listing. `limit` is the name of the parameter with the page size.
-    fn of(head: &'a Head, limit: &str) -> S3Result<Self> {
+    /// Reads the parameters of a listing. `limit_name` is the name of the parameter with the page
+    /// size, such as `max-keys`.
+    fn of(head: &'a Head, limit_name: &str) -> S3Result<Self> {
         let encoding = head.parameter("encoding-type").filter(|encoding| !encoding.is_empty());
         if encoding.is_some_and(|encoding| !encoding.eq_ignore_ascii_case("url")) {
             return Err(s3_error!(InvalidArgument, "`encoding-type` must be `url`"));
@@ -158,13 +175,14 @@ impl<'a> Page<'a> {
             bucket: &head.bucket,
             prefix: head.parameter("prefix").unwrap_or_default(),
             delimiter: head.parameter("delimiter").filter(|delimiter| !delimiter.is_empty()),
-            limit: head.number_parameter(limit)?.unwrap_or(u64::MAX).min(MAX_LISTING as u64),
+            limit: head.number_parameter(limit_name)?.unwrap_or(u64::MAX).min(MAX_LISTING as u64),
             is_url_encoded: encoding.is_some(),
         })
     }
 
-    /// Selects the files after a key. The bucket's record, the file `BUCKET/`, is never selected,
-    /// because it has the empty key.
+    /// Returns the store's query for the page that begins after `key`. The file `BUCKET/`, which
+    /// represents the bucket itself, is never selected: its key is empty, and so sorts after no
+    /// key.
     fn after(&self, key: &str) -> Selection {
         let mut selection = Selection::new([self.bucket, "/", self.prefix].concat());
         selection.delimiter = self.delimiter.map(str::to_owned);
@@ -183,39 +201,44 @@ impl<'a> Page<'a> {
         self.encode(self.raw_key(name))
     }
 
+    /// URL-encodes `key` if the client has asked for that.
     fn encode<'k>(&self, key: &'k str) -> Cow<'k, str> {
         if self.is_url_encoded { url_encode(key) } else { key.into() }
     }
 
-    /// Encodes only the characters that a decoder would change, or that XML cannot carry. boto3
-    /// always asks for URL encoding, but does not decode the prefix in a `ListObjects` (version 1)
-    /// response.
+    /// Like `encode`, but escapes only the characters that URL decoding would change, or that XML
+    /// cannot carry. Most keys then read the same whether or not the client decodes them.
+    ///
+    /// This is for boto3, which always asks for URL encoding, but does not decode the prefix in a
+    /// `ListObjects` (version 1) response.
     fn encode_sparingly<'k>(&self, key: &'k str) -> Cow<'k, str> {
         const ESCAPED: &AsciiSet = &CONTROLS.remove(b'\n').add(b'%').add(b'+');
         if self.is_url_encoded { utf8_percent_encode(key, ESCAPED).into() } else { key.into() }
     }
 
-    fn write_settings(&self, xml: &mut Xml, limit: &str, is_truncated: bool) {
-        xml.text(limit, self.limit);
+    /// Writes the parameters of the listing, and whether another page follows. `limit_element` is
+    /// the name of the element with the page size, such as `MaxKeys`.
+    fn write_settings(&self, xml: &mut Xml, limit_element: &str, is_truncated: bool) {
+        xml.text(limit_element, self.limit);
         xml.optional("Delimiter", self.delimiter.map(|delimiter| self.encode(delimiter)));
         xml.optional("EncodingType", self.is_url_encoded.then_some("url"));
         xml.text("IsTruncated", is_truncated);
     }
 
-    /// Writes an `element` for each object, and then the common prefixes. `more` adds further
-    /// children to each object's element.
+    /// Writes an `element` for each object, and then the common prefixes. `write_extra` adds
+    /// further children to each object's element.
     fn write_listing(
         &self,
         xml: &mut Xml,
         listing: &Listing,
         element: &str,
-        more: impl Fn(&mut Xml),
+        write_extra: impl Fn(&mut Xml),
     ) {
         self.write_settings(xml, "MaxKeys", listing.next.is_some());
         for file in &listing.files {
             xml.element(element, |xml| {
                 self.write_object(xml, file);
-                more(xml);
+                write_extra(xml);
             });
         }
         self.write_prefixes(xml, listing.folders.iter().map(|folder| &folder.prefix));

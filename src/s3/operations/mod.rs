@@ -1,5 +1,9 @@
-//! Carries out an S3 request whose signature is valid. [`Call`] passes it to the module of its
-//! operation, which turns it into commands and queries of the file store.
+//! Carries out an S3 request that the `Service` has authenticated, or admitted as anonymous.
+//! [`Call`] passes the request to the module of its operation, which turns it into commands and
+//! queries of the file store.
+//!
+//! This file also provides the cluster clients that the operations use. Each client attaches the
+//! required permission to its requests, so that the store checks it atomically with the operation.
 
 mod attributes;
 mod bucket;
@@ -41,21 +45,25 @@ const MAX_XML: usize = 4 << 20;
 /// operation must use `reader`, `writer` or `administrator`, whose clients send the key along.
 pub(crate) struct Call<'a> {
     pub(crate) host: &'a dyn Host,
+    /// The method, the URL and the headers of the request.
     pub(crate) head: &'a Head,
+    /// The ID of the access key that has signed the request, or `AccessKey::ANONYMOUS`.
     pub(crate) access_key: &'a str,
-    /// The key's permissions, if an operator has defined the key in the server's settings. `None`
-    /// for a key in the store.
+    /// The access key's permissions, if it is a *chosen* key: one that an operator has defined in
+    /// the server's settings, and that the store does not know. `None` for a key in the store.
     pub(crate) chosen: Option<&'a AccessKey>,
-    /// When the request arrived, since 1970.
+    /// The time at which the request arrived, as the duration since 1970.
     pub(crate) now: Duration,
     /// The cache that the requests of this thread share.
     pub(crate) remembered: &'a Remembered,
 }
 
 impl Call<'_> {
+    /// Carries out `operation`, and returns its response. `wire` yields the body of the request.
     pub(crate) async fn run(&self, operation: Operation, wire: Wire) -> S3Result<Response> {
         let payload = || Payload::new(self.head, operation, wire, self.host.threads());
-        // Rare operations are boxed, so that they do not enlarge the future of the frequent ones.
+        // This function's future is as large as the largest future that it awaits. Box the futures
+        // of rare operations, to keep it small for the frequent ones.
         let response = match operation {
             Operation::GetObject | Operation::HeadObject => return self.get_object().await,
             Operation::PutObject => return self.put_object(payload()?).await,
@@ -95,6 +103,7 @@ impl Call<'_> {
         // Memory is reserved for the XML text, and for what is parsed from it.
         let _memory = self.reserve(Direction::Request, 2 * length).await?;
         let body = payload.collect(MAX_XML).await?;
+
         match operation {
             Operation::CreateBucket => self.create_bucket(&body).await,
             Operation::DeleteObjects => self.delete_objects(&body).await,
@@ -103,6 +112,7 @@ impl Call<'_> {
             Operation::PutBucketAcl | Operation::PutBucketSetting => self.put_setting(&body).await,
             Operation::PutObjectAcl => self.put_object_acl(&body).await,
             Operation::PutObjectTagging => self.put_object_tagging(&body).await,
+            // The operations below this arm take no body.
             _ if !body.is_empty() => {
                 Err(s3_error!(NotImplemented, "this operation does not accept a request body"))
             }
@@ -138,7 +148,7 @@ impl Call<'_> {
     }
 
     /// Returns a client whose writes name the key as their author, but do not check its
-    /// permissions.
+    /// permissions. Returns `None` if too many writes are in progress.
     fn unchecked_writer(&self) -> Option<Client> {
         let writer = self.host.writer()?;
         let author = Author::new(Via::S3, self.access_key, self.head.client);
@@ -149,26 +159,33 @@ impl Call<'_> {
         self.access_key == AccessKey::ANONYMOUS
     }
 
+    /// Returns a copy of `client` whose requests fail unless `bucket` exists and the access key has
+    /// this access to it.
     fn requiring_access(&self, client: &Client, bucket: &str, access: Access) -> Client {
         self.granted(client, bucket, access).in_bucket(bucket)
     }
 
-    /// Returns the same client, whose requests the store refuses unless the key has this right.
+    /// Returns a copy of `client` whose requests fail unless the access key has this access to
+    /// `bucket`. The bucket need not exist.
     fn granted(&self, client: &Client, bucket: &str, access: Access) -> Client {
         match self.chosen {
             None => client.granted(self.access_key, bucket, access),
+            // The store does not know a key from the server's settings, so check that key here.
             Some(key) if key.access(bucket) >= Some(access) => client.clone(),
-            // The chosen key lacks the permission. Require one that nobody has, so that the store
-            // refuses the request and records the refusal for retries.
+            // The key lacks the permission. Send the request as an anonymous administrator, which
+            // is never allowed, so that the store refuses it and records the refusal for retries.
             Some(_) => client.granted(AccessKey::ANONYMOUS, bucket, Access::Admin),
         }
     }
 
-    /// The name of the file that is the object of the request.
+    /// Returns `BUCKET/KEY`, the name of the file that stores the request's object. Fails if that
+    /// is not a valid file name.
     fn name(&self) -> S3Result<String> {
         file_name(&self.head.bucket, &self.head.key)
     }
 
+    /// Like `name`, for reading or deleting. It also accepts a key that no file can have, such as
+    /// `a//b`.
     fn lookup_name(&self) -> S3Result<String> {
         lookup_name(&self.head.bucket, &self.head.key)
     }

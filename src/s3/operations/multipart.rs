@@ -1,5 +1,8 @@
 //! The S3 operations of a multipart upload: create it, upload and list its parts, and complete or
 //! abort it. The store keeps the parts; this module adds S3's rules for ETags, checksums and sizes.
+//!
+//! The writes go through `Call::change` or `Call::receive`, which make them idempotent: if a client
+//! retries a request, it gets the answer to its first attempt.
 
 use http02::StatusCode;
 use jangada_engine::Client;
@@ -36,13 +39,14 @@ pub(super) struct Plan {
 
 /// A part that the client has chosen for the object: a `Part` of a `CompleteMultipartUpload`
 /// document.
-pub(super) struct Chosen {
+pub(super) struct ChosenPart {
     number: u32,
     etag: String,
     checksum: Option<Checksum>,
 }
 
 impl Call<'_> {
+    /// Handles `CreateMultipartUpload`, which returns the ID of the new upload.
     pub(super) async fn create_multipart_upload(&self) -> S3Result<Response> {
         let head = self.head;
         // The checksum algorithm and type are stored with the upload, for its parts and its
@@ -60,8 +64,8 @@ impl Call<'_> {
         let mut attributes = attributes::of_request(head)?;
         attributes.checksum = plan.map(Plan::to_stored);
 
-        // A refusal of the tags or the ACL goes through `change`, too, so that a retry gets the
-        // answer of the first attempt.
+        // If the tags or the ACL are not allowed, pass that error to `change` instead of returning
+        // it. The request may be a retry, which must get the answer of the first attempt.
         let name = self.name()?;
         let writer = self.writer()?;
         let allowed =
@@ -86,6 +90,7 @@ impl Call<'_> {
         Ok(response)
     }
 
+    /// Handles `UploadPart`.
     pub(super) async fn upload_part(&self, mut payload: Payload) -> S3Result<Response> {
         let upload = self.upload()?;
         let number = part_number(self.head)?;
@@ -93,13 +98,14 @@ impl Call<'_> {
         // Compute the checksum that the upload was created with, even if this request does not send
         // it.
         let info = self.upload_info().await;
-        let planned = info.as_ref().ok().and_then(Plan::of).map(|plan| plan.algorithm);
-        if let Some(algorithm) = planned {
+        let planned_algorithm = info.as_ref().ok().and_then(Plan::of).map(|plan| plan.algorithm);
+        if let Some(algorithm) = planned_algorithm {
             payload.also_compute(algorithm);
         }
 
         // Guess the part's offset in the object. If the parts have equal sizes, the guess is right
-        // for all but the last.
+        // for all but the last. A right guess saves the store from hashing the part again when the
+        // upload is completed.
         let at = payload.length().unwrap_or(0).saturating_mul(u64::from(number - 1));
         let send = async |writer: &Client, payload: &mut Payload| {
             writer.upload_part(at, payload.length(), payload).await
@@ -108,13 +114,14 @@ impl Call<'_> {
             self.receive(&mut payload, &number.to_string(), info.map(drop), send).await?;
 
         // Commit the part, unless an earlier attempt already has an answer.
-        let sent = payload.checksum();
+        let request_checksum = payload.checksum();
         let answer = match received {
             Received::Staged(writer, content, _memory) => {
                 let digests = payload.digests()?;
-                let kept = planned.and_then(|it| digests.checksum(it)).or(sent.clone());
+                let planned_checksum = planned_algorithm.and_then(|it| digests.checksum(it));
+                let checksum = planned_checksum.or(request_checksum.clone());
                 let mut label = PartLabel::new(number, hex(&digests.md5));
-                label.checksum = kept.as_ref().map(Checksum::to_stored);
+                label.checksum = checksum.as_ref().map(Checksum::to_stored);
                 let put = |size, staged| Command::PutPart { upload, label, at, size, staged };
                 answer(writer.commit(content, put).await)?
             }
@@ -122,14 +129,16 @@ impl Call<'_> {
         };
 
         let Answer::Part(part) = answer else { return Err(unexpected()) };
-        let kept = Checksum::from_stored(part.label.checksum.as_deref());
+        let stored_checksum = Checksum::from_stored(part.label.checksum.as_deref());
         let mut response = empty(StatusCode::OK).with("etag", &quoted(&part.label.etag));
-        for checksum in sent.iter().chain(&kept) {
+        for checksum in request_checksum.iter().chain(&stored_checksum) {
             checksum.set_header(&mut response);
         }
         Ok(response)
     }
 
+    /// Handles `CompleteMultipartUpload`, which assembles the object from the parts that `body`
+    /// lists.
     pub(super) async fn complete_multipart_upload(&self, body: &[u8]) -> S3Result<Response> {
         let head = self.head;
         let upload = self.upload()?;
@@ -164,7 +173,7 @@ impl Call<'_> {
     async fn prepare_completion(
         &self,
         upload: &Multipart,
-        chosen: Vec<Chosen>,
+        chosen: Vec<ChosenPart>,
     ) -> S3Result<(Change, Option<Option<Checksum>>)> {
         let head = self.head;
         let reader = self.reader(Access::Write);
@@ -178,9 +187,13 @@ impl Call<'_> {
             acl::require_unchanged(head, listing.upload.attributes.has_public_acl())?;
         }
 
-        // If a part is replaced after this check, the command fails, because the part's MD5
-        // differs.
-        let checksum = listing.map(|listing| check_parts(head, &listing, &chosen)).transpose()?;
+        // A part may be replaced after this check. That is safe: the command lists the ETag (the
+        // MD5) of each part, and fails if one differs.
+        let checksum = match listing {
+            Some(listing) => Some(check_parts(head, &listing, &chosen)?),
+            None => None,
+        };
+
         let etag = joined_etag(&chosen);
         let mut completion =
             Completion::new(chosen.into_iter().map(|it| (it.number, it.etag)).collect());
@@ -192,6 +205,8 @@ impl Call<'_> {
         Ok((Change { writer, command, pinned: None }, checksum))
     }
 
+    /// Handles `AbortMultipartUpload`. A header can make it conditional on the time at which the
+    /// upload began.
     pub(super) async fn abort_multipart_upload(&self) -> S3Result<Response> {
         let command = Command::AbortMultipart { upload: self.upload()? };
         let prepared = async {
@@ -206,6 +221,7 @@ impl Call<'_> {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
+    /// Handles `ListParts`, which returns one page of the parts that were uploaded so far.
     pub(super) async fn list_parts(&self) -> S3Result<Response> {
         let head = self.head;
         let after = head.number_parameter("part-number-marker")?.unwrap_or(0);
@@ -236,8 +252,9 @@ impl Call<'_> {
         }))
     }
 
-    /// Returns the upload that the request names. A malformed ID becomes one that no upload has, so
-    /// that a missing permission or bucket is reported first.
+    /// Returns the upload that the request names. A malformed ID is not refused here, but replaced
+    /// with the nil UUID, which no upload has. The store can then report a missing permission or
+    /// bucket in preference to `NoSuchUpload`.
     fn upload(&self) -> S3Result<Multipart> {
         let id = self.head.parameter("uploadId").ok_or_else(no_such_upload)?;
         Ok(Multipart::new(self.name()?, parse_id(id).unwrap_or_default()))
@@ -253,11 +270,14 @@ impl Call<'_> {
 }
 
 impl Plan {
-    /// Encodes the plan for the upload's checksum attribute, with the kind in place of a value.
+    /// Encodes the plan as `ALGORITHM:KIND`. An unfinished upload has no checksum yet, so the plan
+    /// is stored in its checksum attribute, whose usual form is `ALGORITHM:VALUE`.
     fn to_stored(self) -> String {
         Checksum { algorithm: self.algorithm, value: self.kind.name().to_owned() }.to_stored()
     }
 
+    /// Decodes the plan of an upload. Returns `None` if the upload was created without a checksum
+    /// algorithm.
     pub(super) fn of(upload: &MultipartInfo) -> Option<Self> {
         let stored = Checksum::from_stored(upload.attributes.checksum.as_deref())?;
         Some(Self { algorithm: stored.algorithm, kind: Kind::named(&stored.value)? })
@@ -276,10 +296,12 @@ pub(super) fn write_plan(xml: &mut Xml, info: &MultipartInfo) {
     }
 }
 
+/// Parses an upload ID, which is a UUID in 32 hexadecimal digits.
 pub(super) fn parse_id(text: &str) -> Option<Uuid> {
     unhex(text).map(Uuid::from_bytes)
 }
 
+/// Returns the parameter `partNumber`. Fails if it is missing or out of range.
 pub(super) fn part_number(head: &Head) -> S3Result<u32> {
     let given = head.parameter("partNumber").and_then(number::<u32>);
     given
@@ -287,7 +309,8 @@ pub(super) fn part_number(head: &Head) -> S3Result<u32> {
         .ok_or_else(|| s3_error!(InvalidArgument, "`partNumber` must be from 1 to {MAX_PARTS}"))
 }
 
-impl Chosen {
+impl ChosenPart {
+    /// Parses the children of a `Part` element.
     fn parse(parser: &mut Parser<'_>) -> Parsed<Self> {
         let mut part = None;
         let mut etag = None;
@@ -298,9 +321,13 @@ impl Chosen {
             (_, Some(algorithm)) => {
                 let value = parser.text()?;
                 // Some clients write an empty element for each algorithm that they do not use.
-                let is_second =
-                    !value.is_empty() && checksum.replace(Checksum { algorithm, value }).is_some();
-                if is_second { Err(Invalid::Structure) } else { Ok(()) }
+                if value.is_empty() {
+                    return Ok(());
+                }
+
+                // A part may have only one checksum.
+                let previous = checksum.replace(Checksum { algorithm, value });
+                if previous.is_some() { Err(Invalid::Structure) } else { Ok(()) }
             }
             _ => Err(Invalid::Structure),
         })?;
@@ -309,23 +336,26 @@ impl Chosen {
     }
 }
 
-pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
-    let mut chosen: Vec<Chosen> = Vec::new();
+/// Parses the body of `CompleteMultipartUpload`. Fails unless it lists at least one part, and the
+/// part numbers ascend.
+pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<ChosenPart>> {
+    let mut chosen: Vec<ChosenPart> = Vec::new();
     xml::parse(body, "CompleteMultipartUpload", |parser, name| {
         if name != b"Part" || chosen.len() == MAX_PARTS {
             return Err(Invalid::Structure);
         }
-        let part = Chosen::parse(parser)?;
-        // If a part number is listed twice with different ETags, the client has listed each
-        // attempt. The later attempt has replaced the earlier one.
+        let part = ChosenPart::parse(parser)?;
+        // If a part number is listed twice with different ETags, the client has uploaded that part
+        // twice and listed both uploads. Keep the later one, which has replaced the earlier.
         chosen.pop_if(|last| last.number == part.number && last.etag != part.etag);
         chosen.push(part);
         Ok(())
     })?;
+
     if chosen.is_empty() {
         return Err(s3_error!(MalformedXML, "an upload needs at least one part"));
     }
-    if !chosen.is_sorted_by(|one, next| one.number < next.number) {
+    if !chosen.is_sorted_by(|part, next| part.number < next.number) {
         return Err(s3_error!(
             InvalidPartOrder,
             "the parts must be listed in ascending order of part number"
@@ -336,53 +366,68 @@ pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
 
 /// Returns the ETag of a multipart object: the MD5 of the parts' MD5s, `-`, and the number of
 /// parts.
-fn joined_etag(chosen: &[Chosen]) -> String {
+fn joined_etag(chosen: &[ChosenPart]) -> String {
     // The ETag of a part from the native API is not an MD5, so it is hashed.
-    let of_part = |part: &Chosen| unhex(&part.etag).unwrap_or_else(|| md5(part.etag.as_bytes()));
-    let all: Vec<u8> = chosen.iter().flat_map(of_part).collect();
-    format!("{}-{}", hex(&md5(&all)), chosen.len())
+    let md5_of = |part: &ChosenPart| unhex(&part.etag).unwrap_or_else(|| md5(part.etag.as_bytes()));
+    let part_md5s: Vec<u8> = chosen.iter().flat_map(md5_of).collect();
+    format!("{}-{}", hex(&md5(&part_md5s)), chosen.len())
 }
 
-/// Verifies everything that the request says about the parts and the object, and returns the
-/// object's checksum.
+/// Verifies a `CompleteMultipartUpload` request against the stored parts in `listing`. Returns the
+/// object's checksum, or `None` if neither the upload nor the request asks for one.
 fn check_parts(
     head: &Head,
     listing: &PartListing,
-    chosen: &[Chosen],
+    chosen: &[ChosenPart],
 ) -> S3Result<Option<Checksum>> {
     // Clients repeat the metadata of the upload, but cannot change it any more.
     let repeated = attributes::of_request(head)?;
-    let kept = &listing.upload.attributes.metadata;
-    if repeated.metadata.iter().any(|(name, value)| kept.get(name) != Some(value)) {
+    let stored_metadata = &listing.upload.attributes.metadata;
+    if repeated.metadata.iter().any(|(name, value)| stored_metadata.get(name) != Some(value)) {
         return Err(s3_error!(InvalidArgument, "metadata can only be given when an upload begins"));
     }
 
     // Each chosen part must match a stored one, and their sizes must add up to the announced size.
     let mut parts = Vec::with_capacity(chosen.len());
-    for Chosen { number, etag, checksum } in chosen {
+    for ChosenPart { number, etag, checksum } in chosen {
         let invalid =
             || s3_error!(InvalidPart, "part {number} is missing, or has another ETag or checksum");
-        let place = listing.parts.binary_search_by_key(number, |part| part.label.number);
-        let part = &listing.parts[place.map_err(|_| invalid())?];
-        let kept = Checksum::from_stored(part.label.checksum.as_deref());
-        if part.label.etag != *etag || (checksum.is_some() && *checksum != kept) {
+        let index = listing.parts.binary_search_by_key(number, |part| part.label.number);
+        let part = &listing.parts[index.map_err(|_| invalid())?];
+        let stored_checksum = Checksum::from_stored(part.label.checksum.as_deref());
+        let checksum_differs = checksum.is_some() && *checksum != stored_checksum;
+        if part.label.etag != *etag || checksum_differs {
             return Err(invalid());
         }
-        parts.push((kept, part.size));
+        parts.push((stored_checksum, part.size));
     }
     let size: u64 = parts.iter().map(|(_, size)| size).sum();
     if head.number_header("x-amz-mp-object-size")?.is_some_and(|given| given != size) {
         return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, not as many as given"));
     }
 
-    // Use the checksum algorithm that the upload was created with, or else that of the checksum in
-    // this request.
+    object_checksum(head, &listing.upload, parts)
+}
+
+/// Derives the checksum of a multipart object from the checksum and the size of each of its
+/// `parts`, and compares it with the checksum in the request, if there is one. Returns `None` if
+/// neither the upload nor the request asks for a checksum.
+fn object_checksum(
+    head: &Head,
+    upload: &MultipartInfo,
+    parts: Vec<(Option<Checksum>, u64)>,
+) -> S3Result<Option<Checksum>> {
+    // Use the algorithm that the upload was created with. If it has none, use the algorithm of the
+    // checksum in this request.
     let given = Checksum::given(head)?;
     let kind = Kind::requested(head)?;
-    let plan = match (Plan::of(&listing.upload), &given) {
+    let plan = match (Plan::of(upload), &given) {
         (Some(plan), _) => plan,
         (None, Some(given)) => {
-            let kind = kind.or(given.algorithm.kind(Some(given.kind())).ok());
+            // Unless a header names the kind, infer it from the form of the given checksum. If the
+            // algorithm does not support the inferred kind, use the algorithm's default.
+            let inferred_kind = given.algorithm.kind(Some(given.kind())).ok();
+            let kind = kind.or(inferred_kind);
             Plan { algorithm: given.algorithm, kind: given.algorithm.kind(kind)? }
         }
         (None, None) => return Ok(None),
@@ -391,11 +436,12 @@ fn check_parts(
         return Err(s3_error!(BadDigest, "the upload began with another type of checksum"));
     }
 
-    // Derive the object's checksum from those of the parts, and compare it with the client's.
-    let of_plan = |(kept, size): (Option<Checksum>, u64)| {
-        Some((kept.filter(|kept| kept.algorithm == plan.algorithm)?, size))
+    // Combine the checksums of the parts. Every part must have one with the plan's algorithm.
+    let require_algorithm = |(stored, size): (Option<Checksum>, u64)| {
+        let checksum = stored.filter(|stored| stored.algorithm == plan.algorithm)?;
+        Some((checksum, size))
     };
-    let parts: Option<Vec<_>> = parts.into_iter().map(of_plan).collect();
+    let parts: Option<Vec<_>> = parts.into_iter().map(require_algorithm).collect();
     let checksum =
         parts.and_then(|parts| plan.algorithm.join(plan.kind, &parts)).ok_or_else(|| {
             s3_error!(InvalidRequest, "not every part was sent with a {}", plan.algorithm.name())

@@ -1,4 +1,8 @@
-//! The S3 operations on the tags and the ACL of an object.
+//! The S3 operations that read and change the tags and the ACL of an object. The only ACLs are
+//! `private` and `public-read`, so an ACL is represented by the flag `is_public`.
+//!
+//! Tags and ACLs need the same feature level as bucket settings. `has_settings` and
+//! `require_settings` check that the cluster has reached that level.
 
 use http02::StatusCode;
 use jangada_files::internal::MAX_TAGS;
@@ -60,6 +64,7 @@ impl Call<'_> {
     }
 
     /// For an operation that keeps the object's ACL, fails if the request asks for a different ACL.
+    /// `name` is the name of the object's file.
     pub(super) async fn require_present_acl(&self, name: &str) -> S3Result {
         if acl::requested(self.head).is_none() {
             return Ok(());
@@ -69,26 +74,30 @@ impl Call<'_> {
         acl::require_unchanged(self.head, object.attributes.has_public_acl())
     }
 
-    /// Sends a command that changes the object's tags or ACL. `allowed` is the result of
-    /// `check_tags_and_acl`.
-    ///
-    /// If the cluster's feature level has no settings, that check allows only the defaults, which
-    /// every object has already. Then it is enough to check that the object exists and is writable.
+    /// Sends a command that changes the object's tags or ACL. `build_command` gets the reference to
+    /// the object's file. `allowed` is the result of `check_tags_and_acl`, and `body` identifies
+    /// the request in its idempotency key.
     async fn amend(
         &self,
         body: &[u8],
         allowed: S3Result,
-        command: impl FnOnce(String) -> Command,
+        build_command: impl FnOnce(String) -> Command,
     ) -> S3Result {
+        // If the feature level is too low for tags and ACLs, the only allowed request is for no
+        // tags and a private ACL. Every object has those already, so send no command, and only
+        // check that the object exists and is writable.
         if allowed.is_ok() && !self.has_settings().await? {
             return self.attributes(Access::Write).await.map(drop);
         }
-        let command = command(format!("/{}", self.lookup_name()?));
+
+        // The leading `/` makes the store read the reference as a name, and never as a UUID.
+        let command = build_command(format!("/{}", self.lookup_name()?));
         let prepared =
             allowed.and_then(|()| Ok(Change { writer: self.writer()?, command, pinned: None }));
         self.change(body, prepared).await.map(drop)
     }
 
+    /// Reads the attributes of the request's object. Fails unless the access key has this access.
     pub(super) async fn attributes(&self, access: Access) -> S3Result<Attributes> {
         Ok(self.reader(access).details(&self.lookup_name()?).await.or_s3()?.attributes)
     }

@@ -1,4 +1,9 @@
-//! The S3 operation `PutObject`, which writes an object or, with an offset, appends to one.
+//! The S3 operation `PutObject`, which writes an object. With the header
+//! `x-amz-write-offset-bytes`, it appends to an object whose size must equal that offset.
+//!
+//! A request takes three steps: choose the `Mode`, receive and upload the content, and commit the
+//! content with one command. An append at offset 0 is special, because it also creates the object
+//! if there is none. Its mode therefore depends on a read, which a concurrent write can invalidate.
 
 use http02::StatusCode;
 use jangada_engine::internal::prelude::*;
@@ -22,9 +27,9 @@ use crate::text::hex;
 enum Mode {
     /// An ordinary write, which creates or overwrites the object.
     Replace,
-    /// An append at 0 to an object that does not exist.
+    /// An append at offset 0 to an object that does not exist.
     Create,
-    /// An append at 0 with new attributes, which replaces the existing empty object.
+    /// An append at offset 0 with new attributes, which replaces the existing empty object.
     ReplaceEmpty,
     /// An append to an object that must have this size.
     Append(u64),
@@ -45,11 +50,13 @@ impl Call<'_> {
             ));
         }
 
-        // Receive the content. A failed check is passed to `receive`, so that a retry gets the
-        // answer of the first attempt.
+        // Receive the content. If a check fails, pass its error to `receive` instead of returning
+        // it. The request may be a retry, which must get the answer of the first attempt.
         let tags = attributes.tags();
         let (mode, checked) = match self.mode(&name, &attributes).await {
             Ok(mode) => (mode, self.check_tags_and_acl(&tags, attributes.has_public_acl()).await),
+            // Only an append can fail here. Nothing is uploaded then, so the mode only serves to
+            // mark the request as an append.
             Err(error) => (Mode::Create, Err(error)),
         };
         let upload = async |writer: &Client, payload: &mut Payload| match mode {
@@ -71,8 +78,9 @@ impl Call<'_> {
         };
 
         let mut response = empty(StatusCode::OK);
-        // A retry gets the answer of the first attempt, which may have chosen another mode.
-        let (etag, size, is_whole) = match answer {
+        // Go by the answer and not by `mode`: a retry gets the answer of the first attempt, which
+        // may have chosen another mode.
+        let (etag, size, wrote_whole_object) = match answer {
             Answer::Written(written) => {
                 self.set_expiration(&mut response, &written.file, written.modified, &tags).await;
                 (written.etag, written.file.size, true)
@@ -89,7 +97,7 @@ impl Call<'_> {
         }
         if let Some(checksum) = checksum {
             checksum.set_header(&mut response);
-            if is_whole {
+            if wrote_whole_object {
                 response.set("x-amz-checksum-type", Kind::FullObject.name());
             }
         }
@@ -99,7 +107,7 @@ impl Call<'_> {
     /// Decides whether the request creates, replaces or appends. The state that is read here only
     /// selects the command; the command checks that state again.
     async fn mode(&self, name: &str, attributes: &Attributes) -> S3Result<Mode> {
-        // The content type does not count, because many clients send one without being asked.
+        // The content type does not count as metadata here, because many clients always send one.
         let has_metadata = !attributes.metadata.is_empty() || !attributes.headers.is_empty();
         match self.head.number_header("x-amz-write-offset-bytes")? {
             None => Ok(Mode::Replace),
@@ -119,18 +127,24 @@ impl Call<'_> {
         }
     }
 
+    /// Returns whether the request is an append at offset 0.
     pub(super) fn appends_at_zero(&self) -> bool {
         matches!(self.head.number_header("x-amz-write-offset-bytes"), Ok(Some(0)))
     }
 
-    /// Whether an append at 0 has failed only because its object has appeared or disappeared since
-    /// its [mode](Self::mode) was chosen. In another mode, it may succeed.
+    /// Returns whether `error` means that an append at offset 0 has lost a race: another write has
+    /// created or deleted the object since the [mode](Self::mode) was chosen. A retry chooses the
+    /// mode again, and may succeed.
     pub(super) fn is_overtaken(&self, error: &ClientError) -> bool {
-        let allows_absence = |test| matches!(test, Test::Absent | Test::EtagNotIn(_));
+        if !self.appends_at_zero() {
+            return false;
+        }
+
         match error {
-            _ if !self.appends_at_zero() => false,
             ClientError::Refused(Refusal::NameExists { .. }) => true,
+            // If the request's own conditions need the object to exist, the refusal is genuine.
             ClientError::Refused(Refusal::NoSuchFile { .. }) => {
+                let allows_absence = |test| matches!(test, Test::Absent | Test::EtagNotIn(_));
                 Conditions::of(self.head, "").is_ok_and(|it| it.tests().all(allows_absence))
             }
             _ => false,
@@ -139,18 +153,23 @@ impl Call<'_> {
 
     /// Checks the permission, the size limit, the quota and the free space before a large content
     /// is uploaded. The chunks of an upload carry no access key, so the store cannot check them.
-    /// The retry of a request that has succeeded does not get such a refusal: see
-    /// [`receive`](Self::receive).
+    ///
+    /// The caller, [`receive`](Self::receive), ignores an error from here if an earlier attempt of
+    /// the same request has succeeded.
     pub(super) async fn admit_upload(&self, length: u64) -> S3Result {
-        let most = self.reader(Access::Write).capacity().await.or_s3()?.capacity.file_bytes;
-        if length > most {
-            return Err(s3_error!(EntityTooLarge, "an object has at most {most} bytes"));
+        let max_size = self.reader(Access::Write).capacity().await.or_s3()?.capacity.file_bytes;
+        if length > max_size {
+            return Err(s3_error!(EntityTooLarge, "an object has at most {max_size} bytes"));
         }
 
         // Check the quota locally first, which is fast. The local state may be behind, so a
         // linearizable read must confirm a refusal.
-        if self.excess(&self.host.local().with_timeout(LOCAL_READ_TIMEOUT), length).await.is_some()
-            && let Some(refusal) = self.excess(&self.host.reader(), length).await
+        let exceeds_quota_locally = self
+            .quota_refusal(&self.host.local().with_timeout(LOCAL_READ_TIMEOUT), length)
+            .await
+            .is_some();
+        if exceeds_quota_locally
+            && let Some(refusal) = self.quota_refusal(&self.host.reader(), length).await
         {
             return Err(refusal.into()).or_s3();
         }
@@ -162,9 +181,10 @@ impl Call<'_> {
     }
 
     /// Returns the refusal that a content of this length would get for exceeding the bucket's
-    /// quota.
-    async fn excess(&self, client: &Client, length: u64) -> Option<Refusal> {
-        // A part may replace another one, and is checked only when it has arrived.
+    /// quota, or `None` if the content is not known to exceed it.
+    async fn quota_refusal(&self, client: &Client, length: u64) -> Option<Refusal> {
+        // A part of a multipart upload may replace an earlier part, which frees space. So the quota
+        // is checked only when the part has arrived.
         if self.head.parameter("uploadId").is_some() {
             return None;
         }
@@ -186,13 +206,13 @@ async fn commit(
         }
         Mode::Replace | Mode::Create | Mode::ReplaceEmpty => {
             // `ReplaceEmpty` has the precondition that the object is still empty.
-            let if_empty =
+            let conditional_writer =
                 matches!(mode, Mode::ReplaceEmpty).then(|| writer.when(&name, Test::Size(0)));
             let uuid = writer.new_uuid();
             let attributes = Box::new(attributes);
             let replace = !matches!(mode, Mode::Create);
             let put = |size, upload| Command::Put { uuid, name, size, upload, replace, attributes };
-            if_empty.as_ref().unwrap_or(writer).commit(content, put).await
+            conditional_writer.as_ref().unwrap_or(writer).commit(content, put).await
         }
     }
 }

@@ -1,9 +1,12 @@
-//! The S3 operations on the settings of buckets. A setting that jangada supports is changed with a
-//! command to the file store. Tools also ask for the others, such as versioning, which can be read,
-//! and be set to their defaults.
+//! The S3 operations that read, set and delete the settings of a bucket. A request names its
+//! setting with a *subresource*, which is a query parameter such as `?cors`. There are three cases:
 //!
-//! Some tools wait until they can read back a setting that has no effect here. Such a setting is
-//! stored as a *note*: a metadata entry of the bucket's *record*, the empty file `BUCKET/`.
+//! - A setting that jangada supports is changed with a command to the file store.
+//! - Tools also ask for unsupported settings. These always read as Amazon's default, and can at
+//!   most be set to that default.
+//! - Suspended versioning, and a public access block that blocks nothing, have no effect either.
+//!   But some tools set them, and then wait until they can read them back. So they are stored as
+//!   *notes*. A note is a metadata entry of the bucket's *record*, the empty file `BUCKET/`.
 
 use http02::StatusCode;
 use jangada_engine::ClientError;
@@ -18,17 +21,17 @@ use crate::gate::{Element, Setting, Unset};
 use crate::response::{Response, document, empty};
 use crate::xml::{self, Invalid, Parsed, Parser};
 
-/// The name of the note that says that versioning was suspended.
+/// The name of the note which records that a client has suspended versioning.
 const VERSIONING: &str = "versioning";
 const SUSPENDED: &str = "Suspended";
 
-/// The name of the note that says that [`NO_BLOCK`] was put.
+/// The name of the note which records that a client has set the public access block [`NO_BLOCK`].
 const BLOCK_NOTE: &str = "public-access-block";
 /// The subresource of the public access block, and the root element of its document.
 const BLOCK: &str = "publicAccessBlock";
 const BLOCK_ROOT: &str = "PublicAccessBlockConfiguration";
-/// The public access block that blocks nothing. Instructions for Amazon S3 put it before a public
-/// policy.
+/// The public access block that blocks nothing. It is accepted because guides for Amazon S3 tell
+/// users to set it before they set a public bucket policy.
 const NO_BLOCK: &[Element] = &[
     ("BlockPublicAcls", "false"),
     ("IgnorePublicAcls", "false"),
@@ -37,6 +40,8 @@ const NO_BLOCK: &[Element] = &[
 ];
 
 impl Call<'_> {
+    /// Returns the document of the setting that the request names. For an unsupported setting, it
+    /// responds as Amazon does if the setting was never configured.
     pub(super) async fn get_setting(&self) -> S3Result<Response> {
         let Setting { subresource, default } = self.setting()?;
         let settings = self.settings(Access::Read).await?;
@@ -48,10 +53,11 @@ impl Call<'_> {
                 }
             }))
         };
+
+        if *subresource == BLOCK && self.note(BLOCK_NOTE).await?.is_some() {
+            return show(BLOCK_ROOT, NO_BLOCK);
+        }
         match default {
-            _ if *subresource == BLOCK && self.note(BLOCK_NOTE).await?.is_some() => {
-                show(BLOCK_ROOT, NO_BLOCK)
-            }
             Unset::Supported => documents::show(subresource, &self.head.bucket, &settings),
             Unset::Missing(code) => missing(code),
             Unset::List(_) if self.head.parameter("id").is_some() => missing("NoSuchConfiguration"),
@@ -60,12 +66,14 @@ impl Call<'_> {
         }
     }
 
+    /// Sets the setting that the request names to the document in `body`.
     pub(super) async fn put_setting(&self, body: &[u8]) -> S3Result<Response> {
         let Setting { subresource, default } = self.setting()?;
         match default {
             Unset::Supported => {
                 self.configure(documents::parse(subresource, self.head, body)?, body).await?;
             }
+            // An unsupported setting can only be set to its default, so there is nothing to store.
             Unset::Document(root, content) => {
                 check_document(body, subresource, root, content)?;
                 self.check_bucket(Access::Write).await?;
@@ -96,7 +104,8 @@ impl Call<'_> {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    /// Returns the settings of the bucket, for a key with this access.
+    /// Returns the settings of the bucket, or the defaults if the cluster's feature level has no
+    /// bucket settings. Fails unless the access key has this access.
     pub(super) async fn settings(&self, access: Access) -> S3Result<BucketSettings> {
         if !self.has_settings().await? {
             return self.check_bucket(access).await.map(|()| BucketSettings::default());
@@ -104,28 +113,33 @@ impl Call<'_> {
         Ok(self.reader(access).bucket_details(&self.head.bucket).await.or_s3()?.settings)
     }
 
-    /// Changes the settings of the bucket. Applications set them whenever they start, so a request
-    /// that changes nothing needs only write access, and works at any feature level. `content`
-    /// identifies the request for its idempotency key.
+    /// Changes the settings of the bucket. `content` identifies the request in its idempotency key.
+    ///
+    /// A real change needs admin access, and a feature level with bucket settings. But applications
+    /// send the same settings whenever they start. So a request that changes nothing needs only
+    /// write access, and works at any feature level.
     pub(super) async fn configure(&self, change: BucketChange, content: &[u8]) -> S3Result {
-        let changed = async {
+        let apply_change = async {
             self.require_settings().await?;
             let administrator = self.once(self.administrator()?, content);
             let old = match self.host.reader().bucket_details(&self.head.bucket).await {
                 Err(ClientError::Refused(_)) => BucketSettings::default(),
                 old => old.or_s3()?.settings,
             };
+            // If the change makes the bucket private, record that, so that the servers'
+            // configuration does not make it public again.
             let change = old.with_private_mark(change.clone());
             administrator.configure_bucket(&self.head.bucket, change).await.or_s3()
         };
-        let Err(refused) = changed.await else {
+        let Err(error) = apply_change.await else {
+            // The change has succeeded. Update this thread's cache of expiry rules.
             if let Some(rules) = change.expiry {
                 self.remember_rules(rules);
             }
             return Ok(());
         };
-        if !matches!(refused.code, S3ErrorCode::AccessDenied | S3ErrorCode::NotImplemented) {
-            return Err(refused);
+        if !matches!(error.code, S3ErrorCode::AccessDenied | S3ErrorCode::NotImplemented) {
+            return Err(error);
         }
 
         // The key is no administrator, or the feature level is too low. Succeed anyway if the
@@ -134,18 +148,20 @@ impl Call<'_> {
         let mut change = change;
         change.s3_wording.clear();
         let changes_nothing = old.clone().changed(change) == Ok(old);
-        if changes_nothing { Ok(()) } else { Err(refused) }
+        if changes_nothing { Ok(()) } else { Err(error) }
     }
 
     /// Answers `GetObjectRetention` and `GetObjectLegalHold`. Both fail, because no bucket has S3
     /// Object Lock.
     pub(super) async fn get_object_lock(&self) -> S3Result<Response> {
+        // A missing object or permission is reported first.
         self.attributes(Access::Read).await?;
         // The message has Amazon's words, because clients look for them.
         Err(s3_error!(InvalidRequest, "Bucket is missing Object Lock Configuration"))
     }
 
-    /// Amazon writes `us-east-1` as an empty element.
+    /// Handles `GetBucketLocation`. Every bucket is in the region `us-east-1`, which Amazon writes
+    /// as an empty element.
     pub(super) async fn get_bucket_location(&self) -> S3Result<Response> {
         self.check_bucket(Access::Read).await?;
         Ok(document("LocationConstraint", |_| {}))
@@ -158,7 +174,8 @@ impl Call<'_> {
         }))
     }
 
-    /// Accepts only suspending versioning, which is noted but has no effect on objects.
+    /// Handles `PutBucketVersioning`. Versioning is not supported, so a request may only suspend
+    /// it. That is stored as a note, and has no effect on objects.
     pub(super) async fn put_bucket_versioning(&self, body: &[u8]) -> S3Result<Response> {
         const OFF: &[Element] = &[("Status", SUSPENDED), ("MfaDelete", "Disabled")];
         let found = check_document(body, VERSIONING, "VersioningConfiguration", OFF)?;
@@ -169,7 +186,7 @@ impl Call<'_> {
         self.set_note(VERSIONING, Some(SUSPENDED)).await.map(|()| empty(StatusCode::OK))
     }
 
-    /// Returns the value of a note.
+    /// Returns the value of a note, or `None` if the bucket does not have this note.
     async fn note(&self, name: &str) -> S3Result<Option<String>> {
         let record = self.reader(Access::Read).details(&self.record()).await.or_s3();
         Ok(if is_missing(&record) { None } else { record?.attributes.metadata.remove(name) })
@@ -178,27 +195,35 @@ impl Call<'_> {
     /// Stores a note, or removes it if `value` is `None`.
     async fn set_note(&self, name: &str, value: Option<&str>) -> S3Result {
         let writer = self.administrator()?.in_bucket(&self.head.bucket);
+        // Make sure that the bucket has a record to hold the note.
         writer.create_bucket(&self.head.bucket).await.or_s3()?;
+
         // OpenTofu sets several notes at the same time. To lose no update, require that the record
         // is unchanged since it was read, if the feature level supports that.
-        let is_guarded = self.has_settings().await?;
-        let note = async {
+        let can_check_version = self.has_settings().await?;
+        let update_record = async {
             let FileDetails { info, mut attributes, .. } =
                 self.reader(Access::Admin).details(&self.record()).await?;
             attributes.metadata.remove(name);
-            attributes.metadata.extend(value.map(|value| (name.to_owned(), value.to_owned())));
-            let unchanged =
-                if is_guarded { Test::Version(info.uuid, info.revision) } else { Test::Exists };
+            if let Some(value) = value {
+                attributes.metadata.insert(name.to_owned(), value.to_owned());
+            }
+            let unchanged = if can_check_version {
+                Test::Version(info.uuid, info.revision)
+            } else {
+                Test::Exists
+            };
             writer.when(&self.record(), unchanged).set_attributes(&self.record(), attributes).await
         };
-        match note.await {
+        match update_record.await {
             Err(ClientError::Refused(
                 Refusal::ConditionFailed { .. } | Refusal::NoSuchFile { .. },
             )) => Err(changed_meanwhile()),
-            noted => noted.map(drop).or_s3(),
+            result => result.map(drop).or_s3(),
         }
     }
 
+    /// Returns the setting that the request's subresource names.
     fn setting(&self) -> S3Result<&'static Setting> {
         Setting::of(self.head).ok_or_else(not_implemented)
     }
@@ -209,6 +234,7 @@ impl Call<'_> {
     }
 }
 
+/// Returns the error for an attempt to change an unsupported setting.
 fn cannot_change(subresource: &str) -> S3Error {
     let advice = match subresource {
         BLOCK => ": `jangada bucket set --private` removes all public access",
@@ -226,17 +252,18 @@ fn check_document(
     allowed: &[Element],
 ) -> S3Result<Vec<&'static str>> {
     let mut found = Vec::new();
-    let mut asks_for_more = false;
+    // `xml::parse` reports every failure as malformed XML, so track an unsupported value here.
+    let mut has_unsupported_value = false;
     let parsed = xml::parse(body, root, |parser, name| {
         let read = read_element(parser, name, allowed);
-        asks_for_more = matches!(read, Err(Invalid::Value));
+        has_unsupported_value = matches!(read, Err(Invalid::Value));
         let name = read?;
         if !found.contains(&name) {
             found.push(name);
         }
         Ok(())
     });
-    if asks_for_more { Err(cannot_change(subresource)) } else { parsed.map(|()| found) }
+    if has_unsupported_value { Err(cannot_change(subresource)) } else { parsed.map(|()| found) }
 }
 
 /// Reads the content of an element, and returns its name. `Invalid::Value` means that the element

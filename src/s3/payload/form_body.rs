@@ -1,6 +1,9 @@
-//! Reads a body of the type `multipart/form-data` (RFC 7578) as it arrives: first the fields, which
-//! have a small limit, and then the file, which is passed on in pieces. Existing libraries buffer
-//! without a limit, which is unsafe before the sender's signature has been verified.
+//! Parses the `multipart/form-data` body (RFC 7578) of a browser upload (`PostObject`) as it
+//! arrives. The caller first reads the fields with `fields`, and then streams the file with `next`.
+//!
+//! The form's signature is one of the fields, so they are read before the sender is authenticated.
+//! Their total size is therefore limited. Existing libraries are not used because they buffer
+//! without a limit.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,18 +27,21 @@ pub(crate) type Fields = BTreeMap<String, String>;
 
 /// The body of a form.
 pub(crate) struct FormBody {
+    /// The stream of the request's body; `None` once it has ended.
     body: Option<RequestBody>,
-    /// What ends a field: a line break, two dashes and the boundary.
+    /// The bytes that end a field: a line break, two dashes and the boundary.
     delimiter: Vec<u8>,
-    /// What has arrived, and was not passed on yet.
+    /// The bytes that have arrived, but have not been consumed yet.
     buffer: BytesMut,
     /// The length of the whole body, or 0 if that is not known.
     pub(crate) length: u64,
     /// How many more bytes may come before the file.
     allowance: usize,
-    /// The sizes that the file may have, and how much of it was read.
+    /// The sizes that the form's policy allows the file to have.
     pub(crate) sizes: RangeInclusive<u64>,
+    /// The number of bytes of the file that were read so far.
     read: u64,
+    /// Whether the file was read to its end, and the rest of the body was checked.
     has_ended: bool,
 }
 
@@ -48,7 +54,8 @@ impl FormBody {
         Ok(Self {
             body: Some(body),
             delimiter: format!("\r\n--{boundary}").into(),
-            // The first delimiter needs no line break before it.
+            // The first boundary need not follow a line break. Prepend one, so that `delimiter`
+            // matches there, too.
             buffer: BytesMut::from("\r\n"),
             length: 0,
             allowance: MAX_FIELDS,
@@ -62,20 +69,26 @@ impl FormBody {
     pub(crate) async fn fields(&mut self) -> S3Result<(Fields, String)> {
         let mut fields = Fields::new();
         let delimiter = self.delimiter.clone();
+        // Skip the preamble before the first field.
         self.read_until(&delimiter).await?;
+
         loop {
+            // Two dashes after a delimiter end the form, which then has no file.
             while self.buffer.len() < 2 {
                 self.fill().await?;
             }
             if self.buffer.starts_with(b"--") {
                 return Err(not_one_file());
             }
+
+            // The headers of a field end with an empty line, and contain its name.
             let disposition = disposition(&self.read_until(b"\r\n\r\n").await?)?;
             let name =
                 parameter(&disposition, "name").ok_or_else(|| malformed("a field has no name"))?;
             if name.eq_ignore_ascii_case("file") {
                 return Ok((fields, parameter(&disposition, "filename").unwrap_or_default()));
             }
+
             let value = String::from_utf8(self.read_until(&delimiter).await?.into());
             let value =
                 value.map_err(|_| s3_error!(InvalidArgument, "the field {name:?} is not UTF-8"))?;
@@ -87,7 +100,7 @@ impl FormBody {
     }
 
     /// Returns a lower bound for the size of the file, capped at the maximum that the policy
-    /// allows.
+    /// allows. At most `MAX_FIELDS` bytes of the body precede the file, and as many follow it.
     pub(crate) fn least_size(&self) -> u64 {
         self.length.saturating_sub(2 * MAX_FIELDS as u64).min(*self.sizes.end())
     }
@@ -95,9 +108,11 @@ impl FormBody {
     /// Returns the next piece of the file; `None` at its end.
     pub(crate) async fn next(&mut self) -> S3Result<Option<Bytes>> {
         while !self.has_ended {
-            let end = memmem::find(&self.buffer, &self.delimiter);
-            // The end of the buffer may be the beginning of the delimiter.
-            let length = end.unwrap_or(self.buffer.len().saturating_sub(self.delimiter.len()));
+            // Return the bytes before the delimiter. If the buffer has no delimiter, hold back its
+            // last bytes, because they may be the beginning of one.
+            let end_of_file = memmem::find(&self.buffer, &self.delimiter);
+            let length =
+                end_of_file.unwrap_or(self.buffer.len().saturating_sub(self.delimiter.len()));
             self.read += length as u64;
             if self.read > *self.sizes.end() {
                 return Err(s3_error!(
@@ -106,7 +121,8 @@ impl FormBody {
                     self.sizes.end()
                 ));
             }
-            match (length, end) {
+
+            match (length, end_of_file) {
                 (0, None) => self.fill().await?,
                 (0, Some(_)) => self.finish().await?,
                 _ => return Ok(Some(self.buffer.split_to(length).freeze())),
@@ -115,7 +131,8 @@ impl FormBody {
         Ok(None)
     }
 
-    /// Reads what follows the file. S3 ignores fields there, such as the button of the form.
+    /// Reads and checks the rest of the body after the file, and checks the file's minimum size. As
+    /// in S3, fields after the file are ignored, such as the form's submit button.
     async fn finish(&mut self) -> S3Result {
         while self.buffer.len() <= MAX_FIELDS
             && let Some(piece) = receive(&mut self.body).await?
@@ -127,7 +144,8 @@ impl FormBody {
             return Err(not_one_file());
         }
 
-        // The buffer begins with the delimiter that has ended the file.
+        // The buffer begins with the delimiter that has ended the file. A real delimiter is
+        // followed by white space, or by the `--` that ends the form.
         let after = &self.buffer[self.delimiter.len()..];
         let is_delimiter =
             after.starts_with(b"--") || after.first().is_some_and(u8::is_ascii_whitespace);
@@ -135,6 +153,7 @@ impl FormBody {
         if !is_delimiter || memmem::find(&self.buffer, &final_delimiter).is_none() {
             return Err(malformed("it does not end with its boundary"));
         }
+
         if self.read < *self.sizes.start() {
             return Err(s3_error!(
                 EntityTooSmall,
@@ -146,13 +165,14 @@ impl FormBody {
         Ok(())
     }
 
-    /// Returns what comes before `end`, and consumes both.
+    /// Consumes the body up to and including the next occurrence of `end`, and returns the bytes
+    /// before `end`. Fails if that would exceed the limit on the bytes before the file.
     async fn read_until(&mut self, end: &[u8]) -> S3Result<BytesMut> {
         let mut searched = 0;
         loop {
             let allowed = &self.buffer[..self.buffer.len().min(self.allowance)];
-            if let Some(place) = memmem::find(&allowed[searched..], end) {
-                let before = self.buffer.split_to(searched + place);
+            if let Some(offset) = memmem::find(&allowed[searched..], end) {
+                let before = self.buffer.split_to(searched + offset);
                 self.buffer.advance(end.len());
                 self.allowance -= before.len() + end.len();
                 return Ok(before);
@@ -163,6 +183,8 @@ impl FormBody {
                     "a form may have at most {MAX_FIELDS} bytes before its field `file`"
                 ));
             }
+
+            // Search the last bytes again next time, because `end` may span two pieces.
             searched = allowed.len().saturating_sub(end.len());
             self.fill().await?;
         }

@@ -1,5 +1,8 @@
 //! Reads the content of a request, and verifies its length, hashes and checksums. The stream ends
 //! without an error only if all of them match, so corrupted content is never committed.
+//!
+//! The *body* is the bytes that HTTP delivers, and the *content* is what remains after `Wire` has
+//! removed any framing, such as `aws-chunked`. The S3 operations read the content from a `Payload`.
 
 pub(crate) mod form_body;
 mod wire;
@@ -35,16 +38,19 @@ pub(crate) struct Payload {
     md5: Option<[u8; 16]>,
     /// The algorithm of the checksum that the client sends or asks for.
     algorithm: Option<Algorithm>,
-    given: Given,
+    checksum_source: ChecksumSource,
     hasher: OffloadedHasher<Hasher>,
     /// The hashes of the content, once all of it has been read and verified.
     digests: Option<Digests>,
 }
 
 /// Where the client has put its checksum.
-enum Given {
+enum ChecksumSource {
+    /// The client sends no checksum.
     Nowhere,
+    /// A header has this checksum, in base64.
     Header(String),
+    /// The checksum follows the content, in the trailer of an `aws-chunked` body.
     Trailer,
 }
 
@@ -60,26 +66,30 @@ impl Payload {
         let trailer = head.header("x-amz-trailer");
         let length = announced_length(head, operation, &wire.encoding)?;
 
-        let md5 = head.header("content-md5").map(|md5| {
-            let md5 = BASE64.decode(md5).ok().and_then(|md5| md5.try_into().ok());
+        let md5 = head.header("content-md5").map(|encoded| {
+            let md5 = BASE64.decode(encoded).ok().and_then(|bytes| bytes.try_into().ok());
             md5.ok_or_else(|| s3_error!(InvalidDigest, "`Content-MD5` is not 16 bytes in base64"))
         });
 
-        // Find the client's checksum, which is in a header or in the trailer. In
-        // `CompleteMultipartUpload`, a checksum header describes the whole object, not the body of
-        // the request.
-        let is_of_body = operation != Operation::CompleteMultipartUpload;
-        // The SDK for JavaScript has no body when it presigns a URL, so it puts the checksum of an
-        // empty content into the URL.
+        // Ignore a checksum header in two cases. First, in `CompleteMultipartUpload` it describes
+        // the whole object, not the body of the request.
+        let describes_body = operation != Operation::CompleteMultipartUpload;
+        // Second, the SDK for JavaScript has no body when it presigns a URL, so it puts the
+        // checksum of an empty content into the URL as a placeholder.
         let is_placeholder = |given: &Checksum| {
             head.came_as_parameter(given.algorithm.header()) && given.is_of_nothing()
         };
-        let given = Checksum::given(head)?.filter(|given| is_of_body && !is_placeholder(given));
-        let (algorithm, given) = match (given, trailer) {
-            (None, None) => (Algorithm::requested(head)?, Given::Nowhere),
-            (Some(Checksum { algorithm, value }), None) => (Some(algorithm), Given::Header(value)),
+        let in_header =
+            Checksum::given(head)?.filter(|given| describes_body && !is_placeholder(given));
+
+        // The client's checksum may be in a header or in the trailer, but not in both.
+        let (algorithm, checksum_source) = match (in_header, trailer) {
+            (None, None) => (Algorithm::requested(head)?, ChecksumSource::Nowhere),
+            (Some(Checksum { algorithm, value }), None) => {
+                (Some(algorithm), ChecksumSource::Header(value))
+            }
             (None, Some(name)) => match Algorithm::of_header(name) {
-                Some(algorithm) => (Some(algorithm), Given::Trailer),
+                Some(algorithm) => (Some(algorithm), ChecksumSource::Trailer),
                 None => return Err(s3_error!(NotImplemented, "the trailer {name:?} is unknown")),
             },
             (Some(_), Some(_)) => return Err(s3_error!(InvalidRequest, "send only one checksum")),
@@ -91,19 +101,21 @@ impl Payload {
             ));
         }
 
-        let is_hashed = matches!(wire.encoding, Encoding::Hashed(_));
-        let hasher =
-            Hasher::with(algorithm.into_iter().chain(is_hashed.then_some(Algorithm::Sha256)));
+        // Compute the client's checksum, and also the SHA-256 if the signature covers it.
+        let signed_algorithm =
+            matches!(wire.encoding, Encoding::Hashed(_)).then_some(Algorithm::Sha256);
+        let hasher = Hasher::with(algorithm.into_iter().chain(signed_algorithm));
         let hasher = OffloadedHasher::new(hasher, Hasher::update, threads);
         let md5 = md5.transpose()?;
-        Ok(Self { wire, length, read: 0, md5, algorithm, given, hasher, digests: None })
+        Ok(Self { wire, length, read: 0, md5, algorithm, checksum_source, hasher, digests: None })
     }
 
+    /// Returns the length of the content, if the request announces it.
     pub(crate) fn length(&self) -> Option<u64> {
         self.length
     }
 
-    /// The length that the content is known to have at least.
+    /// Returns a lower bound for the length of the content.
     pub(crate) fn least_length(&self) -> u64 {
         match &self.wire.encoding {
             Encoding::Form(form) => form.least_size(),
@@ -111,7 +123,7 @@ impl Payload {
         }
     }
 
-    /// Computes this checksum, too. Nothing must have been read.
+    /// Adds `algorithm` to the checksums that are computed. Call this before reading any content.
     pub(crate) fn also_compute(&mut self, algorithm: Algorithm) {
         self.hasher.idle().expect("invariant: nothing has been read").add(algorithm);
     }
@@ -122,7 +134,7 @@ impl Payload {
         2 * self.length.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize
     }
 
-    /// Reads all of a content that has at most `limit` bytes.
+    /// Reads the whole content into memory. Fails if it has more than `limit` bytes.
     pub(crate) async fn collect(&mut self, limit: usize) -> S3Result<Vec<u8>> {
         let too_long = || {
             s3_error!(
@@ -143,12 +155,13 @@ impl Payload {
         Ok(content)
     }
 
-    /// The hashes of the content, which must have been read to its end.
+    /// Returns the hashes of the content. Fails unless the content was read to its end.
     pub(crate) fn digests(&self) -> S3Result<&Digests> {
         self.digests.as_ref().ok_or_else(|| failed(&"the body was not read to its end"))
     }
 
-    /// The checksum that was sent or asked for.
+    /// Returns the content's checksum in the algorithm that the client has used or asked for.
+    /// Returns `None` if there is no such algorithm, or if the content was not read to its end.
     pub(crate) fn checksum(&self) -> Option<Checksum> {
         self.digests.as_ref()?.checksum(self.algorithm?)
     }
@@ -163,8 +176,11 @@ impl Payload {
                 self.digests = Some(self.verify(digests)?);
                 break;
             };
+
             self.read += piece.len() as u64;
-            if let Some(length) = self.length.filter(|&length| self.read > length) {
+            if let Some(length) = self.length
+                && self.read > length
+            {
                 return Err(wrong_length(length));
             }
             if !piece.is_empty() {
@@ -177,11 +193,20 @@ impl Payload {
 
     /// Checks the length and the `digests` of the whole content against what the request says.
     fn verify(&mut self, digests: Digests) -> S3Result<Digests> {
-        if let Some(length) = self.length.filter(|&length| self.read != length) {
+        if let Some(length) = self.length
+            && self.read != length
+        {
             return Err(wrong_length(length));
         }
-        let announced = self.algorithm.filter(|_| matches!(self.given, Given::Trailer));
-        let trailer = self.wire.trailer(announced.map(Algorithm::header))?;
+
+        // Check that a chunked body is complete, and read the checksum from its trailer.
+        let trailer_name = match self.checksum_source {
+            ChecksumSource::Trailer => self.algorithm.map(Algorithm::header),
+            ChecksumSource::Header(_) | ChecksumSource::Nowhere => None,
+        };
+        let trailer = self.wire.trailer(trailer_name)?;
+
+        // Compare the signed SHA-256, `Content-MD5` and the client's checksum with the digests.
         if let Encoding::Hashed(signed) = self.wire.encoding
             && digests.checksum(Algorithm::Sha256).and_then(|it| it.bytes()) != Some(signed.into())
         {
@@ -191,9 +216,9 @@ impl Payload {
         if self.md5.is_some_and(|md5| md5 != digests.md5) {
             return Err(s3_error!(BadDigest, "the MD5 of the body does not match `Content-MD5`"));
         }
-        let given = match &self.given {
-            Given::Header(value) => Some(value),
-            Given::Trailer | Given::Nowhere => trailer.as_ref(),
+        let given = match &self.checksum_source {
+            ChecksumSource::Header(value) => Some(value),
+            ChecksumSource::Trailer | ChecksumSource::Nowhere => trailer.as_ref(),
         };
         let computed = self.algorithm.and_then(|algorithm| digests.checksum(algorithm));
         if let (Some(given), Some(computed)) = (given, computed) {
@@ -210,7 +235,7 @@ impl Source for Payload {
 }
 
 /// Returns the length of the content, if the request announces it. The encoding of the body
-/// determines which header has it.
+/// determines which header has the length.
 fn announced_length(
     head: &Head,
     operation: Operation,
@@ -221,7 +246,8 @@ fn announced_length(
         return decoded_length.map(Some).ok_or_else(|| missing("x-amz-decoded-content-length"));
     }
     if head.header("x-amz-trailer").is_some() || decoded_length.is_some() {
-        // The framing would end up in the object.
+        // These headers belong to a chunked body. If such a body were read as a plain one, its
+        // chunk framing would be stored as part of the object.
         let message = "the body is `aws-chunked`, but `x-amz-content-sha256` does not say so";
         return Err(s3_error!(InvalidRequest, "{message}"));
     }
@@ -245,7 +271,8 @@ fn wrong_length(announced: u64) -> S3Error {
     s3_error!(IncompleteBody, "the body does not have the {announced} bytes that were announced")
 }
 
-/// Returns the next piece of a body, and drops the body at its end.
+/// Returns the next piece of a body, or `None` at its end. At the end, it also sets `body` to
+/// `None`, so that the finished stream is not polled again.
 pub(crate) async fn receive(body: &mut Option<RequestBody>) -> S3Result<Option<Bytes>> {
     let Some(pieces) = body else { return Ok(None) };
     let piece = poll_fn(|context| pieces.as_mut().poll_next(context)).await;

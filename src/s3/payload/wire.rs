@@ -1,5 +1,6 @@
-//! Extracts the content from the body of a request, which is either plain or framed in chunks, as
-//! the header `x-amz-content-sha256` says.
+//! Removes the framing from the body of a request, and yields the content to `Payload`, which
+//! verifies it. The header `x-amz-content-sha256` says whether a body is plain or framed in chunks
+//! (`aws-chunked`). In a browser upload, the content is the file of a form.
 
 use bytes::Bytes;
 
@@ -13,9 +14,11 @@ use crate::text::unhex;
 
 /// How a body is protected and framed, as `x-amz-content-sha256` says.
 pub(super) enum Encoding {
+    /// The body is plain, and the signature does not cover it.
     Unsigned,
     /// The body is plain, and must have this SHA-256.
     Hashed([u8; 32]),
+    /// The body is framed in chunks, which may be signed, and may end with a trailer.
     Chunked(Chunks),
     /// The content is the file of a form, and its length is not known in advance.
     Form(Box<FormBody>),
@@ -26,7 +29,7 @@ pub(crate) struct Wire {
     pub(super) encoding: Encoding,
     /// The body; `None` once it has ended.
     body: Option<RequestBody>,
-    /// Received, and not decoded yet.
+    /// The bytes that were received, but have not been decoded yet.
     rest: Bytes,
 }
 
@@ -50,10 +53,12 @@ impl Wire {
         Ok(Self { encoding, body: Some(body), rest: Bytes::new() })
     }
 
+    /// Returns a body without any content.
     pub(crate) fn empty() -> Self {
         Self { encoding: Encoding::Unsigned, body: None, rest: Bytes::new() }
     }
 
+    /// Returns a body whose content is the file of `form`. The form's fields must have been read.
     pub(crate) fn of_form(form: FormBody) -> Self {
         Self { encoding: Encoding::Form(Box::new(form)), body: None, rest: Bytes::new() }
     }
@@ -73,7 +78,9 @@ impl Wire {
         }
     }
 
-    /// Checks, once the body has ended, that no chunk is missing. Returns the `announced` trailer.
+    /// Checks, once the body has ended, that no chunk is missing. `announced` is the name of the
+    /// trailer that the request's headers have announced, if any. Returns the value of that
+    /// trailer.
     pub(super) fn trailer(&mut self, announced: Option<&str>) -> S3Result<Option<String>> {
         match &mut self.encoding {
             Encoding::Chunked(chunks) => chunks.finish(announced),

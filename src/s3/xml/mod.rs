@@ -1,4 +1,5 @@
-//! Writes the XML documents of responses. `parser.rs` reads those of requests.
+//! Writes the XML documents of S3 responses. The submodules `parser` and `node` read the XML of
+//! requests.
 
 mod node;
 mod parser;
@@ -16,7 +17,7 @@ pub(crate) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>
 /// A document that is being written.
 pub(crate) struct Xml(String);
 
-/// Writes text as the content of an element.
+/// A writer that appends text to a string, and escapes it for use as the content of an element.
 struct Escaping<'a>(&'a mut String);
 
 impl Xml {
@@ -37,6 +38,7 @@ impl Xml {
         xml.0.into()
     }
 
+    /// Writes an element whose children are written by `content`.
     pub(crate) fn element(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
         self.element_with(name, "", content);
     }
@@ -53,12 +55,14 @@ impl Xml {
         self.0.extend(["</", name, ">"]);
     }
 
+    /// Writes an element that contains `value` as escaped text.
     pub(crate) fn text(&mut self, name: &str, value: impl Display) {
         self.element(name, |xml| {
             write!(Escaping(&mut xml.0), "{value}").expect("a string takes any text");
         });
     }
 
+    /// Like `text`, but writes nothing if `value` is `None`.
     pub(crate) fn optional(&mut self, name: &str, value: Option<impl Display>) {
         if let Some(value) = value {
             self.text(name, value);
@@ -69,17 +73,18 @@ impl Xml {
 impl Write for Escaping<'_> {
     fn write_str(&mut self, mut text: &str) -> fmt::Result {
         let is_special = |byte| matches!(byte, b'<' | b'>' | b'&' | ..b' ');
-        while let Some(place) = text.bytes().position(is_special) {
-            self.0.push_str(&text[..place]);
-            match text.as_bytes()[place] {
+        while let Some(index) = text.bytes().position(is_special) {
+            self.0.push_str(&text[..index]);
+            match text.as_bytes()[index] {
                 b'<' => self.0.push_str("&lt;"),
                 b'>' => self.0.push_str("&gt;"),
                 b'&' => self.0.push_str("&amp;"),
                 space @ (b'\t' | b'\n' | b'\r') => write!(self.0, "&#{space};")?,
-                // XML cannot express this character. No key contains one, but a request may.
+                // XML cannot express the other control characters. No stored object key contains
+                // one, but a response may echo text from the request that does.
                 _ => self.0.push(char::REPLACEMENT_CHARACTER),
             }
-            text = &text[place + 1..];
+            text = &text[index + 1..];
         }
         self.0.push_str(text);
         Ok(())

@@ -5,8 +5,9 @@
 use super::{Invalid, Parsed, Parser, Xml, parse};
 use crate::codes::{S3Error, S3Result, s3_error};
 
-/// The largest document that becomes a tree, in bytes, and how deep its elements may nest.
+/// The largest document that is parsed into a tree, in bytes.
 const MAX_BYTES: usize = 64 << 10;
+/// How many levels of elements with children there may be below the root.
 const MAX_DEPTH: usize = 6;
 
 /// An element with either text or other elements.
@@ -31,10 +32,13 @@ impl Node {
         Ok(node)
     }
 
+    /// Creates an element with text and no children.
     pub(crate) fn leaf(name: &str, text: &str) -> Self {
         Self { name: name.to_owned(), text: text.to_owned(), children: Vec::new() }
     }
 
+    /// Reads the element `name`, whose start tag the parser has just consumed, and adds it to the
+    /// children. `depth` is the number of levels of nesting that are still allowed.
     fn read_child(
         &mut self,
         parser: &mut Parser<'_>,
@@ -51,48 +55,53 @@ impl Node {
             child.text = parser.text()?;
         }
         self.children.push(child);
+
         // Refuse text between elements. Otherwise `<Filter>tmp/</Filter>` would be read as an empty
         // filter, which selects everything.
         if parser.has_skipped_text { Err(Invalid::Structure) } else { Ok(()) }
     }
 
-    /// Takes out all children with this name.
+    /// Removes and returns all children with this name.
     pub(crate) fn all(&mut self, name: &str) -> Vec<Self> {
         self.children.extract_if(.., |child| child.name == name).collect()
     }
 
-    /// Takes out the first child with this name.
+    /// Removes and returns the first child with this name, if there is one.
     pub(crate) fn optional(&mut self, name: &str) -> Option<Self> {
         self.children.extract_if(.., |child| child.name == name).next()
     }
 
+    /// Removes and returns the first child with this name. Fails if there is none.
     pub(crate) fn required(&mut self, name: &str) -> S3Result<Self> {
         self.optional(name).ok_or_else(|| self.lacks(name))
     }
 
+    /// Returns the error that says that this element lacks the child `name`.
     pub(crate) fn lacks(&self, name: &str) -> S3Error {
         s3_error!(MalformedXML, "`{}` needs the element `{name}`", self.name)
     }
 
-    /// Takes out a child, and returns its text; an empty one if it is missing.
+    /// Removes a child, and returns its text. Returns an empty string if there is no such child.
     pub(crate) fn text_of(&mut self, name: &str) -> String {
         self.optional(name).unwrap_or_default().text
     }
 
-    /// Takes out a child, and parses its text.
+    /// Removes a child, and converts its text with `parse`. Returns `None` if there is no such
+    /// child, and fails if `parse` rejects the text.
     pub(crate) fn value<T>(
         &mut self,
         name: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> S3Result<Option<T>> {
-        let parse = |Self { text, .. }| {
-            parse(text.trim())
-                .ok_or_else(|| s3_error!(InvalidArgument, "`{name}` cannot be {text:?}"))
-        };
-        self.optional(name).map(parse).transpose()
+        let Some(Self { text, .. }) = self.optional(name) else { return Ok(None) };
+        match parse(text.trim()) {
+            Some(value) => Ok(Some(value)),
+            None => Err(s3_error!(InvalidArgument, "`{name}` cannot be {text:?}")),
+        }
     }
 
-    /// Checks that all children were taken out.
+    /// Checks that the caller has removed all children. A remaining child is one that the caller
+    /// did not expect.
     pub(crate) fn finish(self) -> S3Result {
         let Some(Self { name, .. }) = self.children.first() else { return Ok(()) };
         Err(s3_error!(

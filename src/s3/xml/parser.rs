@@ -1,5 +1,8 @@
-//! Reads the XML documents of requests. A caller cannot skip an element, so no part of a request is
-//! silently ignored, and nothing nests deeper than the caller goes.
+//! Reads the XML documents of S3 requests. The parser calls a closure for each element, and the
+//! closure must either read that element or fail.
+//!
+//! There is deliberately no way to skip an element. So no part of a request is silently ignored,
+//! and a document cannot make the parser recurse more deeply than the caller's own closures do.
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
@@ -31,13 +34,16 @@ pub(crate) fn parse<'a>(
     root: &str,
     mut child: impl FnMut(&mut Parser<'a>, &[u8]) -> Parsed,
 ) -> S3Result {
-    // `<!` may only begin a comment.
+    // `<!` may only begin a comment (`<!--`), and not `<![CDATA[` or `<!DOCTYPE`.
     if document.windows(3).any(|start| start.starts_with(b"<!") && start[2] != b'-') {
         return Err(s3_error!(MalformedXML, "CDATA and document types are not accepted"));
     }
+
     let mut parser = Parser { reader: Reader::from_reader(document), has_skipped_text: false };
-    let mut has_root = false;
     parser.reader.config_mut().expand_empty_elements = true;
+
+    // The document must consist of exactly one element, with the name `root`.
+    let mut has_root = false;
     let end = parser.read_elements(&mut |parser, name| {
         let is_second_root = std::mem::replace(&mut has_root, true);
         if is_second_root || name != root.as_bytes() {
@@ -64,7 +70,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Returns the text of an element that has no others within it.
+    /// Returns the text of the current element. Fails if the element has child elements.
     pub(crate) fn text(&mut self) -> Parsed<String> {
         let mut text = String::new();
         loop {
@@ -78,7 +84,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Passes elements to `child`, and returns the end tag or the end of the document after them.
+    /// Calls `child` for each element at the current level. Returns the event that ends the level:
+    /// the parent's end tag, or the end of the document.
     fn read_elements(
         &mut self,
         child: &mut dyn FnMut(&mut Self, &[u8]) -> Parsed,
@@ -102,11 +109,14 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Returns the character for which a reference such as `&quot;` or `&#34;` stands.
+/// Returns the character for which a reference such as `&quot;` or `&#34;` stands. Returns `None`
+/// if the reference is unknown, or if XML does not allow the character.
 fn character(reference: &BytesRef<'_>) -> Option<char> {
-    let named = || resolve_xml_entity(str::from_utf8(reference).ok()?)?.chars().next();
-    let is_xml = |it: &char| matches!(it, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
-    reference.resolve_char_ref().ok()?.or_else(named).filter(is_xml)
+    let resolve_named = || resolve_xml_entity(str::from_utf8(reference).ok()?)?.chars().next();
+    let is_allowed =
+        |it: &char| matches!(it, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
+    let numeric = reference.resolve_char_ref().ok()?;
+    numeric.or_else(resolve_named).filter(is_allowed)
 }
 
 /// Parses the text of an element into `slot`. Fails if the slot is already filled, because the
@@ -123,7 +133,7 @@ pub(crate) fn field<T>(
     }
 }
 
-/// For a [`field`] that may be any text.
+/// Accepts any text. Pass this to [`field`] for an element whose value needs no validation.
 pub(crate) fn any(text: &str) -> Option<String> {
     Some(text.to_owned())
 }

@@ -1,5 +1,5 @@
-//! The parser reads a line from left to right through a [`Cursor`], which resolves quotes, escapes
-//! and variables as it goes.
+//! The parser of the console language reads a line from left to right through a [`Cursor`], which
+//! resolves quotes, escapes and variables as it goes.
 //!
 //! There is no separate tokenizer, because the meaning of a character depends on the keyword before
 //! it: `->` connects two servers but may occur in a file's name, and the text of an `append` is
@@ -7,6 +7,10 @@
 //!
 //! A *blank* is a character for which `is_blank` holds, such as a space, a tab or a no-break space.
 //! A *remark* is a note for the user on how a questionable part of the line was interpreted.
+//!
+//! The methods named `eat_*` consume something if it comes next, and report whether it did. Those
+//! named `expect_*` fail if it does not come next. A parameter `what` describes the expected input
+//! for error messages, such as "a path".
 
 use std::ops::Range;
 
@@ -27,10 +31,12 @@ pub(crate) type Result<T> = std::result::Result<T, ParseError>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Token {
     pub(crate) text: String,
+    /// The word's range of bytes in the line.
     pub(crate) span: Range<usize>,
 }
 
 impl Token {
+    /// Creates an error that points at this word.
     pub(crate) fn error(&self, message: impl Into<String>) -> ParseError {
         ParseError::new(self.span.clone(), message)
     }
@@ -43,6 +49,7 @@ pub(crate) struct Cursor<'a> {
     /// The byte offset of the next character.
     at: usize,
     variables: &'a Variables,
+    /// Whether `;` ends a word, as it does between the commands of a `batch`.
     semicolon_ends_word: bool,
     /// Whether a no-break space between two letters ends a word, as a space does.
     any_blank_ends_word: bool,
@@ -91,6 +98,8 @@ impl<'a> Cursor<'a> {
     /// 2. If that fails, such a space separates words.
     /// 3. If that fails, blanks also separate the servers of a list. This comes last because `1 2`
     ///    may have another meaning, as in `speed 1 2`.
+    ///
+    /// Returns the parsed value, and the remarks of the successful attempt.
     pub(crate) fn read<T>(
         mut self,
         parse: impl Fn(&mut Self) -> Result<T>,
@@ -107,15 +116,19 @@ impl<'a> Cursor<'a> {
             // If this attempt fails too, report the earlier error.
             parsed = parse(&mut self).or(parsed);
         }
+
         match parsed {
             Ok(value) => Ok((value, self.remarks)),
+            // If the line has a typographic quote or dash, name that as the likely cause.
             Err(error) => Err(remark::blame_lookalike(self.line, error)),
         }
     }
 
     /// Records a remark, if there is one.
     pub(crate) fn remark(&mut self, remark: Option<Remark>) {
-        self.remarks.extend(remark);
+        if let Some(remark) = remark {
+            self.remarks.push(remark);
+        }
     }
 
     pub(crate) fn variables(&self) -> &'a Variables {
@@ -131,11 +144,12 @@ impl<'a> Cursor<'a> {
         self.semicolon_ends_word
     }
 
-    /// Whether the part of the line that was consumed contains a comma.
+    /// Returns whether the part of the line that was consumed contains a comma.
     pub(crate) fn has_comma(&self) -> bool {
         self.line[..self.at].contains(',')
     }
 
+    /// Returns a copy of this cursor that reads `1 2` as a list of servers, like `1,2`.
     pub(crate) fn with_blanks_between_servers(&self) -> Self {
         Self { blanks_separate_servers: true, ..self.clone() }
     }
@@ -175,7 +189,7 @@ impl<'a> Cursor<'a> {
         self.at = self.line.len() - self.rest().trim_start_matches(is_blank).len();
     }
 
-    /// Whether nothing but blanks and a comment is left.
+    /// Skips blanks, and returns whether the rest of the line is empty or a comment.
     pub(crate) fn at_end(&mut self) -> bool {
         self.skip_blanks();
         self.rest().is_empty() || self.rest().starts_with('#')
@@ -195,7 +209,8 @@ impl<'a> Cursor<'a> {
         ParseError::new(span, format!("expected {what}, found {found}"))
     }
 
-    /// Returns the text up to the next blank. A `;` that ends a word is a word of its own.
+    /// Returns the raw text of the next word, without consuming it. While `;` ends words, it also
+    /// counts as a word of its own.
     fn peek_word(&self) -> &'a str {
         let rest = self.rest();
         match rest.find(|c| self.ends_word(c)).unwrap_or(rest.len()) {
@@ -272,11 +287,14 @@ impl<'a> Cursor<'a> {
         parse: impl Fn(&str) -> std::result::Result<T, String>,
     ) -> Result<(T, Token)> {
         /// The number of words in the longest value, such as `150 ms .. 300 ms`.
-        const MOST_WORDS: usize = 5;
+        const MAX_WORDS: usize = 5;
+
+        // Try the first word, then the first two, and so on. `best` is the result for the longest
+        // run that is accepted, or else the error to report.
         let mut token = self.next_word(what)?;
         let mut best = (parse(&token.text), token.clone());
         let mut ahead = self.clone();
-        for count in 2..=MOST_WORDS {
+        for count in 2..=MAX_WORDS {
             let Ok(next) = ahead.next_word(what) else { break };
             token.text = format!("{} {}", token.text, next.text);
             token.span.end = next.span.end;
@@ -289,13 +307,14 @@ impl<'a> Cursor<'a> {
                 self.at = ahead.at;
             }
         }
+
         match best {
             (Ok(value), token) => Ok((value, token)),
             (Err(message), token) => Err(token.error(message)),
         }
     }
 
-    /// Consumes the name of a variable that is about to be bound.
+    /// Consumes the name of the variable that a `let` defines. It is written without a `$`.
     pub(crate) fn variable_name(&mut self) -> Result<String> {
         self.skip_blanks();
         let name = &self.rest()[..name_length(self.rest())];
@@ -333,13 +352,14 @@ impl<'a> Cursor<'a> {
         if self.rest().starts_with('"') { self.double_quoted().map(Some) } else { Ok(None) }
     }
 
+    /// Consumes a JSON value, which may be in the shorter form that resembles Rust.
     pub(crate) fn json(&mut self) -> Result<Json> {
         let (json, end) = Json::scan(self.line, self.at)?;
         self.at = end;
         Ok(json)
     }
 
-    /// Whether a word begins right here, without a blank before it.
+    /// Returns whether a word begins exactly at the cursor, without a blank before it.
     pub(crate) fn touches_word(&self) -> bool {
         self.rest().starts_with(|c| !is_blank(c) && !self.ends_word(c))
     }
@@ -362,25 +382,28 @@ impl<'a> Cursor<'a> {
         Ok(bytes)
     }
 
+    /// Consumes one character, and appends its UTF-8 encoding to `bytes`.
     fn push_char(&mut self, bytes: &mut Vec<u8>) {
         if let Some(c) = self.next_char() {
             bytes.extend(c.encode_utf8(&mut [0; 4]).as_bytes());
         }
     }
 
-    /// Expands `$name` or `${name}` if it comes next. Any other `$` is literal.
+    /// Consumes `$name` or `${name}` if it comes next, and returns the variable's value. Otherwise
+    /// it returns `None`, and any `$` is left to be read as a literal character. Fails if the
+    /// variable is not defined.
     fn variable(&mut self) -> Result<Option<String>> {
-        let Some(after) = self.rest().strip_prefix('$') else { return Ok(None) };
-        let braced = after.starts_with('{');
-        let after = after.strip_prefix('{').unwrap_or(after);
-        let name = &after[..name_length(after)];
-        let length = 1 + name.len() + if braced { 2 } else { 0 };
-        let closed = !braced || after[name.len()..].starts_with('}');
-        if name.is_empty() || !closed {
+        let Some(after_dollar) = self.rest().strip_prefix('$') else { return Ok(None) };
+        let has_braces = after_dollar.starts_with('{');
+        let from_name = after_dollar.strip_prefix('{').unwrap_or(after_dollar);
+        let name = &from_name[..name_length(from_name)];
+        let lacks_closing_brace = has_braces && !from_name[name.len()..].starts_with('}');
+        if name.is_empty() || lacks_closing_brace {
             return Ok(None);
         }
 
-        let span = self.at..self.at + length;
+        let punctuation = if has_braces { "${}" } else { "$" };
+        let span = self.at..self.at + punctuation.len() + name.len();
         match self.variables.get(name) {
             Some(value) => {
                 self.at = span.end;
@@ -405,6 +428,7 @@ impl<'a> Cursor<'a> {
     fn single_quoted(&mut self) -> Result<Vec<u8>> {
         let inside = &self.rest()[1..];
         let Some(length) = inside.find('\'') else { return Err(self.unclosed(self.at, '\'')) };
+        // Skip the text and both quotes.
         self.at += length + 2;
         self.after_quote()?;
         Ok(inside.as_bytes()[..length].to_vec())
@@ -458,6 +482,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
+    /// Consumes a hexadecimal digit if one comes next, and returns its value.
     fn hex_digit(&mut self) -> Option<u8> {
         let digit = self.rest().chars().next()?.to_digit(16)?;
         self.at += 1;
@@ -473,6 +498,7 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
+    /// Returns the error for a `quote` that opens at the offset `start`, and is never closed.
     fn unclosed(&self, start: usize, quote: char) -> ParseError {
         ParseError::new(start..self.line.len(), format!("the closing {quote} is missing"))
     }

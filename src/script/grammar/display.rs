@@ -1,5 +1,6 @@
-//! Every statement has a canonical text, which parses back to the same value and is what saved
-//! scenarios consist of. This module writes it, except for orders, which `jangada-engine` formats.
+//! Implements `Display` for the statements of the console language. The output is a statement's
+//! canonical text, which must parse back to the same value, because scenarios are saved in this
+//! form. Orders, such as `crash 2`, are formatted by `jangada-engine` instead.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -38,7 +39,8 @@ fn word_for<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'static st
     entry.expect("invariant: the table has every value").0
 }
 
-/// Displays a word bare if that is unambiguous, and in double quotes otherwise.
+/// Displays a word without quotes if the parser would read it back unchanged, and in double quotes
+/// otherwise.
 pub struct MaybeQuoted<'a>(pub &'a str);
 
 impl Display for MaybeQuoted<'_> {
@@ -47,15 +49,12 @@ impl Display for MaybeQuoted<'_> {
         // These characters would begin a quotation, a comment or a path.
         let has_special_start =
             self.0.starts_with(['"', '\'', '#', '@']) || self.0.starts_with(TYPOGRAPHIC_QUOTES);
-        if !self.0.is_empty() && !has_special_start && self.0.chars().all(is_plain) {
-            f.write_str(self.0)
-        } else {
-            Quoted(self.0.as_bytes()).fmt(f)
-        }
+        let needs_quotes = self.0.is_empty() || has_special_start || !self.0.chars().all(is_plain);
+        if needs_quotes { Quoted(self.0.as_bytes()).fmt(f) } else { f.write_str(self.0) }
     }
 }
 
-/// Displays bytes in double quotes.
+/// Displays bytes in double quotes. Special characters, and bytes that are not UTF-8, are escaped.
 struct Quoted<'a>(&'a [u8]);
 
 impl Display for Quoted<'_> {
@@ -70,21 +69,21 @@ impl Display for Quoted<'_> {
                     '\\' | '"' | '$' => write!(f, "\\{c}")?,
                     c if is_control(c) => {
                         for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                            hex(f, byte)?;
+                            write_hex_escape(f, byte)?;
                         }
                     }
                     c => write!(f, "{c}")?,
                 }
             }
             for &byte in chunk.invalid() {
-                hex(f, byte)?;
+                write_hex_escape(f, byte)?;
             }
         }
         f.write_str("\"")
     }
 }
 
-fn hex(f: &mut Formatter<'_>, byte: u8) -> fmt::Result {
+fn write_hex_escape(f: &mut Formatter<'_>, byte: u8) -> fmt::Result {
     write!(f, "\\x{byte:02x}")
 }
 
@@ -101,7 +100,7 @@ impl Display for Load {
     }
 }
 
-/// Displays ` if revision 3`, or nothing without a condition.
+/// Displays the revision that a change requires, as in ` if revision 3`, or nothing for `None`.
 pub(super) struct Condition(pub(super) Option<u64>);
 
 impl Display for Condition {
@@ -113,7 +112,8 @@ impl Display for Condition {
     }
 }
 
-/// Displays a consistency such as ` stale`, or nothing for the default.
+/// Displays the consistency of a read after a space, as in ` stale`. It displays nothing for the
+/// default, which is linearizable.
 pub(super) struct Reading(pub(super) Consistency);
 
 impl Display for Reading {
@@ -126,7 +126,8 @@ impl Display for Reading {
 }
 
 impl Display for FileView {
-    /// Writes what follows the file, starting with a blank.
+    /// Writes the clause of `cat` and `get` that selects what to read, with a leading space, as in
+    /// ` at 17`. Writes nothing for the whole, current file.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Whole => Ok(()),
@@ -196,11 +197,13 @@ impl Display for Expectation {
 }
 
 impl Expectation {
+    /// Writes the expectation without its leading `expect`, so that it can also follow `not`.
     fn write_condition(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::State { state, within: Duration::ZERO } => state.fmt(f),
             Self::State { state, within } => write!(f, "{state} within {}", Time(*within)),
             Self::Lasting { state, within, time } => {
+                // Write the same expectation without `for`, and then append that clause.
                 state.clone().within(*within).write_condition(f)?;
                 write!(f, " for {}", Time(*time))
             }
@@ -322,6 +325,7 @@ impl Display for Statement {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Order(order) => order.fmt(f),
+            // `back` is the mirror image of `there`, so the arrow `<->` implies it.
             Self::BothWays { there, back: _ } => write_order(f, there, "<->"),
             Self::Create { servers, learner } => {
                 f.write_str("create")?;

@@ -10,12 +10,12 @@ use super::keywords::Keyword;
 
 /// The maximum number of characters of a line that an excerpt shows. A longer line is cut to the
 /// part around the mistake.
-const SHOWN: usize = 90;
+const MAX_EXCERPT_CHARS: usize = 90;
 
-/// The most characters of a word that are shown.
-const QUOTED: usize = 40;
+/// The maximum number of characters of a word that an error message quotes.
+const MAX_QUOTED_CHARS: usize = 40;
 
-/// A line that does not parse.
+/// The error for a line of the console language that does not parse.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{message}")]
 pub struct ParseError {
@@ -33,9 +33,9 @@ impl ParseError {
     }
 
     /// Adds the usage of a keyword, unless a nested command has added its own already.
-    pub(crate) fn with_usage(mut self, word: &Keyword) -> Self {
+    pub(crate) fn with_usage(mut self, keyword: &Keyword) -> Self {
         self.hint.get_or_insert_with(|| {
-            format!("usage: {}   for example: {}", word.usage, word.example)
+            format!("usage: {}   for example: {}", keyword.usage, keyword.example)
         });
         self
     }
@@ -45,13 +45,16 @@ impl ParseError {
     pub fn excerpt(&self, line: &str) -> String {
         let line = line.trim_end_matches(['\n', '\r']);
 
-        // All of these quantities count characters. A long line is scrolled so that the mistake
-        // fits.
-        let first = columns(line, self.span.start);
-        let carets = (columns(line, self.span.end) - first).clamp(1, SHOWN);
-        let skipped = (first + carets).saturating_sub(SHOWN);
-        let shown: String = line.chars().skip(skipped).take(SHOWN).map(printable).collect();
-        let indent = " ".repeat(first - skipped.min(first));
+        // Locate the mistake in characters, because its span counts bytes.
+        let mistake_column = columns(line, self.span.start);
+        let carets = (columns(line, self.span.end) - mistake_column).clamp(1, MAX_EXCERPT_CHARS);
+
+        // Skip as much of the beginning of a long line as is needed for the mistake to fit.
+        let skipped = (mistake_column + carets).saturating_sub(MAX_EXCERPT_CHARS);
+        let shown: String =
+            line.chars().skip(skipped).take(MAX_EXCERPT_CHARS).map(printable).collect();
+        let indent = " ".repeat(mistake_column.saturating_sub(skipped));
+
         let mut text = match line {
             "" => String::new(),
             _ => format!("    {shown}\n    {indent}{}\n", "^".repeat(carets)),
@@ -69,7 +72,8 @@ fn columns(line: &str, byte: usize) -> usize {
 }
 
 /// Replaces a tab with a space, and any other control character with U+FFFD, so that the carets
-/// line up. A terminal would interpret a control character, or the console would escape it.
+/// line up. A control character would not take exactly one column: a terminal would interpret it,
+/// or the console would print it as an escape sequence.
 fn printable(character: char) -> char {
     match character {
         '\t' => ' ',
@@ -80,8 +84,8 @@ fn printable(character: char) -> char {
 
 /// Puts the text in backquotes, and shortens it if it is long.
 pub(crate) fn quoted(text: &str) -> String {
-    let mut shown: String = text.chars().take(QUOTED).map(printable).collect();
-    if text.chars().nth(QUOTED).is_some() {
+    let mut shown: String = text.chars().take(MAX_QUOTED_CHARS).map(printable).collect();
+    if text.chars().nth(MAX_QUOTED_CHARS).is_some() {
         shown.push('…');
     }
     format!("`{shown}`")

@@ -1,5 +1,10 @@
 //! An `expect` statement asserts something about the cluster or about the outcome of a command.
-//! This module has the keywords that may follow `expect`, and their parsers.
+//! This module has the keywords that may follow `expect`, and their parsers. Each parser is called
+//! with the cursor `c` just after its keyword, and reads the syntax that the keyword's `usage`
+//! shows.
+//!
+//! Most expectations are about a `ClusterState`, and can take two durations. With `within`, the
+//! state must be reached in that time. With `for`, it must last for that time.
 
 use jangada_engine::Servers;
 use jangada_invariants::Property;
@@ -289,18 +294,22 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
     },
 ];
 
+/// Wraps an expectation as the result of a parser.
 fn expected(expectation: Expectation) -> Result<Statement> {
     Ok(Statement::Expect(expectation))
 }
 
-/// Parses `[within DURATION] [for DURATION]` after a state, in any order.
+/// Parses `[within DURATION] [for DURATION]` in either order, and returns the statement that
+/// expects `state` with those durations.
 fn expected_state(c: &mut Cursor<'_>, state: ClusterState) -> Result<Statement> {
     let mut duration = |keyword| c.optional(keyword, |c| value::duration(c, None));
     let mut within = duration("within")?;
     let time = duration("for")?;
     if within.is_none() {
+        // `within` may also come after `for`.
         within = duration("within")?;
     }
+
     let within = within.unwrap_or_default();
     expected(match time {
         Some(time) => Expectation::Lasting { state, within, time },
@@ -308,12 +317,14 @@ fn expected_state(c: &mut Cursor<'_>, state: ClusterState) -> Result<Statement> 
     })
 }
 
-/// Whether nothing follows but `within` and `for`.
+/// Returns whether the line ends here, or continues with `within` or `for`. That means that an
+/// optional argument was left out.
 fn only_times_follow(c: &Cursor<'_>) -> bool {
     let mut ahead = c.clone();
     ahead.at_end() || ahead.eat_keyword("within") || ahead.eat_keyword("for")
 }
 
+/// Parses the rest of `expect leader [SERVER]`.
 fn leader(c: &mut Cursor<'_>) -> Result<Statement> {
     let server = if only_times_follow(c) {
         None
@@ -338,6 +349,7 @@ fn bound(c: &mut Cursor<'_>) -> Result<Bound> {
     Ok(Bound { sign, number: value::number(c, "a number to compare with", 0, u64::MAX)? })
 }
 
+/// Parses the rest of `expect term [SERVERS] COMPARISON`.
 fn term(c: &mut Cursor<'_>) -> Result<Statement> {
     // The servers are optional, so look ahead for the operator.
     let servers = if sign(&mut c.clone()).is_some() { Servers::All } else { value::servers(c)? };
@@ -345,11 +357,12 @@ fn term(c: &mut Cursor<'_>) -> Result<Statement> {
     expected_state(c, ClusterState::Term { servers, term })
 }
 
+/// Parses the rest of `expect entry INDEX@TERM in SERVERS|committed|overwritten`.
 fn entry(c: &mut Cursor<'_>) -> Result<Statement> {
     let token = c.next_word("an entry, such as 4@1")?;
-    let number = |text| value::plain_number(text).filter(|number| *number > 0);
+    let positive = |text| value::plain_number(text).filter(|number| *number > 0);
     let numbers =
-        token.text.split_once('@').and_then(|(index, term)| number(index).zip(number(term)));
+        token.text.split_once('@').and_then(|(index, term)| positive(index).zip(positive(term)));
     let Some((index, term)) = numbers else {
         let found = quoted(&token.text);
         return Err(token.error(format!(
@@ -357,6 +370,7 @@ fn entry(c: &mut Cursor<'_>) -> Result<Statement> {
         )));
     };
     let entry = Position::new(Term(term), Index(index));
+
     let state = if c.eat_keyword("in") {
         ClusterState::HasEntry { servers: value::servers(c)?, entry }
     } else if c.eat_keyword("committed") {
@@ -369,10 +383,12 @@ fn entry(c: &mut Cursor<'_>) -> Result<Statement> {
     expected_state(c, state)
 }
 
+/// Parses the rest of `expect violated [PROPERTY]`.
 fn violated(c: &mut Cursor<'_>) -> Result<Statement> {
     if only_times_follow(c) {
         return expected_state(c, ClusterState::Violated(None));
     }
+
     let token = c.next_word("a property")?;
     let name = token.text.to_ascii_lowercase().replace('-', "_");
     let Some(property) = Property::ALL.iter().find(|property| property.name() == name) else {
@@ -397,11 +413,14 @@ fn not(c: &mut Cursor<'_>) -> Result<Statement> {
     let Statement::Expect(expectation) = parse::expect(c)? else {
         return Err(c.expected("a condition"));
     };
-    let not = |state| ClusterState::Not(Box::new(state));
+
+    // For a state, negate the state itself and keep the durations: `not X for 2s` means that X is
+    // false throughout those two seconds.
+    let negated = |state| ClusterState::Not(Box::new(state));
     expected(match expectation {
-        Expectation::State { state, within } => not(state).within(within),
+        Expectation::State { state, within } => negated(state).within(within),
         Expectation::Lasting { state, within, time } => {
-            Expectation::Lasting { state: not(state), within, time }
+            Expectation::Lasting { state: negated(state), within, time }
         }
         other => Expectation::Not(Box::new(other)),
     })
@@ -437,6 +456,7 @@ fn progress(c: &mut Cursor<'_>) -> Result<Statement> {
     expected(Expectation::Progress { within: value::duration(c, None)? })
 }
 
+/// Parses the rest of `expect refused [because TEXT] FILE-COMMAND|ORDER`.
 fn refused(c: &mut Cursor<'_>) -> Result<Statement> {
     let because = c.optional("because", |c| Ok(c.next_word("part of the reason")?.text))?;
     if let Some(order) = parse::order(c)? {

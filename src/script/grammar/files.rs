@@ -1,8 +1,9 @@
 //! The file commands of the console language, such as `append` and `copy`.
 //!
-//! All that the language knows of such a command is here: its variant of [`FileCommand`], its row
-//! in [`KEYWORDS`] with the help, its parser, and the text that parses back to it. The laboratory
-//! carries it out, in `lab/run/caller.rs`.
+//! Each command has four parts in this file: a variant of [`FileCommand`], a row in [`KEYWORDS`]
+//! with its help, a parser, and a `Display` form that parses back to the same command. A parser is
+//! called with the cursor `c` just after its keyword. The laboratory carries the commands out, in
+//! `lab/run/caller.rs`.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -19,6 +20,7 @@ use crate::grammar::cursor::{Cursor, Result, Token};
 use crate::grammar::display::{Condition, MaybeQuoted, Reading};
 use crate::grammar::error::quoted;
 
+/// How an error message describes the command that `batch` or `if-lock` expects next.
 const CHANGE: &str = "a change of a file, such as `append notes.txt \"x\"`";
 
 /// A command on the replicated files, or on a custom state machine.
@@ -122,7 +124,7 @@ pub enum FileCommand {
     Stat {
         /// The file to describe.
         file: String,
-        /// The index as of which it is described; by default, the latest.
+        /// The log index as of which the file is described; `None` for its current state.
         at: Option<Index>,
         /// How recent the answer must be.
         consistency: Consistency,
@@ -133,9 +135,10 @@ pub enum FileCommand {
     Take(Take),
     /// Makes a named client release its lock, or stop waiting for it.
     Unlock(Claim),
-    /// A change that is fenced with the token of this claim.
+    /// Makes a change only if the named client still holds the named lock. The change carries the
+    /// client's fencing token.
     IfLock(Claim, Box<FileCommand>),
-    /// Shows the locks, and what their holders believe.
+    /// Shows the locks, and whether each client believes that it holds its lock.
     Locks,
     /// A command of a user's own state machine.
     Propose(Json),
@@ -302,12 +305,13 @@ pub(super) const KEYWORDS: &[Keyword] = &[
 ];
 
 impl FileCommand {
-    /// Whether it is for a user's own state machine.
+    /// Returns whether the command is for a custom state machine, and not for the file store.
     pub fn is_for_machine(&self) -> bool {
         matches!(self, Self::Propose(_) | Self::Query(..))
     }
 
-    /// Whether it only reads, and prints the result.
+    /// Returns whether the command only reads, and prints what it has read. `get` does not count,
+    /// because it saves its result to a path.
     pub fn prints_result(&self) -> bool {
         matches!(
             self,
@@ -320,12 +324,12 @@ impl FileCommand {
         )
     }
 
-    /// Whether it changes files.
+    /// Returns whether the command changes the replicated state.
     pub fn is_write(&self) -> bool {
         !self.prints_result() && !matches!(self, Self::Get { .. })
     }
 
-    /// The consistency of the read, if it is one.
+    /// Returns the consistency that a read asks for, or `None` if the command has no such option.
     pub fn read_consistency(&self) -> Option<Consistency> {
         match self {
             Self::List(consistency)
@@ -465,6 +469,7 @@ fn name(c: &mut Cursor<'_>) -> Result<String> {
     not_empty(token, "a name")
 }
 
+/// Returns the text of `token`, and fails if it is empty. `what` names the text in the error.
 pub(super) fn not_empty(token: Token, what: &str) -> Result<String> {
     if token.text.is_empty() {
         return Err(token.error(format!("{what} cannot be empty")));
@@ -533,7 +538,8 @@ fn attribute(c: &mut Cursor<'_>) -> Result<FileCommand> {
 
 fn limits(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let size = |c: &mut Cursor<'_>| -> Result<u64> {
-        Ok(c.value("a size, such as 1MiB", jangada_text::size)?.0)
+        let (bytes, _token) = c.value("a size, such as 1MiB", jangada_text::size)?;
+        Ok(bytes)
     };
     let file_bytes = c.optional("file", size)?;
     let store_bytes = c.optional("store", size)?;
@@ -553,9 +559,8 @@ pub(super) fn batch(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let mut parts = Vec::new();
     loop {
         if parts.len() == MAX_BATCH {
-            return Err(c
-                .next_word(CHANGE)?
-                .error(format!("a batch has at most {MAX_BATCH} changes")));
+            let extra_change = c.next_word(CHANGE)?;
+            return Err(extra_change.error(format!("a batch has at most {MAX_BATCH} changes")));
         }
         parts.push(change(c, "a batch can have")?);
         if !c.eat_symbol(";") || c.at_end() {
@@ -564,13 +569,15 @@ pub(super) fn batch(c: &mut Cursor<'_>) -> Result<FileCommand> {
     }
 }
 
-/// Parses a single change inside `batch` or `if-lock`. `rule` is the beginning of the error message
-/// for any other command. A change cannot contain another command, so no line can overflow the
-/// stack.
+/// Parses a single change inside `batch` or `if-lock`. Any other command is refused with an error
+/// that begins with `rule`, such as "a batch can have".
+///
+/// None of the allowed commands can contain another command, so no line can make the parser recurse
+/// until the stack overflows.
 pub(super) fn change(c: &mut Cursor<'_>, rule: &str) -> Result<FileCommand> {
     let token = c.next_word(CHANGE)?;
-    let word = keywords::find(keywords::all(), &token.text);
-    match word.map(|word| (word.name(), word.grammar)) {
+    let keyword = keywords::find(keywords::all(), &token.text);
+    match keyword.map(|keyword| (keyword.name(), keyword.grammar)) {
         Some((
             "load" | "write" | "append" | "copy" | "delete" | "rename",
             Grammar::File(parse),
@@ -590,6 +597,7 @@ fn view(c: &mut Cursor<'_>) -> Result<FileView> {
     if !c.eat_keyword("bytes") {
         return Ok(FileView::Whole);
     }
+
     let token = c.next_word("a range of bytes, such as 0..100")?;
     let number = value::plain_number::<u64>;
     let bounds = token.text.split_once("..").and_then(|(from, to)| number(from).zip(number(to)));
@@ -603,8 +611,10 @@ fn view(c: &mut Cursor<'_>) -> Result<FileView> {
     Ok(FileView::Bytes { range: from..to, revision })
 }
 
-fn revision(c: &mut Cursor<'_>, least: u64) -> Result<u64> {
-    value::number(c, "a revision", least, u64::MAX)
+/// Parses a revision of at least `min`. Revision 0 stands for a file that does not exist, so it is
+/// valid in a condition, but not in a read.
+fn revision(c: &mut Cursor<'_>, min: u64) -> Result<u64> {
+    value::number(c, "a revision", min, u64::MAX)
 }
 
 /// Parses `[linearizable|lease|stale]`.
@@ -629,16 +639,17 @@ fn condition(c: &mut Cursor<'_>) -> Result<Option<u64>> {
 /// Parses `watch`, or `watch files [from INDEX] [for DURATION]`, where `files` is optional before
 /// `from` and `for`.
 pub(super) fn watch(c: &mut Cursor<'_>) -> Result<Statement> {
-    let files = c.eat_keyword("files");
+    let says_files = c.eat_keyword("files");
     let from = c.optional("from", value::index)?;
     let time = c.optional("for", |c| value::duration(c, Some("s")))?;
-    if !files && from.is_none() && time.is_none() {
+    if !says_files && from.is_none() && time.is_none() {
         return Ok(Statement::Watch);
     }
     Ok(Statement::WatchFiles(WatchFiles { from, time }))
 }
 
-/// Parses `FILE TEXT` or `FILE @PATH`, which a condition may follow.
+/// Parses `FILE TEXT` or `FILE @PATH`, which `if revision N` may follow. An unquoted text that ends
+/// with those words is refused, because they would silently become part of the text.
 pub(super) fn file_and_content(c: &mut Cursor<'_>) -> Result<(String, Content)> {
     checked_content(c, remark::refuse_condition)
 }
@@ -655,7 +666,9 @@ fn checked_content(
     check_unquoted: fn(&Token) -> Result<()>,
 ) -> Result<(String, Content)> {
     let file = file(c)?;
-    let mut unquoted = c.clone();
+    // Save the position, because the checks below skip blanks that may belong to a verbatim text.
+    let mut after_file = c.clone();
+
     if c.eat_symbol("@") {
         if !c.touches_word() {
             return Err(c.expected("a path right after `@` (a text that begins so needs quotes)"));
@@ -665,12 +678,13 @@ fn checked_content(
     if let Some(text) = c.quoted_bytes()? {
         return Ok((file, Content::Text(text)));
     }
+
     if c.semicolon_ends_word() {
-        // The rest of the line may contain further commands.
+        // In a batch, the rest of the line cannot be the text, because further commands may follow.
         return Err(c.expected("a text between double quotes, or @ and a path, as in any batch"));
     }
-    let text = unquoted.verbatim("a text, or @ and a path")?;
-    *c = unquoted;
+    let text = after_file.verbatim("a text, or @ and a path")?;
+    *c = after_file;
     check_unquoted(&text)?;
     c.remark(remark::on_verbatim(&text.text, c.variables()));
     Ok((file, Content::Text(text.text.into_bytes())))

@@ -1,5 +1,6 @@
 //! These functions parse interventions: the orders that only a sandbox can carry out, such as
-//! dropping one message, firing a timer or switching on a bug.
+//! dropping one message, firing a timer or switching on a bug. The table of keywords calls each
+//! parser with the cursor `c` just after the order's keyword.
 
 use std::num::NonZeroU64;
 
@@ -14,11 +15,13 @@ use super::{keywords, orders, value};
 use crate::grammar::cursor::{Cursor, Result};
 use crate::grammar::error::quoted;
 
+/// Parses `raft paper`, which makes the servers follow the Raft paper without any extensions.
 pub(super) fn raft(c: &mut Cursor<'_>) -> Result<Statement> {
     c.expect_keyword("paper")?;
     Ok(Statement::Intervene(Intervention::PaperRaft))
 }
 
+/// Parses `bug NAME|none`, which switches one of the known bugs on, or none.
 pub(super) fn bug(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.eat_keyword("none") {
         return Ok(Statement::Intervene(Intervention::Bug(None)));
@@ -35,17 +38,20 @@ pub(super) fn bug(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Bug(Some(bug))))
 }
 
+/// Parses `latency DURATION`.
 pub(super) fn latency(c: &mut Cursor<'_>) -> Result<Statement> {
     value::duration(c, None).map(Intervention::Latency).map(Statement::Intervene)
 }
 
+/// Parses `entries-per-message NUMBER`. The number cannot exceed Raft's default limit.
 pub(super) fn entries_per_message(c: &mut Cursor<'_>) -> Result<Statement> {
-    let most = jangada_raft::Limits::default().message_entries;
-    let count = NonZeroU64::new(value::number(c, "a number of entries", 1, most)?);
+    let max_entries = jangada_raft::Limits::default().message_entries;
+    let count = NonZeroU64::new(value::number(c, "a number of entries", 1, max_entries)?);
     let count = count.expect("invariant: it is at least 1");
     Ok(Statement::Intervene(Intervention::EntriesPerMessage(count)))
 }
 
+/// Parses `timer SERVERS hold|run|expire`, which controls election timers.
 pub(super) fn timer(c: &mut Cursor<'_>) -> Result<Statement> {
     use TimerAction::{Expire, Hold, Run};
     let servers = value::servers(c)?;
@@ -54,6 +60,8 @@ pub(super) fn timer(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Timer { servers, action }))
 }
 
+/// Parses `request SERVERS [commands NUMBER|client ...]`. It sends commands to a student's Raft in
+/// `jangada exercise`, or with `client` a call to its key-value service.
 pub(super) fn request(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
     if let Some(call) = c.optional("client", service_call)? {
@@ -63,7 +71,8 @@ pub(super) fn request(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Request { servers, count: count.unwrap_or(1) }))
 }
 
-/// Parses what follows `request SERVERS client`.
+/// Parses what follows `request SERVERS client`: the client's number, and then `get KEY`,
+/// `put KEY VALUE`, `append KEY VALUE` or `retry [N]`.
 fn service_call(c: &mut Cursor<'_>) -> Result<ServiceCall> {
     let client = value::number(c, "the number of a client", 1, 99)?;
     let action = if c.eat_keyword("get") {
@@ -72,12 +81,14 @@ fn service_call(c: &mut Cursor<'_>) -> Result<ServiceCall> {
         ServiceAction::Put(plain_word(c, "a key")?, plain_word(c, "a value")?)
     } else if c.eat_keyword("append") {
         ServiceAction::Append(plain_word(c, "a key")?, plain_word(c, "a value")?)
-    } else if !c.eat_keyword("retry") {
-        return Err(c.expected("get, put, append or retry"));
-    } else if c.at_end() {
-        ServiceAction::Retry(None)
+    } else if c.eat_keyword("retry") {
+        if c.at_end() {
+            ServiceAction::Retry(None)
+        } else {
+            ServiceAction::Retry(Some(value::number(c, "a sequence number", 1, u64::MAX)?))
+        }
     } else {
-        ServiceAction::Retry(Some(value::number(c, "a sequence number", 1, u64::MAX)?))
+        return Err(c.expected("get, put, append or retry"));
     };
     Ok(ServiceCall { client, action })
 }
@@ -93,11 +104,13 @@ fn plain_word(c: &mut Cursor<'_>, what: &str) -> Result<String> {
     Err(token.error(format!("{found} is not {what}: use 1 to 32 letters, digits or `_-.[]`")))
 }
 
+/// Parses `rate FROM -> TO RATE [queue SIZE]|unlimited`, which limits the bandwidth of links.
 pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {
     let links = orders::links(c)?;
     if c.eat_keyword("unlimited") {
         return Ok(Statement::Intervene(Intervention::Rate { links, rate: None }));
     }
+
     let (mut rate, _) = c.value("a rate, such as 3Mbit, or `unlimited`", |text| {
         parse_rate(text).ok_or_else(|| {
             format!(
@@ -107,6 +120,7 @@ pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {
             )
         })
     })?;
+
     if c.eat_keyword("queue") {
         let (size, token) = c.value("a size, such as 1MiB", jangada_text::size)?;
         if size > Rate::QUEUE {
@@ -117,7 +131,8 @@ pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Rate { links, rate: Some(rate) }))
 }
 
-/// Parses a rate such as `3Mbit` or `500 kbit/s`.
+/// Parses a rate such as `3Mbit` or `500 kbit/s`. Returns `None` if it is malformed, or is not
+/// between 1 bit/s and 1000 Gbit/s.
 fn parse_rate(text: &str) -> Option<Rate> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
     let unit = unit.strip_suffix("/s").unwrap_or(unit);
@@ -176,6 +191,8 @@ fn filter(c: &mut Cursor<'_>) -> Result<MessageFilter> {
         };
         token.error(format!("{} is not a kind of message; {advice}", quoted(&token.text)))
     })?;
+
+    // `with INDEX` selects the messages that carry this log entry.
     let entry = c.optional("with", value::index)?;
     if entry.is_some() && !matches!(kind, "message" | "AppendEntries" | "entries") {
         return Err(token.error(format!("`with` names an entry, and a {kind} carries none")));

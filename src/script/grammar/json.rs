@@ -1,6 +1,6 @@
 //! The commands, queries and replies of a custom state machine are typed as JSON, or in a shorter
-//! form that resembles Rust. This module turns both into strict JSON. For example, `Add { amount: 5
-//! }` becomes `{"Add":{"amount":5}}`, as serde would write that enum variant.
+//! form that resembles Rust. This module turns both into strict JSON. For example,
+//! `Add { amount: 5 }` becomes `{"Add":{"amount":5}}`, as serde would write that enum variant.
 //!
 //! This module parses only the structure, to find where a value ends. The state machine interprets
 //! the value and validates its numbers.
@@ -17,14 +17,16 @@ use crate::grammar::error::{ParseError, quoted};
 /// The maximum nesting depth of a value, which is the limit of `serde_json`.
 const MAX_DEPTH: usize = 127;
 
-/// The words that may follow a value in a line, and so are never the content of a variant.
-const FOLLOWERS: [&str; 4] = ["linearizable", "lease", "stale", "to"];
+/// The keywords that may follow a value in a line. They are never read as the content of an enum
+/// variant, so `query Total stale` is the query `"Total"`, and not `{"Total":"stale"}`.
+const TRAILING_KEYWORDS: [&str; 4] = ["linearizable", "lease", "stale", "to"];
 
-/// A value, which is displayed as compact JSON without control characters.
+/// A value that a user has typed, converted to compact JSON without control characters.
 #[derive(Clone, Debug)]
 pub struct Json {
     text: String,
     /// For each token, the offset in `text` at which it ends, and its byte range in the typed line.
+    /// `locate` uses this to map an error in `text` back to what the user has typed.
     places: Vec<(usize, Range<usize>)>,
 }
 
@@ -39,15 +41,16 @@ impl Json {
         if rest.peek().is_none() { Ok(json) } else { Err(rest.expected("the end of the value")) }
     }
 
-    /// Reads the value that begins at this byte of a line. Returns where it ends, too.
+    /// Reads the value that begins at the byte offset `at` of `line`. Returns the value, and the
+    /// offset at which it ends.
     pub(crate) fn scan(line: &str, at: usize) -> Result<(Self, usize)> {
         let mut scanner = Scanner { line, at, tokens: Vec::new() };
         scanner.value(0)?;
         let mut json = Self { text: String::new(), places: Vec::new() };
-        for (token, typed) in scanner.tokens {
+        for (token, span) in scanner.tokens {
             json.text.push_str(&token);
-            if let Some(typed) = typed {
-                json.places.push((json.text.len(), typed));
+            if let Some(span) = span {
+                json.places.push((json.text.len(), span));
             }
         }
         Ok((json, scanner.at))
@@ -69,11 +72,13 @@ impl Json {
             (Some((_, first)), Some((_, last))) => Some(first.start..last.end),
             _ => None,
         };
+
+        // `text` is a single line, so the error's column is an offset in it.
         if let Some((message, column)) = error.rsplit_once(" at line 1 column ")
             && let Ok(column) = column.parse::<usize>()
         {
             let place = self.places.iter().find(|(end, _)| *end >= column);
-            return (message, place.map(|(_, typed)| typed.clone()).or(whole));
+            return (message, place.map(|(_, span)| span.clone()).or(whole));
         }
         (error, whole)
     }
@@ -96,6 +101,7 @@ impl Display for Json {
 /// Translates a typed value into the tokens of strict JSON.
 struct Scanner<'a> {
     line: &'a str,
+    /// The byte offset of the next character in `line`.
     at: usize,
     /// The tokens so far, each with its byte range in `line`. Punctuation that the scanner adds has
     /// no range.
@@ -114,24 +120,26 @@ impl<'a> Scanner<'a> {
         self.rest().chars().next()
     }
 
-    /// Returns the name or the number that comes next, or nothing.
+    /// Returns the name or the number that comes next, without consuming it. Returns an empty
+    /// string if something else comes next.
     fn word(&self) -> &'a str {
         let rest = self.rest();
         let belongs = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '+' | '.');
         &rest[..rest.find(|c| !belongs(c)).unwrap_or(rest.len())]
     }
 
-    /// Consumes this many bytes, which stand for this token.
+    /// Consumes `length` bytes of the line, and emits `token` as their translation.
     fn take(&mut self, length: usize, token: impl Into<String>) {
         self.tokens.push((token.into(), Some(self.at..self.at + length)));
         self.at += length;
     }
 
-    /// Adds a token that has no range in the line.
+    /// Emits a token without consuming anything, so the token has no range in the line.
     fn add(&mut self, token: &str) {
         self.tokens.push((token.to_owned(), None));
     }
 
+    /// Creates an error that says `what` was expected, and what was found instead.
     fn expected(&mut self, what: &str) -> ParseError {
         let Some(next) = self.peek() else {
             return ParseError::new(self.at..self.at, format!("expected {what}"));
@@ -145,6 +153,7 @@ impl<'a> Scanner<'a> {
         ParseError::new(span, format!("expected {what}, found {found}{advice}"))
     }
 
+    /// Reads one value of any kind. `depth` is the number of values that enclose it.
     fn value(&mut self, depth: usize) -> Result<()> {
         let next = self.peek();
         let word = self.word();
@@ -172,14 +181,15 @@ impl<'a> Scanner<'a> {
     /// Reads a bare word. On its own it becomes a string. If a value follows, the word names an
     /// enum variant, and both become `{"word":value}`.
     fn name(&mut self, word: &str, depth: usize) -> Result<()> {
-        let first = self.tokens.len();
+        let word_index = self.tokens.len();
         self.take(word.len(), format!("\"{word}\""));
+
         let has_content = match self.word() {
             "" => self.rest().starts_with(['{', '[', '(', '"']),
-            next => !FOLLOWERS.iter().any(|follower| follower.eq_ignore_ascii_case(next)),
+            next => !TRAILING_KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(next)),
         };
         if has_content {
-            self.tokens.insert(first, ("{".to_owned(), None));
+            self.tokens.insert(word_index, ("{".to_owned(), None));
             self.add(":");
             self.value(depth + 1)?;
             self.add("}");
@@ -190,12 +200,13 @@ impl<'a> Scanner<'a> {
     /// Reads a tuple, and writes it as serde would: `()` becomes `null`, `(x)` becomes `x`, and
     /// `(x, y)` becomes `[x,y]`.
     fn tuple(&mut self, depth: usize) -> Result<()> {
-        let first = self.tokens.len();
+        let open_bracket = self.tokens.len();
         let count = self.items(["[", "]"], ')', |it| it.value(depth + 1))?;
         if count < 2 {
-            // Remove the brackets again.
+            // This is no array after all. Remove the `]`, and replace the `[` with `null` for `()`,
+            // or with nothing for `(x)`.
             self.tokens.pop();
-            self.tokens[first].0 = if count == 0 { "null" } else { "" }.to_owned();
+            self.tokens[open_bracket].0 = if count == 0 { "null" } else { "" }.to_owned();
         }
         Ok(())
     }
@@ -241,6 +252,7 @@ impl<'a> Scanner<'a> {
         self.value(depth)
     }
 
+    /// Reads a string in double quotes. Its escapes are kept, and control characters are escaped.
     fn string(&mut self) -> Result<()> {
         let mut token = String::from('"');
         let mut characters = self.rest().char_indices().skip(1);
@@ -251,9 +263,11 @@ impl<'a> Scanner<'a> {
                     return Ok(());
                 }
                 '\\' => match characters.next() {
-                    Some((_, c)) if "\"\\/bfnrtu".contains(c) => token.extend(['\\', c]),
-                    Some((end, c)) => {
-                        let span = self.at + at..self.at + end + c.len_utf8();
+                    Some((_, escaped)) if "\"\\/bfnrtu".contains(escaped) => {
+                        token.extend(['\\', escaped]);
+                    }
+                    Some((escaped_at, escaped)) => {
+                        let span = self.at + at..self.at + escaped_at + escaped.len_utf8();
                         let found = quoted(&self.line[span.clone()]);
                         let valid = "\\\" \\\\ \\/ \\b \\f \\n \\r \\t and \\uNNNN";
                         let message =

@@ -51,22 +51,30 @@ const DESTRUCTIVE: &[&str] = &[
 pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let known = Vec::from_iter(known);
+
+    // A suggestion may include arguments, as in `throttle SERVERS off`, so look up its first word.
     let is_known = |command: &str| command.split(' ').next().is_some_and(|it| known.contains(&it));
-    let guess =
-        GUESSES.iter().find(|(command, guesses)| guesses.contains(&&*word) && is_known(command));
+    for &(command, synonyms) in GUESSES {
+        if synonyms.contains(&word.as_str()) && is_known(command) {
+            return Some(command);
+        }
+    }
+
+    // Otherwise suggest a similar spelling, among the commands that are safe to suggest.
     let is_safe = |command: &&str| {
         // `unhold` is spelled like `hold`, but means the opposite.
         let is_opposite = word.strip_prefix("un") == Some(command);
         !is_opposite && (!DESTRUCTIVE.contains(command) || is_typo(&word, command))
     };
-    let safe = known.into_iter().filter(is_safe);
-    guess.map(|(command, _)| *command).or_else(|| nearest(&word, safe))
+    nearest(&word, known.into_iter().filter(is_safe))
 }
 
-/// Whether `word` is `command` with one letter missing or added, or two adjacent letters swapped,
-/// and has the same first letter. A replaced letter does not count, because that often makes
-/// another word.
+/// Returns whether `word` is `command` with one letter missing or added, or two adjacent letters
+/// swapped, and has the same first letter. A replaced letter does not count, because that often
+/// makes another word.
 fn is_typo(word: &str, command: &str) -> bool {
+    // The words must be one edit apart. A Hamming distance of 1 means that this edit is a replaced
+    // letter.
     word.chars().next() == command.chars().next()
         && strsim::damerau_levenshtein(word, command) == 1
         && strsim::hamming(word, command) != Ok(1)

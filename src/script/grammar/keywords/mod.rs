@@ -1,5 +1,6 @@
-//! The table of keywords gives each word that can begin a line its parser, its help and its
-//! completions. It is the only source of all three, so they cannot disagree.
+//! The table of the console language's keywords, which are the words that can begin a line. A
+//! keyword's row holds its parser, its help text and its tab completions. The table is the only
+//! source of all three, so they cannot disagree.
 
 mod guesses;
 mod orders;
@@ -18,13 +19,18 @@ pub(crate) struct Keyword {
     /// The name, followed by its aliases. Most aliases come from classroom Raft projects, or from
     /// jangada's command line.
     pub(crate) names: &'static [&'static str],
+    /// The syntax, such as `log [SERVERS]`, which the help and error messages show.
     pub(crate) usage: &'static str,
     /// The explanation in the help: one line, without a full stop.
     pub(crate) help: &'static str,
+    /// A valid line that uses the keyword.
     pub(crate) example: &'static str,
     /// What completion offers after the keyword, with one space-separated item for each argument.
     /// An item lists alternatives separated by `/`, or is `_` for nothing. An alternative in
     /// capitals, such as `SERVERS`, is a placeholder that `complete.rs` expands.
+    ///
+    /// For example, `SERVERS fast/stall` offers servers for the first argument, and the words
+    /// `fast` and `stall` for the second.
     pub(crate) arguments: &'static str,
     pub(crate) grammar: Grammar,
 }
@@ -38,11 +44,12 @@ pub(crate) enum Grammar {
     Order(fn(&mut Cursor<'_>) -> Result<Statement>),
     /// Any other statement.
     Statement(fn(&mut Cursor<'_>) -> Result<Statement>),
-    /// A prefix of a file command.
+    /// `at` or `&`, which precede a file command, and have no parser in the table.
     Prefix,
 }
 
 impl Keyword {
+    /// Returns the keyword's main name, as opposed to its aliases.
     pub(crate) fn name(&self) -> &'static str {
         self.names[0]
     }
@@ -61,14 +68,18 @@ pub(crate) fn find(
     words.into_iter().find(|word| word.names.iter().any(|known| known.eq_ignore_ascii_case(name)))
 }
 
-/// Returns the word with which an order is displayed, such as `add` for `create`.
+/// Returns the first word of the canonical text of the order `name`, which may differ from the word
+/// that was typed: `create 6` is displayed as `add 6`. Returns `None` if `name` is not an order.
 pub fn displayed_keyword(name: &str) -> Option<String> {
-    let word = find(all(), name).filter(|it| matches!(it.grammar, Grammar::Order(_)))?;
+    let keyword = find(all(), name).filter(|it| matches!(it.grammar, Grammar::Order(_)))?;
+
+    // The table does not have the canonical word, so parse the keyword's example and display it.
     let statement =
-        super::parse::parse(word.example, &super::statement::Variables::new()).ok()??;
+        super::parse::parse(keyword.example, &super::statement::Variables::new()).ok()??;
     statement.to_string().split(' ').next().map(str::to_owned)
 }
 
+/// Returns all names of these keywords, including their aliases.
 pub(crate) fn names(
     words: impl IntoIterator<Item = &'static Keyword>,
 ) -> impl Iterator<Item = &'static str> {
@@ -76,30 +87,34 @@ pub(crate) fn names(
 }
 
 /// Returns the known word that was probably meant, allowing for one typo in a short word and two in
-/// a longer one. Long words are skipped and only the first 256 are compared, because a scenario may
-/// have very many variables, and as many mistakes.
+/// a longer one.
+///
+/// To bound the work, it skips long words, and compares only the first 256 known words. A scenario
+/// may define very many variables, and misspell as many, which would otherwise take quadratic time.
 pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    const LONGEST: usize = 32;
-    const MOST: usize = 256;
-    if word.len() > LONGEST {
+    const MAX_WORD_BYTES: usize = 32;
+    const MAX_CANDIDATES: usize = 256;
+    if word.len() > MAX_WORD_BYTES {
         return None;
     }
+
     let word = word.to_lowercase();
-    let allowed = match word.chars().count() {
+    let max_distance = match word.chars().count() {
         0..=1 => 0,
         2..=4 => 1,
         _ => 2,
     };
     known
-        .take(MOST)
-        .filter(|known| known.len() <= LONGEST)
-        .map(|known| (strsim::damerau_levenshtein(&word, &known.to_lowercase()), known))
-        .filter(|&(distance, _)| distance <= allowed)
+        .take(MAX_CANDIDATES)
+        .filter(|candidate| candidate.len() <= MAX_WORD_BYTES)
+        .map(|candidate| (strsim::damerau_levenshtein(&word, &candidate.to_lowercase()), candidate))
+        .filter(|&(distance, _)| distance <= max_distance)
         .min_by_key(|&(distance, _)| distance)
-        .map(|(_, known)| known)
+        .map(|(_, candidate)| candidate)
 }
 
-/// The keywords that a line may start with, in the sections of the help.
+/// All keywords that a line may start with, grouped into the sections of the help. Each section has
+/// a title and its keywords.
 pub(crate) const SECTIONS: &[(&str, &[Keyword])] = &[
     ("Servers", SERVERS),
     ("Members, leaders, snapshots", MEMBERS),
@@ -112,6 +127,7 @@ pub(crate) const SECTIONS: &[(&str, &[Keyword])] = &[
     ("Scenarios", SCENARIOS),
 ];
 
+/// The commands that show, explain or save what has happened, and `help` and `quit`.
 const INSPECTION: &[Keyword] = &[
     Keyword {
         names: &["status"],
@@ -188,6 +204,7 @@ const INSPECTION: &[Keyword] = &[
     },
 ];
 
+/// The commands that move through virtual time.
 const TIME: &[Keyword] = &[
     Keyword {
         names: &["play"],
@@ -249,6 +266,7 @@ const TIME: &[Keyword] = &[
     },
 ];
 
+/// The statements that are mainly for scenario files: waits, variables, assertions and settings.
 const SCENARIOS: &[Keyword] = &[
     Keyword {
         names: &["wait", "sleep"],

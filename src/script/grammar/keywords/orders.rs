@@ -1,5 +1,10 @@
 //! This part of the table of keywords has the orders, which act on servers, members, disks, links
-//! and single messages.
+//! and single messages. Each constant is one section of the help.
+//!
+//! In a row, `arguments` drives tab completion. It has one space-separated item for each argument,
+//! with alternatives separated by `/`, and `_` if there is nothing to offer. `grammar` has the
+//! parser for the rest of the line. Orders that take nothing but servers share the parser
+//! `orders::about`.
 
 use jangada_engine::Order;
 use jangada_engine::internal::MessageAction;
@@ -8,6 +13,8 @@ use jangada_storage::DiskFault;
 use super::{Grammar, Keyword};
 use crate::grammar::{interventions, orders};
 
+/// The orders that create, stop, restart and slow down servers, change their clocks and timeouts,
+/// or send them requests.
 pub(super) const SERVERS: &[Keyword] = &[
     Keyword {
         names: &["create", "spawn"],
@@ -148,6 +155,7 @@ pub(super) const SERVERS: &[Keyword] = &[
     },
 ];
 
+/// The orders that change the membership or the leader, take snapshots, or recover from lost data.
 pub(super) const MEMBERS: &[Keyword] = &[
     Keyword {
         names: &["members", "member"],
@@ -218,6 +226,7 @@ pub(super) const MEMBERS: &[Keyword] = &[
     },
 ];
 
+/// The orders that slow down disks, inject faults into them, or end those faults.
 pub(super) const DISKS: &[Keyword] = &[
     Keyword {
         names: &["disk"],
@@ -317,6 +326,7 @@ pub(super) const DISKS: &[Keyword] = &[
     },
 ];
 
+/// The orders that cut, degrade or repair the network links between servers.
 pub(super) const LINKS: &[Keyword] = &[
     Keyword {
         names: &["partition", "isolate"],
