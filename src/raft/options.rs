@@ -18,10 +18,12 @@ pub struct Options {
     /// that heard from a leader within `election_timeout_min` votes for no other (thesis 4.2.3 and
     /// 6.2).
     pub check_quorum: bool,
-    /// A leader answers reads under its lease (thesis 6.4.1) where the read permits it. Without
-    /// leases such reads take a heartbeat round like all others, and a server that sees that the
-    /// leader's process is gone ([`Input::PeerGone`](super::Input::PeerGone)) need not wait for a
-    /// lease to expire.
+    /// Enables leader leases (thesis 6.4.1). If a read permits it, a leader that has recently heard
+    /// from a majority answers without contacting the other servers.
+    ///
+    /// Without leases, every read waits for a round of heartbeats. In return, a server that sees
+    /// that the leader's process is gone ([`Input::PeerGone`](super::Input::PeerGone)) need not
+    /// wait for a lease to expire.
     pub leases: bool,
     /// The limits on the server's work in progress.
     pub limits: Limits,
@@ -34,9 +36,9 @@ pub struct Limits {
     pub message_entries: u64,
     /// Maximum payload bytes in one `AppendEntries`; a larger entry is sent alone.
     pub message_bytes: u64,
-    /// Maximum `AppendEntries` with entries in flight to one peer. With 0, the leader does not
-    /// pipeline: as in figure 2, `nextIndex` moves only with a reply, a rejection decrements it by
-    /// one, and each message starts there.
+    /// Maximum number of non-empty `AppendEntries` messages in flight to one peer. With 0, the
+    /// leader does not pipeline: as in figure 2, `nextIndex` moves only with a reply, a rejection
+    /// decrements it by one, and each message starts at `nextIndex`.
     pub window_messages: usize,
     /// The leader pauses replication to a peer that has this many unacknowledged bytes.
     pub window_bytes: u64,
@@ -102,9 +104,9 @@ impl Timing {
         Ok(())
     }
 
-    /// How long a leader may serve reads after a majority has replied to a heartbeat (thesis
-    /// 6.4.1), counted from when the heartbeat was sent. No voter elects another leader for the
-    /// minimum election timeout; a tenth of it is the allowance for clock drift.
+    /// Returns how long a leader may serve reads after a majority has replied to a heartbeat
+    /// (thesis 6.4.1), counted from when the heartbeat was sent. No voter elects another leader for
+    /// the minimum election timeout; a tenth of it is the allowance for clock drift.
     pub fn lease(&self) -> Duration {
         self.election_timeout_min.saturating_mul(9) / 10
     }

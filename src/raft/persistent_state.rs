@@ -13,9 +13,11 @@ pub struct PersistentState {
     pub current_term: Term,
     /// The candidate that the server has voted for in that term.
     pub voted_for: Option<ServerId>,
-    /// What its snapshot covers; without a snapshot, the initial configuration at index 0.
+    /// What the server's snapshot covers. If there is no snapshot, this holds the initial
+    /// configuration at index 0.
     pub snapshot: SnapshotMeta,
-    /// The entry before the first of `log`; no later than the last entry that the snapshot covers.
+    /// The position just before the first entry of `log`. It is never later than the last entry
+    /// that the snapshot covers.
     pub base: Position,
     /// The log after `base`.
     pub log: Vec<EntryMeta>,
@@ -28,12 +30,12 @@ pub struct PersistentState {
 }
 
 impl PersistentState {
-    /// The initial state of an initial member's disk.
+    /// Returns the state of a new disk for one of the initial members of a cluster.
     pub fn founding(configuration: Configuration) -> Self {
         Self { snapshot: SnapshotMeta::founding(configuration), ..Self::default() }
     }
 
-    /// The initial state of the disk of a server that joins an existing cluster.
+    /// Returns the state of a new disk for a server that joins an existing cluster.
     pub fn joining() -> Self {
         Self { recovering: true, ..Self::default() }
     }
@@ -55,15 +57,16 @@ pub impl PersistentState {
     /// Drops the entries that the snapshot covers, except for the last few that `limits` keeps for
     /// slow followers. The disk may have preserved more entries than that.
     fn trim(&mut self, limits: &Limits) {
-        let end = self.snapshot.last_included;
+        let snapshot_end = self.snapshot.last_included;
         let mut log = Log::new(self.base, &self.snapshot);
         log.append(&self.log);
-        if !log.contains(end) {
+        if !log.contains(snapshot_end) {
             return;
         }
-        let start = log.tail_start(end.index, limits.kept_entries, limits.kept_bytes);
-        self.log.drain(..(start - self.base.index) as usize);
-        self.base = Position::new(log.term_at(start).unwrap_or_default(), start);
+
+        let new_base = log.tail_start(snapshot_end.index, limits.kept_entries, limits.kept_bytes);
+        self.log.drain(..(new_base - self.base.index) as usize);
+        self.base = Position::new(log.term_at(new_base).unwrap_or_default(), new_base);
     }
 }
 

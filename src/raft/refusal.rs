@@ -22,7 +22,7 @@ pub enum HandoverRefusal {
     /// The target has priority 0.
     #[error("{0} has priority 0 and never leads")]
     NeverLeads(ServerId),
-    /// The other server has not been heard from for an election timeout.
+    /// The target has not been heard from for an election timeout.
     #[error("{0} does not answer")]
     Silent(ServerId),
     /// There is no suitable voter.
@@ -93,7 +93,8 @@ pub enum ChangeRefusal {
     /// The leader has not committed an entry of its own term yet (TRAPS 31).
     #[error("the leader has just been elected; try again in a moment")]
     TooEarly,
-    /// The latest configuration is not the expected one.
+    /// The request names the configuration that it expects to change, and that is no longer the
+    /// latest one.
     #[error(
         "the members have changed in the meantime: the latest configuration has index {found}, not \
          {expected}; check the members and try again"
@@ -116,7 +117,7 @@ pub enum ChangeRefusal {
     /// The server is not a member.
     #[error("{0} is not a member")]
     NotMember(ServerId),
-    /// The server to be added is already a member of that kind.
+    /// The server to be added already is a member of the requested kind (voter or learner).
     #[error("{0} is a member already")]
     Member(ServerId),
     /// The new configuration needs a majority that responds, and would not have one.

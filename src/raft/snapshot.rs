@@ -14,8 +14,8 @@ use super::{Configuration, Index, Position};
 pub struct SnapshotMeta {
     /// The last entry that the snapshot covers (`lastIncludedIndex`, `lastIncludedTerm`).
     pub last_included: Position,
-    /// The latest configuration up to there. It is stored here because its entry may have been
-    /// compacted.
+    /// The latest configuration up to `last_included`. It is stored here because its entry may have
+    /// been compacted.
     pub configuration: Configuration,
     /// The index of that configuration's entry; 0 for the initial configuration.
     pub configured_at: Index,
@@ -29,8 +29,8 @@ pub struct ChunkId(pub [u8; 32]);
 /// which nearly always decides: each snapshot may sort and look up hundreds of thousands of IDs.
 impl Ord for ChunkId {
     fn cmp(&self, other: &Self) -> Ordering {
-        let first = |id: &Self| id.0.first_chunk().copied().map(u64::from_be_bytes);
-        first(self).cmp(&first(other)).then_with(|| self.0.cmp(&other.0))
+        let prefix = |id: &Self| id.0.first_chunk().copied().map(u64::from_be_bytes);
+        prefix(self).cmp(&prefix(other)).then_with(|| self.0.cmp(&other.0))
     }
 }
 
@@ -41,13 +41,14 @@ impl PartialOrd for ChunkId {
 }
 
 impl SnapshotMeta {
-    /// The metadata that the log of a new cluster with these members starts from.
+    /// Returns the metadata of the empty snapshot, at index 0, from which a new cluster with these
+    /// members starts.
     pub fn founding(configuration: Configuration) -> Self {
         Self { configuration, ..Self::default() }
     }
 }
 
-/// The first eight hexadecimal digits: enough to distinguish chunks in a trace.
+/// Shows the first eight hexadecimal digits, which are enough to distinguish chunks in a trace.
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0[..4].iter().try_for_each(|byte| write!(f, "{byte:02x}"))

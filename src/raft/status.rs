@@ -23,7 +23,7 @@ pub struct Status {
     pub leader: Option<ServerId>,
     /// The last entry of the server's log.
     pub last_log: Position,
-    /// The entry before the first of the server's log; 0 if nothing was compacted.
+    /// The index just before the first entry of the server's log; 0 if nothing was compacted.
     pub log_base: Index,
     /// The last entry that the server's snapshot covers; 0 if it has none.
     pub snapshot: Index,
@@ -34,7 +34,7 @@ pub struct Status {
     /// Whether the server is recovering: it does not know what it voted for or acknowledged before
     /// its disk was formatted, and votes only to bootstrap a cluster.
     pub recovering: bool,
-    /// The server that the server is transferring leadership to.
+    /// The target of the leadership transfer, if this server is a leader and has one in progress.
     pub hands_over_to: Option<ServerId>,
     /// Set if an operator forced this leader's election. Until this time, it commits nothing,
     /// because the previous leader may still serve reads under its lease.

@@ -1,5 +1,6 @@
 //! Computes and verifies the checksums that S3 clients send with a body, and that are stored with
-//! an object. It also combines the checksums of parts into that of a whole object.
+//! an object. It also combines the checksums of the parts of a multipart upload into one checksum
+//! for the whole object.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -38,13 +39,14 @@ pub(crate) struct Checksum {
     pub(crate) value: String,
 }
 
-/// Computes the MD5 of a content, and the checksums that were asked for, each once.
+/// Hashes a body in a single pass. It always computes the MD5, which becomes the ETag, and also
+/// each requested checksum.
 pub(crate) struct Hasher {
     md5: Md5,
     others: Vec<(Algorithm, Running)>,
 }
 
-/// The checksum of the bytes so far.
+/// The state of one checksum algorithm while it is fed with bytes.
 enum Running {
     /// A CRC, and its length in bytes.
     Crc(crc_fast::Digest, usize),
@@ -143,15 +145,20 @@ impl Algorithm {
             return Some(Checksum { algorithm: self, value });
         }
 
-        // A full-object CRC can be combined from those of the parts, without reading the content.
+        // A full-object CRC can be combined from the CRCs of the parts, without reading the
+        // content.
         let (crc, length) = self.crc()?;
         // The CRC of no bytes is 0 in all three algorithms.
-        let mut whole = 0;
+        let mut object_crc = 0;
         for (part, size) in parts {
-            let part = part.bytes()?.iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte));
-            whole = crc_fast::checksum_combine(crc, whole, part, *size);
+            // Read the part's CRC as a big-endian number.
+            let part_crc = part.bytes()?.iter().fold(0, |sum, &byte| sum << 8 | u64::from(byte));
+            object_crc = crc_fast::checksum_combine(crc, object_crc, part_crc, *size);
         }
-        Some(Checksum { algorithm: self, value: BASE64.encode(&whole.to_be_bytes()[8 - length..]) })
+
+        // A 32-bit CRC occupies only the last 4 of the 8 big-endian bytes.
+        let value = BASE64.encode(&object_crc.to_be_bytes()[8 - length..]);
+        Some(Checksum { algorithm: self, value })
     }
 }
 
@@ -180,7 +187,8 @@ impl Kind {
 }
 
 impl Checksum {
-    /// Returns the checksum in the headers of a request, if there is one.
+    /// Returns the checksum in the headers of a request, if there is one. Fails if there are
+    /// several.
     pub(crate) fn given(head: &Head) -> S3Result<Option<Self>> {
         let mut given = Algorithm::ALL.into_iter().filter_map(|algorithm| {
             Some(Self { algorithm, value: head.header(algorithm.header())?.to_owned() })
@@ -191,8 +199,8 @@ impl Checksum {
         }
     }
 
-    /// Returns the text under which the store keeps the checksum. This stored format must not
-    /// change.
+    /// Returns the checksum as the file store keeps it, such as `CRC32:AAAAAA==`. This stored
+    /// format must not change.
     pub(crate) fn to_stored(&self) -> String {
         [self.algorithm.name(), ":", &self.value].concat()
     }
@@ -202,7 +210,7 @@ impl Checksum {
         Some(Self { algorithm: Algorithm::named(name)?, value: value.to_owned() })
     }
 
-    /// Whether this is the checksum of an empty content.
+    /// Returns whether this is the checksum of zero bytes.
     pub(crate) fn is_of_nothing(&self) -> bool {
         Hasher::with([self.algorithm]).finish().checksum(self.algorithm).as_ref() == Some(self)
     }
@@ -215,7 +223,8 @@ impl Checksum {
         BASE64.decode(&self.value).ok()
     }
 
-    /// Checks that this checksum is the one that the client has given. Some clients leave out the
+    /// Checks that this checksum equals the one that the client has `given`. A composite checksum
+    /// such as `AAAAAA==-3` also matches without its suffix `-3`, because some clients omit the
     /// number of parts.
     pub(crate) fn verify(&self, given: &str) -> S3Result {
         if self.value == given || self.value.split_once('-').is_some_and(|(sum, _)| sum == given) {
@@ -257,7 +266,8 @@ impl Hasher {
         hasher
     }
 
-    /// Computes this checksum, too. It must be added before the first bytes.
+    /// Adds an algorithm to compute, unless it is already there. Must be called before the first
+    /// `update`.
     pub(crate) fn add(&mut self, algorithm: Algorithm) {
         if self.others.iter().all(|(other, _)| *other != algorithm) {
             self.others.push((algorithm, Running::new(algorithm)));
@@ -272,9 +282,10 @@ impl Hasher {
     }
 
     pub(crate) fn finish(self) -> Digests {
-        let others = self.others.into_iter();
-        let others =
-            others.map(|(algorithm, it)| Checksum { algorithm, value: BASE64.encode(it.finish()) });
+        let others = self.others.into_iter().map(|(algorithm, running)| Checksum {
+            algorithm,
+            value: BASE64.encode(running.finish()),
+        });
         Digests { md5: self.md5.finalize(), others: others.collect() }
     }
 }

@@ -12,7 +12,7 @@ pub(crate) struct S3Error {
     pub(crate) code: S3ErrorCode,
     pub(crate) status: StatusCode,
     pub(crate) message: String,
-    /// The name and the value of a header that the response must have.
+    /// The name and the value of an extra header for the error response, such as `Allow` for a 405.
     pub(crate) header: Option<(&'static str, String)>,
 }
 

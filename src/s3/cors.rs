@@ -14,7 +14,8 @@ use crate::host::Host;
 use crate::response::{Response, WithHeader, empty};
 
 /// The timeout for reading the rules. If the leader does not answer in time, this server's local
-/// copy is used, so that a page can still read the error of a cluster without a leader.
+/// copy is used. Otherwise, the errors of a cluster without a leader would lack CORS headers, and
+/// the browser would hide them from the page.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 const REQUEST_METHOD: &str = "access-control-request-method";
@@ -29,6 +30,7 @@ pub(crate) async fn preflight(host: &dyn Host, head: &Head) -> S3Result<Response
     };
     let headers = head.header("access-control-request-headers").unwrap_or_default().split(',');
     let headers: Vec<_> = headers.map(str::trim).filter(|name| !name.is_empty()).collect();
+
     let asks_leader = true;
     let rules = rules(host, &head.bucket, asks_leader).await;
     let rule = rules.iter().find(|rule| rule.allows(origin, method, &headers)).ok_or_else(|| {
@@ -38,6 +40,7 @@ pub(crate) async fn preflight(host: &dyn Host, head: &Head) -> S3Result<Response
              see `jangada bucket set --cors`"
         )
     })?;
+
     let mut response = empty(StatusCode::OK);
     allow(&mut response, rule, origin);
     if !headers.is_empty() {
@@ -49,8 +52,9 @@ pub(crate) async fn preflight(host: &dyn Host, head: &Head) -> S3Result<Response
 /// Adds the CORS headers that let the requesting page read the response, if a rule allows that.
 /// Error responses get them, too.
 ///
-/// `may_ask_leader` must be set only for a request that was signed, or was counted against the rate
-/// limit for anonymous requests.
+/// `may_ask_leader` allows reading the rules through the leader instead of from this server's local
+/// copy. It must be set only for a request that was signed, or was counted against the rate limit
+/// for anonymous requests. Otherwise anyone could put unlimited load on the leader.
 pub(crate) async fn share(
     host: &dyn Host,
     head: &Head,
@@ -66,8 +70,8 @@ pub(crate) async fn share(
     }
 }
 
-/// Sets `Vary: Origin`, so that a cache does not serve a page the response to a request without an
-/// `Origin`, which lacks the CORS headers.
+/// Sets `Vary: Origin`. The response to a request without an `Origin` has no CORS headers, so a
+/// cache must not reuse it for a cross-origin request.
 pub(crate) fn vary(response: &mut Response) {
     response.headers_mut().insert(VARY, HeaderValue::from_static("Origin"));
 }
@@ -75,16 +79,18 @@ pub(crate) fn vary(response: &mut Response) {
 /// Reads the bucket's CORS rules. They come from the leader if `asks_leader` is set and the leader
 /// answers, and otherwise from this server's local copy. A missing bucket has no rules.
 async fn rules(host: &dyn Host, bucket: &str, asks_leader: bool) -> Vec<CorsRule> {
-    let ask = async |client: Client| match client.with_timeout(TIMEOUT).bucket_details(bucket).await
-    {
-        Ok(bucket) => Some(bucket.settings.cors),
-        Err(ClientError::Refused(_)) => Some(Vec::new()),
-        Err(_) => None,
-    };
-    if asks_leader && let Some(rules) = ask(host.reader()).await {
+    // Returns `None` if the cluster gave no answer. A refusal, such as "no such bucket", is an
+    // answer.
+    let read_rules =
+        async |client: Client| match client.with_timeout(TIMEOUT).bucket_details(bucket).await {
+            Ok(bucket) => Some(bucket.settings.cors),
+            Err(ClientError::Refused(_)) => Some(Vec::new()),
+            Err(_) => None,
+        };
+    if asks_leader && let Some(rules) = read_rules(host.reader()).await {
         return rules;
     }
-    ask(host.local()).await.unwrap_or_default()
+    read_rules(host.local()).await.unwrap_or_default()
 }
 
 /// Sets the `Access-Control-*` headers that grant `origin` what the rule allows.

@@ -8,7 +8,7 @@ use jangada_raft::Refusal::{DiskFull, TooLarge};
 
 use crate::codes::{S3Error, S3ErrorCode, S3Result, s3_error};
 
-/// Turns the result of the native client into one of S3.
+/// Converts the error in a result of the cluster's client into an `S3Error`.
 pub(crate) trait OrS3<T> {
     fn or_s3(self) -> S3Result<T>;
 }
@@ -17,14 +17,15 @@ impl<T> OrS3<T> for Result<T, ClientError> {
     fn or_s3(self) -> S3Result<T> {
         self.map_err(|error| match error {
             ClientError::Refused(refusal) => of_refusal(&refusal),
-            // The request's body has failed, and the I/O error wraps the S3 error that says why.
+            // Reading the request's body has failed. The I/O error usually wraps an `S3Error` that
+            // says why.
             ClientError::Source(error) => error.downcast().unwrap_or_else(|error| failed(&error)),
             ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. }) => full(&error),
             ClientError::NotDone(NotDone::Refused { refusal: TooLarge, .. }) => {
                 s3_error!(MaxMessageLengthExceeded, "{error}")
             }
-            // The status must not be 409 or 412, from which a client would conclude that another
-            // writer has won.
+            // The cluster did not carry out the request, or its outcome is unknown. The status must
+            // not be 409 or 412, from which a client would conclude that another writer has won.
             ClientError::NotDone(_) | ClientError::Unknown => {
                 s3_error!(ServiceUnavailable, "{error}")
             }
@@ -35,6 +36,8 @@ impl<T> OrS3<T> for Result<T, ClientError> {
 
 fn of_refusal(refusal: &Refusal) -> S3Error {
     let code = match refusal {
+        // The empty ID is `AccessKey::ANONYMOUS`, which is not a stored key. Here it means that a
+        // permission is missing, not that the client has sent an unknown key.
         Refusal::NoSuchAccessKey { id } if id.is_empty() => {
             return s3_error!(AccessDenied, "the access key lacks this right in the bucket");
         }
@@ -45,7 +48,8 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
         Refusal::BucketNotEmpty { .. } => S3ErrorCode::BucketNotEmpty,
         Refusal::NoSuchFile { .. } => return no_such_key(),
         Refusal::ConditionFailed { .. } => return precondition_failed(),
-        // Only an append requires a certain size, or creates a file without replacing one.
+        // In S3, only an append can cause these two refusals. Both mean that the offset of the
+        // append is not the object's current size.
         Refusal::WrongSize { .. } | Refusal::NameExists { .. } => {
             return custom(StatusCode::BAD_REQUEST, "InvalidWriteOffset", refusal);
         }
@@ -75,12 +79,13 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
     S3Error::new(code, refusal.to_string())
 }
 
-/// Whether the result says that there is no such object.
+/// Returns whether the result says that there is no such object.
 pub(crate) fn is_missing<T>(result: &S3Result<T>) -> bool {
     result.as_ref().is_err_and(|error| error.code == S3ErrorCode::NoSuchKey)
 }
 
-/// An error with any status and code.
+/// Returns an error with an explicit HTTP status, and a code that need not be a variant of
+/// `S3ErrorCode`.
 pub(crate) fn custom(status: StatusCode, code: &str, message: &dyn ToString) -> S3Error {
     S3Error { status, ..S3Error::new(S3ErrorCode::named(code), message.to_string()) }
 }
@@ -109,7 +114,7 @@ pub(crate) fn out_of_memory() -> S3Error {
     )
 }
 
-/// The error for a multi-step operation that a concurrent write has interfered with.
+/// Returns the error for a multi-step operation that a concurrent write has interfered with.
 pub(crate) fn changed_meanwhile() -> S3Error {
     s3_error!(ServiceUnavailable, "a concurrent write interfered with this request: try again")
 }

@@ -17,10 +17,11 @@ use crate::operations::parse_documents;
 use crate::payload::form_body::FormBody;
 use crate::payload::{Payload, Wire};
 
-/// A body that has arrived in these pieces.
+/// A request body for tests, as a stream that yields these pieces without ever waiting.
 pub(crate) struct Pieces(pub(crate) VecDeque<io::Result<Bytes>>);
 
 impl Pieces {
+    /// Splits `body` into pieces of at most `size` bytes.
     pub(crate) fn of(body: &[u8], size: usize) -> Self {
         Self(body.chunks(size).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect())
     }
@@ -37,16 +38,22 @@ impl Stream for Pieces {
 /// Parses `data` as a request: `METHOD TARGET`, a line for each header, an empty line, the body.
 ///
 /// # Panics
-/// If the request's signature is accepted, if it is admitted as a plain `PutObject` although it
-/// asks for more, or if its decoded content depends on how the body is split into pieces.
+/// If the input reveals one of these bugs:
+///
+/// - A signature is accepted, although the fuzzer does not know the secret.
+/// - A request for another operation, such as a copy, is accepted as a plain `PutObject`.
+/// - The decoded content depends on how the body is split into pieces.
 pub fn gate(data: &[u8]) {
-    let end = data.windows(2).position(|pair| pair == b"\n\n").unwrap_or(data.len());
-    let head = &data[..end];
-    let body = data.get(end + 2..).unwrap_or_default();
-    parse_documents(body);
+    let head_end = data.windows(2).position(|pair| pair == b"\n\n").unwrap_or(data.len());
+    let raw_head = &data[..head_end];
+    let body = data.get(head_end + 2..).unwrap_or_default();
 
+    // Run the parsers. They may return errors, but must not panic.
+    parse_documents(body);
     let domains = Domains(vec!["s3.test".to_owned()]);
-    let Some(Ok(head)) = parts_of(head).map(|parts| Head::parse(parts, &domains)) else { return };
+    let Some(Ok(head)) = parts_of(raw_head).map(|parts| Head::parse(parts, &domains)) else {
+        return;
+    };
     let operation = Operation::of(&head);
     for subresource in head.query.keys() {
         drop(documents::parse(subresource, &head, body));
@@ -68,8 +75,8 @@ pub fn gate(data: &[u8]) {
         assert!(signature::Verifier::default().verify(&head, &claim, secret).is_err());
     }
 
-    // Only a client with a valid key gets as far as the body. The content must not depend on how
-    // the body is split into pieces.
+    // Decode the body as if the signature were valid, once as a whole and once byte by byte. Both
+    // must give the same content.
     let [whole, bytewise] = [usize::MAX, 1].map(|size| {
         let wire = Wire::new(&head, None, Box::pin(Pieces::of(body, size))).ok()?;
         let mut payload = Payload::new(&head, operation, wire, None).ok()?;
@@ -100,6 +107,9 @@ pub fn form(data: &[u8]) {
             Some((fields, file))
         })
     };
+
+    // Wrap `data` as the file of a valid form. It must be read back intact, unless it contains the
+    // boundary.
     let wrapped =
         [b"--B\r\nContent-Disposition: form-data; name=file\r\n\r\n", data, b"\r\n--B--"].concat();
     let has_boundary = data.windows(5).any(|it| it == b"\r\n--B");

@@ -19,7 +19,7 @@ pub(crate) const MAX_RESERVATION: usize = 16 << 20;
 /// The pieces of a body. An error of the kind `TimedOut` means that the client is too slow.
 pub type RequestBody = Pin<Box<dyn Stream<Item = io::Result<Bytes>>>>;
 
-/// Memory for a body, which is free again when this is dropped.
+/// A guard for memory that is reserved for a body. Dropping it releases the reservation.
 pub type Reservation = Box<dyn Any>;
 
 /// Whether memory is reserved for the body of a request or of a response.
@@ -36,7 +36,7 @@ pub enum Direction {
     PublicResponse,
 }
 
-/// One worker thread of a server.
+/// What the S3 service needs from the server that runs it. Each worker thread has its own `Host`.
 pub trait Host {
     /// Returns a client whose reads are linearizable.
     fn reader(&self) -> Client;
@@ -44,7 +44,7 @@ pub trait Host {
     /// Returns a client that reads from this server alone, which may be behind.
     fn local(&self) -> Client;
 
-    /// Returns a client whose session has room for another write; `None` if too many writes are in
+    /// Returns a client that can accept another write; `None` if too many writes are in
     /// progress.
     fn writer(&self) -> Option<Client>;
 
@@ -55,7 +55,7 @@ pub trait Host {
 
     /// Waits until `bytes` of memory, from 1 to `MAX_RESERVATION`, are reserved. Returns `None` if
     /// the server is overloaded. This is called only for signed or public requests, before their
-    /// body is read. The memory counts towards the share of the access key.
+    /// body is read. The memory counts towards the limit for this access key.
     fn reserve(
         &self,
         access_key: &str,
@@ -63,18 +63,21 @@ pub trait Host {
         bytes: usize,
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>>;
 
-    /// Returns the memory from which an upload of this access key takes further chunks.
+    /// Returns the memory budget for one upload by this access key. An upload always has memory for
+    /// one chunk, and uses this budget to keep more chunks in flight.
     fn chunk_memory(&self, _access_key: &str) -> ChunkMemory {
         ChunkMemory::new(|_| true)
     }
 
-    /// Says why a content of this length does not fit on the disks, if that is known.
+    /// Returns an explanation if this many bytes do not fit on the cluster's disks. Returns `None`
+    /// if they fit, or if the free space is unknown.
     #[doc(hidden)]
     fn check_free_space(&self, _length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
         Box::pin(async { None })
     }
 
-    /// Names the disks that are too full for any upload, if that is known.
+    /// Returns a text that names the full disks, if the cluster is known to have no space for any
+    /// upload.
     #[doc(hidden)]
     fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
         Box::pin(async { None })
@@ -87,7 +90,8 @@ pub trait Host {
         true
     }
 
-    /// Returns the threads that hash large bodies. Without any, the caller's thread does that.
+    /// Returns the thread pool that hashes large bodies. With `None`, they are hashed on the
+    /// caller's thread.
     #[doc(hidden)]
     fn threads(&self) -> Option<RunBlocking> {
         None
@@ -99,18 +103,18 @@ pub trait Host {
 
 /// The response to a request, with details for the host's metrics and log.
 pub struct Answer {
-    /// One of the names in `gate/operation.rs`.
+    /// The name of the S3 operation, such as `GetObject`. `gate/operation.rs` lists all names.
     pub operation: &'static str,
     /// The response, to which the host adds `Date` and `Content-Length`.
     pub response: http02::Response<Body>,
-    /// What the host may log; `None` if the request was carried out, or its error is an ordinary
-    /// answer.
+    /// Why the request was refused, in a form that is safe to log. `None` if the request succeeded,
+    /// or failed with a routine error that is not worth logging.
     pub refusal: Option<Refusal>,
 }
 
 /// The body of a response.
 pub enum Body {
-    /// The status allows none, and no `Content-Length` either.
+    /// The status, such as 204, allows neither a body nor a `Content-Length`.
     None,
     /// The response to `HEAD`: only the length is sent.
     Omitted(u64),

@@ -1,8 +1,10 @@
 //! Keeps an S3 client from timing out while a copy or a `CompleteMultipartUpload` verifies many
 //! stored bytes.
 //!
-//! Like Amazon S3, the server then sends the status 200 early, and white space from time to time.
-//! The document follows in the end. It may be an error, which the SDKs expect for these operations.
+//! If such an operation takes long, the server does what Amazon S3 does. It sends the status 200
+//! before it knows the result, and then a space from time to time. The XML document with the result
+//! follows when the operation ends. That document may describe an error despite the status 200,
+//! which the SDKs expect for these operations.
 
 use std::io;
 use std::pin::Pin;
@@ -25,22 +27,28 @@ const MAX_SILENCE: Duration = Duration::from_secs(20);
 
 type RunningOperation = Pin<Box<dyn Future<Output = S3Result<Response>>>>;
 
-/// The body of an early response.
+/// The body of a response whose status was sent early. It yields the XML declaration, then spaces
+/// while the operation runs, and finally the result.
 struct DelayedDocument {
     /// `None` once the document was sent.
     operation: Option<RunningOperation>,
-    silence: Pin<Box<Sleep>>,
-    has_begun: bool,
+    /// Fires when the next space is due.
+    keep_alive_timer: Pin<Box<Sleep>>,
+    has_sent_declaration: bool,
 }
 
-/// Returns the response of an operation, or an early one if the operation takes long.
+/// Runs an operation and returns its response. If it takes longer than `MAX_SILENCE`, returns a
+/// response with the status 200 instead, whose body keeps running the operation.
 pub(crate) async fn respond_in_time(mut operation: RunningOperation) -> S3Result<Response> {
     if let Ok(result) = timeout(MAX_SILENCE, &mut operation).await {
         return result;
     }
 
-    let silence = Box::pin(sleep(MAX_SILENCE));
-    let document = DelayedDocument { operation: Some(operation), silence, has_begun: false };
+    let document = DelayedDocument {
+        operation: Some(operation),
+        keep_alive_timer: Box::pin(sleep(MAX_SILENCE)),
+        has_sent_declaration: false,
+    };
     let response = Response::new(Body::Chunked(Box::pin(document)));
     Ok(response.with(CONTENT_TYPE.as_str(), "application/xml"))
 }
@@ -49,9 +57,9 @@ impl Stream for DelayedDocument {
     type Item = io::Result<Bytes>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // XML allows no white space before its declaration.
-        if !self.has_begun {
-            self.has_begun = true;
+        // Send the XML declaration first, because no white space may precede it.
+        if !self.has_sent_declaration {
+            self.has_sent_declaration = true;
             return Poll::Ready(Some(Ok(DECLARATION.into())));
         }
 
@@ -61,8 +69,8 @@ impl Stream for DelayedDocument {
             return Poll::Ready(Some(root_element(result)));
         }
 
-        ready!(self.silence.as_mut().poll(context));
-        self.silence.as_mut().reset(Instant::now() + MAX_SILENCE);
+        ready!(self.keep_alive_timer.as_mut().poll(context));
+        self.keep_alive_timer.as_mut().reset(Instant::now() + MAX_SILENCE);
         Poll::Ready(Some(Ok(" ".into())))
     }
 }

@@ -6,14 +6,17 @@
 //!
 //! 1. `gate` finds the request's operation and its signature.
 //! 2. `gate/signature.rs` verifies the signature with a secret that is derived from the `RootKey`.
-//! 3. `gate/admission.rs` refuses a write if a part of its meaning would be ignored.
+//! 3. `gate/admission.rs` refuses a write that has an unsupported header or parameter, which would
+//!    otherwise be silently ignored.
 //! 4. `operations` reads the body through `payload`, which verifies its checksums, and turns the
-//!    request into one command or query. That carries the access key, the bucket and the
-//!    preconditions, so the state machine checks them atomically with the operation.
+//!    request into one command or query. The command or query carries the access key, the bucket
+//!    and the preconditions, so the state machine checks them atomically with the operation.
 //!
-//! Browsers send three kinds of request without a signature in the headers or the URL. A `form` has
-//! its signature in the body, `cors` answers a preflight, and a public read needs no signature
-//! because the bucket allows it to everybody.
+//! Browsers send three kinds of request without a signature in the headers or the URL:
+//!
+//! - A form upload has its signature in the body. The module `form` handles it.
+//! - A CORS preflight is never signed. The module `cors` answers it.
+//! - A public read needs no signature, because the bucket allows it to everybody.
 //!
 //! This crate logs nothing, because the headers and the URL of a request are enough to replay it. A
 //! `Refusal` contains the details that are safe to log.

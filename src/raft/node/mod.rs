@@ -3,7 +3,10 @@
 //! reaches its handler.
 //!
 //! The *driver* is the code that owns a node. It feeds the node with inputs, and executes the
-//! effects that the node returns. "Section" and "figure" refer to the Raft paper, and "TRAPS 21" to
+//! effects that the node returns. *Leader stickiness* is the rule that a server which has heard
+//! from a leader *promises* to elect no other leader for the minimum election timeout.
+//!
+//! "Section" and "figure" refer to the Raft paper, and "TRAPS 21" to
 //! an entry of `docs/traps.md`. Code under `is_on(Bug::..)` is a deliberate bug, which tests enable
 //! to show that they detect it.
 
@@ -61,28 +64,29 @@ pub struct Node {
     pub(super) recovery: Option<Recovery>,
     /// All entries up to this index are on this server's disk.
     pub(super) durable_index: Index,
-    /// The term in which entries were last replaced; writes requested in earlier terms may be
-    /// obsolete.
+    /// The term in which this server last truncated its log. A disk write that was requested in an
+    /// earlier term may contain entries that have been replaced since, so its completion is
+    /// ignored.
     pub(super) truncated_in: Term,
     /// Volatile: all entries up to this index are committed. Starts at the end of the snapshot,
     /// never decreases.
     pub(super) commit_index: Index,
     /// Volatile: the last index that the state machine has applied.
     pub(super) applied: Index,
-    /// A promise to elect no other leader for a while (`promise.rs`). This server no longer follows
-    /// the leader that got the promise, or has not heard from that leader since the timings
-    /// changed.
+    /// What remains of an earlier promise to elect no other leader (`promise.rs`). The promise was
+    /// made to a leader that this server no longer follows, or before a restart or a change of the
+    /// timings. The promise to the current leader is derived from `role` instead.
     pub(super) promise: Promise,
-    /// The end of fast failover, which begins when the leader's process is found to have exited.
-    /// Until then, a failed election is retried quickly, because the other voters will soon notice
-    /// too.
+    /// Until this time, a failed election is retried quickly (*fast failover*). It is set when this
+    /// server finds that the leader's process has exited. Other voters may refuse their votes
+    /// because they have not noticed the exit yet, but they soon will.
     pub(super) fast_failover_until: Time,
-    /// The latest time that the server's clock has shown. An earlier one means that the clock went
-    /// backwards.
+    /// The latest time that the server's clock has shown. A step with an earlier time means that
+    /// the clock went backwards.
     pub(super) latest_time: Time,
     pub(super) role: Role,
-    /// Whether the driver distinguishes busy links from failures (`busy_links.rs`). This is a
-    /// property of the driver, so it is not serialized with the state.
+    /// Whether the driver suppresses timeouts while data is still arriving over a slow link
+    /// (`busy_links.rs`). This is a property of the driver, so it is not serialized with the state.
     #[serde(skip)]
     pub(super) links_watched: bool,
 }
@@ -196,8 +200,9 @@ impl Node {
         effects: &mut Vec<Effect>,
     ) {
         let context = &mut Context { now, rng, effects };
-        // `Persisted` and `Applied` skip the check of the clock: they are frequent, and no decision
-        // on them depends on a timer.
+
+        // Correct the timers if the clock went backwards. Skip that for `Persisted` and `Applied`:
+        // these inputs are frequent, and their handling does not depend on a timer.
         if !matches!(input, Input::Persisted { .. } | Input::Applied(_)) {
             self.clamp_timers(context);
         }
@@ -224,7 +229,7 @@ impl Node {
         }
     }
 
-    /// The leader of the current term, if this server knows it.
+    /// Returns the leader of the current term, if this server knows it.
     pub fn leader(&self) -> Option<ServerId> {
         match &self.role {
             Role::Follower(follower) => follower.leader.as_ref().map(|leader| leader.id),
@@ -242,19 +247,20 @@ impl Node {
         entries: &[EntryMeta],
         context: &mut Context<'_>,
     ) {
+        // Drop a message whose term is implausibly far ahead, as if it had been lost (TRAPS 21).
         let term = message.term();
         if term > self.current_term.latest_plausible() {
-            return; // Treated as lost (TRAPS 21).
+            return;
         }
 
         // For a vote request, find out whether leader stickiness refuses it, and whether a vote
-        // would be `early`, that is, break a promise to a leader. Both must be computed before a
+        // would break a promise to a leader. Both must be computed before a
         // higher term makes this server forget its leader.
         let mut stickiness_refusal = None;
-        let mut early = false;
+        let mut breaks_promise = false;
         if let Message::RequestVote(request) = &message {
             stickiness_refusal = self.stickiness_refusal(from, request, context.now);
-            early = self.promise_broken_by(from, context.now).is_some();
+            breaks_promise = self.promise_broken_by(from, context.now).is_some();
         }
 
         // Adopt a higher term as a follower, and reject a message from an earlier term.
@@ -275,7 +281,7 @@ impl Node {
 
         match message {
             Message::RequestVote(request) => {
-                self.on_request_vote(from, request, stickiness_refusal, early, context);
+                self.on_request_vote(from, request, stickiness_refusal, breaks_promise, context);
             }
             Message::RequestVoteReply(reply) => self.on_request_vote_reply(from, reply, context),
             Message::AppendEntries(append) => {
@@ -296,8 +302,8 @@ impl Node {
         }
     }
 
-    /// Whether a message of an earlier term is handled as if it were current: never, unless a
-    /// deliberate bug is enabled.
+    /// Returns whether a message of an earlier term is handled as if it were current: never, unless
+    /// a deliberate bug is enabled.
     fn accepts_stale(&self, message: &Message) -> bool {
         if is_on(Bug::CountsVotesOfEarlierTerms) {
             return matches!(message, Message::RequestVoteReply(_));
@@ -317,17 +323,20 @@ impl Node {
         let term = self.current_term;
         match message {
             Message::RequestVote(request) => {
-                let vote = Err(VoteRefusal::StaleTerm);
-                let early = false;
-                let reply = RequestVoteReply { term, pre_vote: request.pre_vote, vote, early };
+                let reply = RequestVoteReply {
+                    term,
+                    pre_vote: request.pre_vote,
+                    vote: Err(VoteRefusal::StaleTerm),
+                    early: false,
+                };
                 context.send(from, reply);
             }
-            // The sender is a deposed leader. Reply with round 0, which confirms nothing.
+            // The sender is a deposed leader. A reply normally echoes the number of the leader's
+            // latest heartbeat, which confirms its leadership. Round 0 confirms nothing.
             Message::AppendEntries(AppendEntries { prev_log: refused, .. })
             | Message::InstallSnapshot(InstallSnapshot { last_included: refused, .. }) => {
-                let prev = refused.index;
-                let hint = Position::default();
-                let outcome = AppendOutcome::Rejected { prev, hint };
+                let outcome =
+                    AppendOutcome::Rejected { prev: refused.index, hint: Position::default() };
                 context.send(from, self.append_reply(Round(0), outcome));
             }
             Message::ReadIndex(read) => {
@@ -343,7 +352,8 @@ impl Node {
         }
     }
 
-    /// Why this server does not accept a proposal or a read. `None` for a leader that accepts them.
+    /// Returns why this server does not accept a proposal or a read, or `None` if it is a leader
+    /// that accepts them.
     pub(super) fn refusal(&self) -> Option<Refusal> {
         if is_on(Bug::TakesWritesWhileHandingOver) && matches!(self.role, Role::Leader(_)) {
             return None;
@@ -358,14 +368,16 @@ impl Node {
                 None => Refusal::ElectionRunning,
             }),
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
-                // The election is hopeless if neither this attempt nor the previous one has reached
-                // a majority.
+                // Report `NoQuorum` only if a majority has replied neither in this election nor in
+                // the previous one. In the first election, the replies may still be on their way.
                 let voters = self.log.configuration().voters().len();
-                let most_heard = campaign.heard_before.map(|heard| heard.max(campaign.votes.len()));
-                Some(match most_heard {
-                    Some(heard) if heard <= voters / 2 => Refusal::NoQuorum { heard, voters },
-                    _ => Refusal::ElectionRunning,
-                })
+                if let Some(previous_replies) = campaign.heard_before {
+                    let most_replies = previous_replies.max(campaign.votes.len());
+                    if most_replies <= voters / 2 {
+                        return Some(Refusal::NoQuorum { heard: most_replies, voters });
+                    }
+                }
+                Some(Refusal::ElectionRunning)
             }
         }
     }

@@ -1,9 +1,13 @@
 //! A leader keeps a [`Progress`] for each peer. It records how much of the log the peer has
 //! (`nextIndex` and `matchIndex` of figure 2), and limits how much may be in flight to it.
 //!
-//! Messages belong to numbered heartbeat *rounds*, and a reply names the latest round that the peer
-//! has seen. An *incarnation* of a peer lasts until its disk is lost or rolled back, and `life`
-//! identifies it (`rejoin.rs`).
+//! A *round* is a numbered heartbeat to all peers. Each message carries the leader's latest round,
+//! and each reply names the latest round that the peer has seen.
+//!
+//! An *incarnation* of a peer lasts until its disk is lost or rolled back. The new incarnation has
+//! forgotten votes and acknowledgements, so it must *recover* before it counts towards a quorum
+//! again (`rejoin.rs`). For that, the leader appends a *recovery entry*, which the other servers
+//! must commit and the peer must store. A field named `life` is the random ID of an incarnation.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,8 +36,8 @@ pub(crate) struct Progress {
     /// All entries up to this index are on the peer's disk. Starts at 0, and decreases only if the
     /// disk loses some of them.
     pub(crate) match_index: Index,
-    /// The leader's round when `match_index` last increased. The peer replied to any later round
-    /// after it had acknowledged these entries.
+    /// The leader's round when `match_index` last increased. A reply to any later round was sent
+    /// after the peer had acknowledged `match_index`, which helps to detect a rolled-back disk.
     pub(crate) matched_round: Round,
     /// The latest heartbeat round that the peer has replied to.
     pub(crate) round: Round,
@@ -43,8 +47,9 @@ pub(crate) struct Progress {
     /// since.
     pub(crate) heard_at: Option<Time>,
     pub(crate) quorum_status: QuorumStatus,
-    /// The index that a future voter must reach in the current catch-up round, and when the round
-    /// began (thesis 4.2.1); `None` for other peers.
+    /// Set for a learner that is to become a voter. It catches up in *catch-up rounds* (thesis
+    /// 4.2.1), which are unrelated to heartbeat rounds. Holds the index that the learner must reach
+    /// in the current catch-up round, and the time when that round began.
     pub(crate) catching_up: Option<(Index, Time)>,
     /// Whether the latest catch-up round was fast enough.
     pub(crate) caught_up: bool,
@@ -63,13 +68,13 @@ pub(crate) enum QuorumStatus {
     /// The peer does not know what it voted for or acknowledged before its disk was formatted: it
     /// does not count.
     Suspended,
-    /// The peer is recovering, and was assigned this entry. It counts once the entry is committed
-    /// and on its disk.
+    /// The incarnation `life` of the peer is recovering, and `entry` is its recovery entry. The
+    /// peer counts once that entry is committed and on the peer's disk.
     Recovering {
         life: Ticket,
         entry: Position,
     },
-    /// The peer counts again. A late request of this incarnation changes nothing.
+    /// The peer counts again. A delayed `Rejoin` request from the incarnation `life` is ignored.
     Recovered {
         life: Ticket,
     },
@@ -80,7 +85,8 @@ pub(crate) enum QuorumStatus {
 pub(crate) enum ProgressState {
     /// The leader does not know where the logs match, and sends one message at a time.
     Probe {
-        /// A message is in flight. If it is lost, the reply to a heartbeat takes its place.
+        /// Whether the leader waits for the reply to a probe. If the probe is lost, the next
+        /// heartbeat acts as a new probe.
         waiting: bool,
     },
     /// The logs agree before `next_index`, or are assumed to: messages are pipelined.
@@ -144,7 +150,9 @@ impl Progress {
             // A match before the end of the offered snapshot does not make the snapshot
             // unnecessary.
             ProgressState::Snapshot { last_included, .. } if index < last_included.index => {}
-            // The peer has `prev_log`, even if not on disk yet: nothing needs to be resent.
+            // The leader has found where the logs match, and can pipeline from here. `index` may be
+            // lower than that point, because the peer acknowledges only what is on its disk. The
+            // peer has the entries in between in memory, so they need not be resent.
             ProgressState::Probe { .. } | ProgressState::Snapshot { .. } => {
                 self.state = ProgressState::Replicate { in_flight: VecDeque::new() }
             }
@@ -158,7 +166,8 @@ impl Progress {
     }
 
     /// Moves `next_index` back after the peer has rejected a message whose previous entry is
-    /// `prev`. The logs may agree up to `agreed`. A stale rejection is ignored.
+    /// `prev`. `agreed` is the highest index at which the two logs may still agree. A stale
+    /// rejection is ignored.
     pub(crate) fn on_rejected(&mut self, prev: Index, agreed: Index) {
         if is_on(Bug::LostEntriesStayLost) && matches!(self.state, ProgressState::Replicate { .. })
         {
@@ -174,14 +183,15 @@ impl Progress {
         };
         if is_current {
             let next = agreed.max(self.match_index).next();
-            // A peer that rejects an entry that it acknowledged may have lost it. It is probed
-            // again with the next heartbeat, not immediately in an endless loop.
+            // `next_index` cannot move back if the peer rejects an entry that it has acknowledged,
+            // and may have lost since. Repeating the same probe at once would loop endlessly, so in
+            // that case wait for the next heartbeat.
             self.state = ProgressState::Probe { waiting: next == self.next_index };
             self.next_index = next;
         }
     }
 
-    /// The payload bytes that may still be on their way to the peer.
+    /// Returns the number of payload bytes that may still be on their way to the peer.
     pub(crate) fn bytes_in_flight(&self) -> u64 {
         match &self.state {
             ProgressState::Replicate { in_flight } => {
@@ -191,45 +201,51 @@ impl Progress {
         }
     }
 
-    /// Adjusts the send window after a reply. `before` is the number of bytes that were in flight
-    /// before the reply.
+    /// Adjusts the send window after a reply. `in_flight_before` is the number of bytes that were
+    /// in flight before the reply.
     ///
-    /// The leader may send twice as many bytes as have just arrived. If a quorum replies `late`,
-    /// the window drops to its minimum: heartbeats are queued behind entries, so on a slow link a
-    /// leader would be deposed by its own writes. Only recent arrivals count, because neither disk
-    /// writes nor old arrivals show how fast the link is now.
-    pub(crate) fn adjust_window(&mut self, before: u64, late: bool) {
-        let arrived = before.saturating_sub(self.bytes_in_flight());
-        self.window = if late {
+    /// As in TCP's slow start, the leader may send two new bytes for each byte that the reply shows
+    /// to have arrived. A window that is larger than that shrinks, by at most half per reply. It
+    /// thus follows recent arrivals only, because neither disk writes nor old arrivals show how
+    /// fast the link is now.
+    ///
+    /// If `is_quorum_late`, the window drops to its minimum. Heartbeats are queued behind entries,
+    /// so on a slow link a large window would delay them until the leader is deposed.
+    pub(crate) fn adjust_window(&mut self, in_flight_before: u64, is_quorum_late: bool) {
+        let arrived = in_flight_before.saturating_sub(self.bytes_in_flight());
+        self.window = if is_quorum_late {
             MIN_WINDOW_BYTES
         } else {
-            MIN_WINDOW_BYTES.max(self.window / 2).max(before + arrived)
+            MIN_WINDOW_BYTES.max(self.window / 2).max(in_flight_before + arrived)
         };
     }
 
-    /// Whether another message with this many payload bytes may be sent to the peer. A message that
-    /// is larger than the window is sent when nothing else is in flight.
+    /// Returns whether another message with this many payload bytes may be sent to the peer. A
+    /// message that is larger than the window is sent when nothing else is in flight.
     pub(crate) fn has_room(&self, bytes: u64, log: &Log, limits: &Limits) -> bool {
         match &self.state {
             ProgressState::Probe { waiting } => !waiting,
             ProgressState::Replicate { in_flight } => {
-                let on_the_way = self.bytes_in_flight();
-                in_flight.len() < limits.window_messages
-                    && !self.is_saturated(log, limits)
-                    && (on_the_way == 0 || on_the_way + bytes <= self.window)
+                let bytes_in_flight = self.bytes_in_flight();
+                if in_flight.len() >= limits.window_messages || self.is_saturated(log, limits) {
+                    return false;
+                }
+                bytes_in_flight == 0 || bytes_in_flight + bytes <= self.window
             }
             ProgressState::Snapshot { .. } => false,
         }
     }
 
-    /// Whether the peer must acknowledge entries before the leader sends more. This bounds the
-    /// memory of a peer whose disk is full, which has to buffer the entries.
+    /// Returns whether the peer must acknowledge entries before the leader sends more. This bounds
+    /// the memory of a peer whose disk is full, which has to buffer the entries.
     pub(crate) fn is_saturated(&self, log: &Log, limits: &Limits) -> bool {
         let unacknowledged = match self.heard_at {
-            // The size of what was compacted is not known.
+            // Some unacknowledged entries have been compacted out of the log. Their size is no
+            // longer known, so assume that it exceeds the limit.
             Some(_) if self.match_index < log.base().index => return true,
             Some(_) => log.bytes_between(self.match_index, self.next_index.previous()),
-            // A new leader assumes that the peer has its log.
+            // Before the peer's first reply, `match_index` is 0 and says nothing. Assume that the
+            // peer has everything except what is in flight.
             None => self.bytes_in_flight(),
         };
         unacknowledged >= limits.window_bytes
@@ -253,7 +269,7 @@ impl Progress {
         let is_needed = match &self.state {
             ProgressState::Probe { waiting } => !waiting,
             ProgressState::Replicate { in_flight } => {
-                in_flight.back().is_none_or(|it| it.last < sent.last)
+                in_flight.back().is_none_or(|previous| previous.last < sent.last)
             }
             ProgressState::Snapshot { .. } => false,
         };
@@ -263,8 +279,9 @@ impl Progress {
         is_needed
     }
 
-    /// Gives up on a message that has had no reply for a whole heartbeat interval before this
-    /// `round`, so that it is sent again. Returns whether there was one.
+    /// Gives up on messages that were sent two or more rounds before `round`, so that they are sent
+    /// again. They have had no reply for a whole heartbeat interval. Returns whether there was such
+    /// a message.
     pub(crate) fn expire_in_flight(&mut self, round: Round) -> bool {
         let ProgressState::Replicate { in_flight } = &mut self.state else { return false };
         let before = in_flight.len();
@@ -281,7 +298,7 @@ impl Progress {
         }
     }
 
-    /// Starts over with a peer that has lost its log.
+    /// Starts over with a peer that has lost its log. `last` is the leader's last log index.
     pub(crate) fn reset(&mut self, last: Index) {
         self.match_index = Index(0);
         self.next_index = last.next();
@@ -290,14 +307,16 @@ impl Progress {
         self.state = ProgressState::Probe { waiting: false };
     }
 
-    /// Returns to sending entries if the log has those that the peer lacks after all.
+    /// Stops offering a snapshot, if one is being offered, and returns to probing. Called when the
+    /// log turns out to contain all entries that the peer lacks.
     pub(crate) fn cancel_snapshot(&mut self) {
         if matches!(self.state, ProgressState::Snapshot { .. }) {
             self.state = ProgressState::Probe { waiting: false };
         }
     }
 
-    /// Updates what is known of the peer from a reply. `last` is the leader's last entry.
+    /// Updates what is known of the peer from a reply. `last` is the leader's last log index, and
+    /// `committed` is its commit index.
     pub(crate) fn on_reply(
         &mut self,
         reply: &AppendEntriesReply,
@@ -307,8 +326,9 @@ impl Progress {
     ) {
         self.heard_at = Some(now);
         if let ProgressState::Replicate { in_flight } = &mut self.state {
-            // Messages sent before this round have arrived or are lost, so they are not in flight.
-            // A peer with a full disk holds their entries in memory, and cannot acknowledge them.
+            // Messages from before the reply's round have arrived or are lost, so they are no
+            // longer in flight. Do not wait for their acknowledgement: a peer with a full disk
+            // holds their entries in memory, and cannot acknowledge them.
             in_flight.retain(|sent| sent.round >= reply.round);
         }
 
@@ -319,16 +339,18 @@ impl Progress {
         };
         match (reply.recovering, self.quorum_status) {
             (true, _) if self.counts_for_quorum() => self.quorum_status = QuorumStatus::Suspended,
-            // The peer has its recovery entry, which no earlier incarnation can have. A recovering
-            // server waits for the commit by itself, but one whose disk was rolled back does not
-            // know that it should, so the leader checks the commit too.
+            // The peer has stored its recovery entry, so this reply cannot be from an earlier
+            // incarnation. The entry must also be committed. A peer with a formatted disk keeps
+            // `reply.recovering` set until then, but a peer whose disk was rolled back does not
+            // know that it is recovering. So the leader checks the commit index too.
             (false, QuorumStatus::Recovering { life, entry })
                 if matched >= Some(entry.index) && committed >= entry.index =>
             {
                 self.quorum_status = QuorumStatus::Recovered { life };
             }
-            // This reply may predate the formatting of the peer's disk, and the peer's replies
-            // since then were not counted. Probe its log again.
+            // The peer no longer says that it is recovering, but this may be a delayed reply from
+            // before its disk was formatted. Forget what the peer has acknowledged, and probe its
+            // log again before it counts.
             (false, QuorumStatus::Suspended) => {
                 self.reset(last);
                 self.quorum_status = QuorumStatus::Counted;
@@ -351,7 +373,8 @@ impl Progress {
         counts
     }
 
-    /// All entries up to this index are on the disk of a peer that counts towards a quorum.
+    /// Returns the index that the peer contributes to the commit rule: `match_index`, or 0 if the
+    /// peer does not count towards a quorum.
     pub(crate) fn acknowledged(&self) -> Index {
         if is_on(Bug::CountsRecoveringServers) {
             return self.match_index;
@@ -363,18 +386,19 @@ impl Progress {
         matches!(self.quorum_status, QuorumStatus::Counted | QuorumStatus::Recovered { .. })
     }
 
-    /// Whether a future voter has caught up and has not fallen behind again: the latest catch-up
-    /// round was fast enough, and the current one has not yet taken longer than `round_limit`.
+    /// Returns whether a future voter has caught up and has not fallen behind again: the latest
+    /// catch-up round was fast enough, and the current one has not yet taken longer than
+    /// `round_limit`.
     pub(crate) fn keeps_up(&self, now: Time, round_limit: Duration) -> bool {
         self.caught_up && self.catching_up.is_some_and(|(_, began)| now.since(began) <= round_limit)
     }
 
-    /// Whether the peer was heard from within `timeout`.
+    /// Returns whether the peer was heard from within `timeout`.
     pub(crate) fn is_alive(&self, now: Time, timeout: Duration) -> bool {
         self.heard_at.is_some_and(|at| now.since(at) <= timeout)
     }
 
-    /// Whether everything up to `last` has been sent to the peer, as far as is known.
+    /// Returns whether every entry up to `last` has been sent to the peer, as far as is known.
     pub(crate) fn has_been_sent(&self, last: Index) -> bool {
         matches!(self.state, ProgressState::Replicate { .. }) && self.next_index > last
     }

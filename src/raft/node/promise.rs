@@ -2,9 +2,13 @@
 //! timeout (leader stickiness, thesis 4.2.3). The leader's lease (thesis 6.4.1) relies on this
 //! promise, so the promise still applies in a new term and after a restart.
 //!
-//! A server whose timeouts are shortened keeps the longer promise. The lease lasts for 90% of the
-//! minimum election timeout, counted from the start of the latest heartbeat round that a quorum has
-//! confirmed. A leader that transfers leadership has no lease.
+//! While a leader holds its *lease*, it answers reads without contacting the other servers. The
+//! lease lasts for 90% of the minimum election timeout, counted from the start of the latest
+//! *round* (numbered heartbeat) that a quorum has replied to. A leader that transfers leadership
+//! has no lease. If a follower's timeouts are shortened, it keeps the promise that it made under
+//! the longer ones.
+//!
+//! Promises apply only if the option `check_quorum` is on.
 //!
 //! The promise to the current leader follows from the time when that leader was last heard from. A
 //! `Promise` records only what is left of earlier promises.
@@ -19,8 +23,9 @@ use crate::{ForcedBy, RequestVote, ServerId, Time, VoteRefusal};
 /// or before a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Promise {
-    /// The leader. `None` if it is not known, because the promise is from before a restart, or if
-    /// two leaders may rely on a promise at the same time.
+    /// The leader that got the promise, and the only candidate that this server may vote for before
+    /// `until`. `None` rules out every candidate. It is used after a restart, when the leader is
+    /// not known, and if two leaders may rely on a promise at the same time.
     pub(super) to: Option<ServerId>,
     pub(super) until: Time,
 }
@@ -30,8 +35,10 @@ impl Node {
     /// is itself the leader, or has heard from another leader within the minimum election timeout,
     /// or may have done so before it restarted.
     pub(super) fn promise_broken_by(&self, candidate: ServerId, now: Time) -> Option<VoteRefusal> {
+        if !self.options.check_quorum {
+            return None;
+        }
         match &self.role {
-            _ if !self.options.check_quorum => None,
             Role::Leader(_) if candidate != self.id => Some(VoteRefusal::LeaderAlive(self.id)),
             // Without leases, nothing relies on the promise to a leader whose process is gone.
             Role::Follower(Follower { leader: Some(leader), .. })
@@ -57,7 +64,10 @@ impl Node {
         if !is_binding {
             return None;
         }
-        Some(to.map_or(VoteRefusal::JustStarted, VoteRefusal::LeaderAlive))
+        match to {
+            Some(leader) => Some(VoteRefusal::LeaderAlive(leader)),
+            None => Some(VoteRefusal::JustStarted),
+        }
     }
 
     /// Records the promise to the current leader, before this server forgets that leader or changes
@@ -85,37 +95,43 @@ impl Node {
         request: &RequestVote,
         now: Time,
     ) -> Option<VoteRefusal> {
-        // A vote that was granted in this term stands; `voted_for` decides.
+        // If this server has already voted in the request's term, stickiness no longer matters. The
+        // usual rule applies: repeat the vote for the same candidate, and refuse any other.
         if !request.pre_vote && request.term == self.current_term && self.voted_for.is_some() {
             return None;
         }
 
-        // For a leadership transfer, find the round in which the leader sent `TimeoutNow`. All
-        // other requests are decided here.
-        let round = match request.forced {
+        // In a leadership transfer, the leader releases its followers from their promises. It sends
+        // `TimeoutNow` to the candidate, whose request then names the round of that message.
+        // Extract the round if this server's own leader may have sent it, and decide all other
+        // cases at once.
+        let transfer_round = match request.forced {
             None => return self.promise_broken_by(candidate, now),
             Some(ForcedBy::Operator) => return None,
-            // A leader of a later term that transfers leadership is not bound by the lease of
-            // another.
+            // The transferring leader has a later term than this server. So the leader that got
+            // this server's promise has already been replaced, and its lease does not block the
+            // transfer.
             Some(ForcedBy::Leader(_)) if request.term > self.current_term.next() => return None,
-            // This server learned of the term from others first, and has forgotten which rounds it
-            // heard.
+            // This server has already entered the candidate's term, through another message. It
+            // then forgot the old leader's rounds and cannot compare them, so treat the request
+            // like any other.
             Some(ForcedBy::Leader(_)) if request.term <= self.current_term => {
                 return self.promise_broken_by(candidate, now);
             }
             Some(ForcedBy::Leader(round)) => round,
         };
 
-        let (leader, latest) = match &self.role {
+        let (leader_id, latest_round) = match &self.role {
             Role::Leader(leader) => (self.id, leader.round),
             Role::Follower(Follower { leader: Some(leader), .. }) => (leader.id, leader.round),
-            // This server may have heard a later round, but no longer knows.
+            // This server has forgotten its leader, and may have received a later round before
+            // that. So its recorded promise still applies.
             _ => return self.earlier_promise_broken_by(candidate, now),
         };
 
-        // The request comes too late if the leader has resumed since that round, because it may
-        // have a lease again.
-        let has_resumed = self.options.check_quorum && latest > round;
-        has_resumed.then_some(VoteRefusal::LeaderAlive(leader))
+        // A later round shows that the leader has aborted the transfer and resumed. It may hold a
+        // lease again, so refuse the request.
+        let has_resumed = self.options.check_quorum && latest_round > transfer_round;
+        has_resumed.then_some(VoteRefusal::LeaderAlive(leader_id))
     }
 }

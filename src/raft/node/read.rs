@@ -4,7 +4,11 @@
 //! A read may be answered from index `i` if `i` was at least the cluster's commit index when the
 //! read began. The leader's commit index qualifies once an entry of its own term is committed
 //! (TRAPS 24), provided that it still leads. A quorum's reply to a heartbeat round that began after
-//! the read proves that. One round serves all reads that arrived before it.
+//! the read proves that. A *round* is a numbered heartbeat to all peers, and one round serves all
+//! reads that arrived before it.
+//!
+//! A read may instead opt to use the leader's *lease*, which saves the round but relies on clocks.
+//! A follower forwards its reads to the leader. A `Ticket` identifies a read until it is answered.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -16,7 +20,8 @@ use crate::{
 };
 
 impl Node {
-    /// Handles a read by a client of this server.
+    /// Handles a read by a client of this server. `lease` says whether the leader may answer it
+    /// under its lease, without a heartbeat round.
     pub(super) fn on_read(&mut self, ticket: Ticket, lease: bool, context: &mut Context<'_>) {
         let limit = self.options.limits.pending_reads;
         let term = self.current_term;
@@ -60,9 +65,9 @@ impl Node {
         context.send(from, ReadIndexReply { term, ticket, index });
     }
 
-    /// Whether this leader holds a lease, so that no other leader can have been elected (thesis
-    /// 6.4.1). It does if a majority has heard from it within the lease duration, because those
-    /// servers refuse to vote for others for that long. There is no lease during a leadership
+    /// Returns whether this leader holds a lease, so that no other leader can have been elected
+    /// (thesis 6.4.1). It does if a majority has heard from it within the lease duration, because
+    /// those servers refuse to vote for others for that long. There is no lease during a leadership
     /// transfer. After an aborted transfer, a quorum must first reply to a new heartbeat round
     /// (TRAPS 26).
     fn has_lease(&self, now: Time) -> bool {
@@ -88,10 +93,11 @@ impl Node {
     pub(super) fn on_read_index_reply(&mut self, reply: ReadIndexReply, context: &mut Context<'_>) {
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
         let ticket = reply.ticket;
-        let Some(place) = leader.reads.iter().position(|(read, _)| *read == ticket) else {
-            return; // Answered, expired, or from before a restart (TRAPS 23).
+        let Some(position) = leader.reads.iter().position(|(pending, _)| *pending == ticket) else {
+            // The read was already answered, has expired, or is from before a restart (TRAPS 23).
+            return;
         };
-        leader.reads.remove(place);
+        leader.reads.remove(position);
         context.effects.push(match reply.index {
             Some(index) => Effect::ReadReady { ticket, index },
             None => Effect::ReadRefused { ticket, reason: Refusal::ElectionRunning },
@@ -99,21 +105,25 @@ impl Node {
     }
 
     /// Queues a read until a quorum has replied to a heartbeat round that began after the read.
+    /// `from` is the server that forwarded the read, or `None` for a client of this server.
     fn queue_read(&mut self, ticket: Ticket, from: Option<ServerId>, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.reads.len() >= self.options.limits.pending_reads {
             return answer(ticket, from, Err(Refusal::Busy), self.current_term, context);
         }
+
+        let (confirmed_round, _) = leader.confirmed;
         let mut round = Round(leader.round.0 + 1);
         if is_on(Bug::ReadsWithoutARound) {
-            round = leader.confirmed.0;
+            round = confirmed_round;
         }
         leader.reads.push_back(PendingRead { ticket, from, round });
 
-        // If a round is in progress, the read waits for the next one, which begins when this one is
-        // answered. During a leadership transfer, it waits for the outcome.
-        let idle = leader.confirmed.0 == leader.round;
-        if idle && !leader.has_sent_timeout_now() {
+        // Begin the read's round at once if possible. If a round is in progress, `serve_reads`
+        // begins the next round when a quorum has replied. During a leadership transfer, the read
+        // waits until the transfer has succeeded or failed.
+        let is_round_in_progress = confirmed_round != leader.round;
+        if !is_round_in_progress && !leader.has_sent_timeout_now() {
             self.begin_round(context);
         }
         if is_on(Bug::ReadsWithoutARound) {
@@ -133,15 +143,18 @@ impl Node {
         if leader.reads.is_empty() || is_no_op_pending {
             return;
         }
+
         let index = self.commit_index;
+        let (confirmed_round, _) = leader.confirmed;
         while let Some(read) = leader.reads.front()
-            && read.round <= leader.confirmed.0
+            && read.round <= confirmed_round
         {
             answer(read.ticket, read.from, Ok(index), self.current_term, context);
             leader.reads.pop_front();
         }
-        let idle = leader.confirmed.0 == leader.round;
-        if !leader.reads.is_empty() && idle && !leader.has_sent_timeout_now() {
+
+        let is_round_in_progress = confirmed_round != leader.round;
+        if !leader.reads.is_empty() && !is_round_in_progress && !leader.has_sent_timeout_now() {
             self.begin_round(context);
         }
     }
@@ -179,7 +192,8 @@ impl Node {
     }
 }
 
-/// Reports the outcome of a read to this server's client, or to the server that asked.
+/// Reports the outcome of a read to the server `from` that forwarded it, or to this server's own
+/// client if `from` is `None`.
 fn answer(
     ticket: Ticket,
     from: Option<ServerId>,

@@ -4,30 +4,44 @@
 //! The server may have voted and acknowledged entries before, but no longer remembers doing so. To
 //! recover, the server sends `Rejoin` to the leader, the leader appends a *recovery entry*, and a
 //! majority without the server commits it. That restores safety for two reasons:
-//! - No server that lacks the entry can be elected any more, even with an old vote of the
-//!   recovering server. The servers that have the entry are a majority, and refuse to vote for it.
+//!
+//! - No candidate that lacks the entry can be elected any more, even with an old vote of the
+//!   recovering server. The servers that have the entry are a majority, and refuse to vote for such
+//!   a candidate.
 //! - Every entry that was committed with the help of the server's old disk precedes the recovery
 //!   entry. So once the recovery entry is on the new disk, those entries are, too.
 //!
+//! Each run of a recovering server is an *incarnation* with a random ID, called `life`. The leader
+//! appends a separate recovery entry for each incarnation.
+//!
+//! # Bootstrapping
+//!
 //! **Initial members recover as well** if their disk is marked as recovering. `jangada init` sets
 //! that mark, because an operator may run it again after losing a disk. The logs of the other
-//! members show whether the cluster is really new.
+//! members show whether the cluster is really new. There are three cases:
+//!
 //! - In a new cluster, all logs are empty. Servers with empty logs grant each other pre-votes and
 //!   votes. A server that wins the pre-votes of a majority, or votes for one that did, bootstraps
 //!   the cluster and has nothing to recover. So a majority elects the first leader without waiting
 //!   for the other members. Members that start late then recover through that majority.
 //! - While a majority of the initial members has entries on disk, no server with an empty log wins
-//!   the pre-votes of a majority. It may start an election without them, if told to or if pre-vote
-//!   is off. It is refused then, and a reinitialized server recovers like any other.
-//! - Fewer initial members may have entries, if others have left the cluster or never started. Then
-//!   it is enough if one of them can be reached: a recovering server with the pre-votes of a
-//!   majority waits until all members have replied or its election timer fires, and does not
-//!   bootstrap if any of them refuses.
+//!   the pre-votes of a majority. A server may skip the pre-vote, if it is told to start an
+//!   election or if pre-vote is off, but recovering servers refuse to vote in such an election. So
+//!   a reinitialized server recovers like any other.
+//! - Only a minority of the initial members has entries, because others have left the cluster or
+//!   never started. The servers with empty logs could then win the pre-vote. To prevent a second
+//!   bootstrap, a recovering server with the pre-votes of a majority waits until all members have
+//!   replied or its election timer fires, and does not bootstrap if any of them refuses. So it is
+//!   enough that one member with entries is reachable.
 //!
-//! This assumes that no message from before the loss of the disk is still in flight: connections
-//! end with their process, and when nothing arrives for seconds.
+//! # Limits
 //!
-//! A second cluster can still begin in these cases:
+//! These rules assume that no message from before the loss of the disk is still in flight. In
+//! practice, a connection closes when its process exits, or when nothing has arrived on it for some
+//! seconds.
+//!
+//! A second cluster can still be bootstrapped by mistake in these cases:
+//!
 //! - None of the initial members that have entries can be reached.
 //! - The only initial member is initialized again.
 //! - A server took part in the first election, but never received an entry. It has recovered, so it
@@ -62,16 +76,18 @@ impl Recovery {
         Self { life, entry: None }
     }
 
-    /// Starts over: another leader may not know the entry, and appends one of its own.
+    /// Forgets the recovery entry, so that the server asks for a new one. This is needed after a
+    /// change of leader, because the new leader may not have the old entry.
     pub(super) fn reset(&mut self) {
         self.entry = None;
     }
 }
 
 impl Node {
-    /// Whether this server may vote for a candidate that is bootstrapping the cluster. Voting ends
-    /// the server's recovery, so it votes only for a candidate that has won the pre-vote. Other
-    /// candidates do not know whether a majority has empty logs.
+    /// Returns whether this recovering server may grant `request` in order to bootstrap the
+    /// cluster. Both servers' logs must be empty. A real vote ends this server's recovery, so it
+    /// goes only to a candidate that has won the pre-vote. Only such a candidate knows that a
+    /// majority has empty logs.
     pub(super) fn may_bootstrap_with(&self, request: &RequestVote) -> bool {
         let has_won_pre_vote = self.options.pre_vote && request.forced.is_none();
         self.may_bootstrap()
@@ -79,16 +95,16 @@ impl Node {
             && (request.pre_vote || has_won_pre_vote)
     }
 
-    /// Whether no member opposes bootstrapping the cluster: all have granted their pre-votes, or
-    /// have not replied within the election timeout.
+    /// Returns whether no voter opposes bootstrapping the cluster: each one has either granted its
+    /// pre-vote, or has not replied within the election timeout.
     pub(super) fn is_unopposed(&self, campaign: &Campaign, now: Time) -> bool {
         let has_timed_out = now >= campaign.election_deadline;
         let voters = self.log.configuration().voters();
         voters.into_iter().all(|voter| campaign.vote_of(voter).unwrap_or(has_timed_out))
     }
 
-    /// Ends the recovery: a quorum has recovered this server, or a majority of the initial members
-    /// has empty logs.
+    /// Ends the recovery, if one is in progress. Called when the recovery entry is committed and
+    /// stored, or when a majority of the initial members turns out to have empty logs.
     pub(super) fn end_recovery(&mut self, context: &mut Context<'_>) {
         if self.recovery.take().is_some() {
             context.effects.push(Effect::SaveRecovered);
@@ -121,10 +137,11 @@ impl Node {
 
         // Assign one recovery entry to each incarnation of the peer, however often it asks.
         let entry = match peer.quorum_status {
-            QuorumStatus::Recovering { life: given, entry } if given == life => entry,
-            QuorumStatus::Recovered { life: given } if given == life => return,
+            QuorumStatus::Recovering { life: known_life, entry } if known_life == life => entry,
+            QuorumStatus::Recovered { life: known_life } if known_life == life => return,
             // Allow one uncommitted recovery entry per peer, or a flood of requests would fill the
-            // log. The peer continues asking, and gets another one when this one is committed.
+            // log. The peer continues asking, and gets a new entry once the pending entry is
+            // committed.
             QuorumStatus::Recovering { entry, .. } if entry.index > self.commit_index => return,
             _ => {
                 // A new incarnation has lost its log, so replication to it starts over.
@@ -147,11 +164,13 @@ impl Node {
         if self.log.configured_at() > Index(0) {
             self.append_no_op(context);
         } else {
-            let founding = Configuration::clone(self.log.configuration());
-            self.append_configuration(founding, context);
+            let initial_configuration = Configuration::clone(self.log.configuration());
+            self.append_configuration(initial_configuration, context);
         }
     }
 
+    /// Records the recovery entry that the leader has assigned, unless the reply is meant for an
+    /// earlier incarnation.
     pub(super) fn on_rejoin_reply(&mut self, reply: RejoinReply) {
         if let Some(recovery) = &mut self.recovery
             && recovery.life == reply.life
@@ -160,23 +179,27 @@ impl Node {
         }
     }
 
-    /// Ends the recovery once the entry is committed and on this server's disk.
+    /// Ends the recovery once the recovery entry is committed and on this server's disk.
     #[inline]
     pub(super) fn maybe_end_recovery(&mut self, context: &mut Context<'_>) {
         let Some(Recovery { entry: Some(entry), .. }) = self.recovery else { return };
         if self.commit_index < entry.index {
             return;
         }
-        // A snapshot that ends with a later entry of the same leader covers it as well.
+
+        // Check that the entry committed at that index really is the recovery entry. It may have
+        // been compacted already. If the last compacted entry (`base`) has the same term, then the
+        // same leader appended both, and the snapshot includes the recovery entry.
         let base = self.log.base();
-        let covered = entry.term == base.term && entry.index <= base.index;
-        if !covered && !self.log.contains(entry) {
-            // Another leader's entry is at this index, or it is not known whose: ask again.
+        let is_in_snapshot = entry.term == base.term && entry.index <= base.index;
+        if !is_in_snapshot && !self.log.contains(entry) {
+            // Another leader has replaced the recovery entry, or may have. Ask for a new one.
             if let Some(recovery) = &mut self.recovery {
                 recovery.reset();
             }
             return self.ask_to_rejoin(context);
         }
+
         if self.durable_index >= entry.index {
             self.end_recovery(context);
             self.reply_matched(context);
@@ -187,15 +210,16 @@ impl Node {
 /// Methods of [`Node`] for the other crates of the workspace. Not part of the public API.
 #[ext(NodeRejoinExt)]
 pub impl Node {
-    /// Whether this server may take part in bootstrapping the cluster: its disk names it as an
-    /// initial member, and its log is empty.
+    /// Returns whether this server may take part in bootstrapping the cluster: it is recovering,
+    /// its disk names it as an initial member, and its log is empty.
     fn may_bootstrap(&self) -> bool {
         let is_empty = self.log.last() == Position::default();
         self.recovery.is_some() && is_empty && self.log.configuration().is_voter(self.id)
     }
 
-    /// Whether the recovery that has just ended was ended by bootstrapping the cluster. After any
-    /// other recovery, the commit index is above 0.
+    /// Returns whether this server ended its recovery by bootstrapping the cluster. Only meaningful
+    /// right after the recovery has ended. The other way to end it commits a recovery entry, which
+    /// raises the commit index above 0.
     fn has_bootstrapped(&self) -> bool {
         self.commit_index == Index(0)
     }

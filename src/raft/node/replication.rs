@@ -2,10 +2,14 @@
 //! them once a quorum has them on disk (sections 5.3 and 5.4.2). This module has both the leader's
 //! and the follower's side of `AppendEntries`.
 //!
-//! The leader keeps few entries in flight while a majority replies late: on a slow link, heartbeats
-//! would wait behind them, and a leader would be deposed by its own writes. An entry is in flight
-//! until the follower has acknowledged it, or has replied to a later heartbeat. So a follower with
-//! a full disk, which acknowledges nothing, still receives the deletions that free its space.
+//! A *send window* limits the bytes that are in flight to each follower. The leader shrinks the
+//! windows while a majority replies late. Otherwise, on a slow link, heartbeats would be queued
+//! behind entries for so long that the leader is deposed.
+//!
+//! An entry stops counting as in flight when the follower acknowledges it, or replies to a later
+//! heartbeat. The second rule matters for a follower with a full disk, which acknowledges nothing.
+//! Its window would otherwise stay full, and it would never receive the deletions that free its
+//! space.
 //!
 //! A *round* is a numbered heartbeat to all peers. The *base* of a log is the position just before
 //! its first entry. "TRAPS 5" refers to an entry of `docs/traps.md`. Code under `is_on(Bug::..)` is
@@ -23,7 +27,8 @@ use crate::{
 };
 
 impl Node {
-    /// Appends as many of the clients' commands as the limits allow, and replicates them.
+    /// Appends as many of the clients' commands as the limits allow, and replicates them. `sizes`
+    /// has the size of each command in bytes.
     pub(super) fn on_propose(&mut self, sizes: &[u32], context: &mut Context<'_>) {
         if let Some(refusal) = self.refusal() {
             context.effects.push(Effect::Refused(refusal));
@@ -42,7 +47,7 @@ impl Node {
         }
     }
 
-    /// Appends a no-op of the current term.
+    /// Appends a no-op of the current term, and returns its position.
     pub(super) fn append_no_op(&mut self, context: &mut Context<'_>) -> Position {
         let position = Position::new(self.current_term, self.log.last().index.next());
         self.log.append(&[EntryMeta::new(position.term, 0)]);
@@ -50,8 +55,8 @@ impl Node {
         position
     }
 
-    /// How many of these commands fit into the limits for uncommitted entries (TRAPS 68). Computed
-    /// from the log each time, so that the count cannot drift.
+    /// Returns how many of these commands fit into the limits for uncommitted entries (TRAPS 68).
+    /// The usage is computed from the log each time, because a separate counter could drift.
     fn accepted_count(&self, sizes: &[u32]) -> usize {
         let limits = &self.options.limits;
         let last = self.log.last().index;
@@ -92,8 +97,8 @@ impl Node {
     /// allows.
     fn replicate_to(&mut self, peer_index: usize, context: &mut Context<'_>) {
         if self.needs_snapshot(peer_index) {
-            let again = false; // Only heartbeats repeat an offer.
-            return self.offer_snapshot_to(peer_index, again, context);
+            let repeat_offer = false; // Only heartbeats repeat an offer.
+            return self.offer_snapshot_to(peer_index, repeat_offer, context);
         }
 
         let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return };
@@ -111,20 +116,24 @@ impl Node {
             let payload_bytes = self.log.bytes_between(prev, end);
             let sent = InFlight { last: end, payload_bytes, round: *round };
 
-            // Committed entries may have to be read from disk, which blocks the leader, so only
-            // about one message of them is sent at a time. The next reply or heartbeat sends more.
-            let is_committed = prev < self.commit_index;
+            // Record the message as in flight, or stop if it may not be sent now.
             let is_pipelining_off = limits.window_messages == 0;
             if is_pipelining_off {
                 if !peer.supersede_in_flight(sent) {
                     return;
                 }
-            } else if !peer.has_room(payload_bytes, &self.log, limits)
-                || (is_committed
-                    && self.log.bytes_between(initial_prev, prev) > limits.message_bytes)
-            {
-                return;
             } else {
+                if !peer.has_room(payload_bytes, &self.log, limits) {
+                    return;
+                }
+                // Committed entries may have to be read from disk, which blocks the leader, so only
+                // about one message of them is sent per call. The next reply or heartbeat sends
+                // more.
+                let is_committed = prev < self.commit_index;
+                if is_committed && self.log.bytes_between(initial_prev, prev) > limits.message_bytes
+                {
+                    return;
+                }
                 peer.on_sent(sent);
             }
 
@@ -144,6 +153,10 @@ impl Node {
     pub(super) fn begin_round(&mut self, context: &mut Context<'_>) {
         let heartbeat = self.options.timing.heartbeat;
         let Role::Leader(leader) = &mut self.role else { return };
+
+        // Keep the current round number once the target of a leadership transfer has been told to
+        // start its election. Servers that had seen a later round would refuse to vote for the
+        // target.
         if !leader.has_sent_timeout_now() {
             leader.round = Round(leader.round.0 + 1);
             if leader.rounds.len() == Leader::MAX_PENDING_ROUNDS {
@@ -152,6 +165,9 @@ impl Node {
             leader.rounds.push_back((leader.round, context.now));
         }
         leader.heartbeat_due = context.now + heartbeat;
+
+        // A message with entries doubles as the heartbeat. Peers that get no entries get an empty
+        // message.
         for peer_index in 0..leader.peers.len() {
             let effects_before = context.effects.len();
             let is_retry = self.expire_unanswered_request(peer_index);
@@ -162,9 +178,12 @@ impl Node {
                 self.heartbeat_to(peer_index, context);
             }
         }
+
+        // A leader that is the only voter confirms the round by itself.
         self.confirm_round(context);
-        // This check cannot be left to the heartbeat timer, because rounds for reads postpone that
-        // timer for as long as clients read.
+
+        // Check in every round whether to transfer leadership, not only when the heartbeat timer
+        // fires. Reads also begin rounds, and each round restarts that timer, so it may never fire.
         self.maybe_hand_over(context);
     }
 
@@ -179,8 +198,8 @@ impl Node {
     /// send, so that a lost message is noticed within one heartbeat.
     fn heartbeat_to(&mut self, peer_index: usize, context: &mut Context<'_>) {
         if self.needs_snapshot(peer_index) {
-            let again = true; // A heartbeat repeats an earlier offer.
-            return self.offer_snapshot_to(peer_index, again, context);
+            let repeat_offer = true;
+            return self.offer_snapshot_to(peer_index, repeat_offer, context);
         }
         let Role::Leader(leader) = &self.role else { return };
         let peer = &leader.peers[peer_index];
@@ -196,8 +215,8 @@ impl Node {
         context.send(peer.id, append);
     }
 
-    /// The receiver of AppendEntries in figure 2. Rule 1, which refuses leaders of earlier terms,
-    /// is in `reject_stale`.
+    /// Handles `AppendEntries` by the receiver's rules in figure 2. Rule 1, which refuses leaders
+    /// of earlier terms, is in `reject_stale`.
     pub(super) fn on_append_entries(
         &mut self,
         from: ServerId,
@@ -205,31 +224,38 @@ impl Node {
         entries: &[EntryMeta],
         context: &mut Context<'_>,
     ) {
+        // Drop a malformed message as if it had been lost. Likewise, if the leader is transferring
+        // leadership to this server, drop its earlier messages, which would cancel the pre-vote.
         if !self.is_plausible(&append, entries) || self.was_told_to_campaign_after(append.round) {
-            return; // Treated as lost.
+            return;
         }
         self.follow(from, append.round, context);
+
         // Rule 2: the log must contain `prev_log`.
         if !self.has_prev_log(&append) {
             let prev = append.prev_log.index;
             let hint = self.log.last_within(append.prev_log);
             return self.reply_to_leader(AppendOutcome::Rejected { prev, hint }, context);
         }
+
         // Rules 3 and 4: replace entries that conflict, and append those that are new.
-        let written = self.append_new(append.prev_log.index, entries, context);
+        let is_writing = self.append_new(append.prev_log.index, entries, context);
+
         // Rule 5: commit, but only what is proven to agree with the leader's log (TRAPS 17).
         let mut proven = append.last;
         if is_on(Bug::CommitsUnmatchedTail) {
             proven = self.log.last().index;
         }
         self.commit_to(append.leader_commit.min(proven), context);
-        self.acknowledge_up_to(append.last, written, context);
+
+        self.acknowledge_up_to(append.last, is_writing, context);
         self.maybe_end_recovery(context);
     }
 
-    /// Whether a correct leader can have sent this message (TRAPS 9). The message must carry as
-    /// many entries as it says, and their terms must never decrease. If it has an entry at the base
-    /// of this server's log, that must be the committed entry.
+    /// Returns whether a correct leader can have sent this message (TRAPS 9). The message must
+    /// carry as many entries as it says, and their terms must never decrease. If one of its entries
+    /// has the index of this server's base (the last compacted entry), it must also have the same
+    /// term, because the base is committed.
     fn is_plausible(&self, append: &AppendEntries, entries: &[EntryMeta]) -> bool {
         let AppendEntries { term, prev_log, last, .. } = *append;
         let base = self.log.base();
@@ -244,8 +270,8 @@ impl Node {
             && entry_at_base.is_none_or(|entry| entry.term == base.term)
     }
 
-    /// Whether the log agrees with the leader's up to `prev_log` (log matching, section 5.3).
-    /// Entries before the base are committed, so the leader has them too (TRAPS 6).
+    /// Returns whether the log agrees with the leader's up to `prev_log` (log matching, section
+    /// 5.3). Entries before the base are committed, so the leader has them too (TRAPS 6).
     fn has_prev_log(&self, AppendEntries { prev_log, last, .. }: &AppendEntries) -> bool {
         if is_on(Bug::HeartbeatsSkipTheLogCheck) && *last == prev_log.index {
             return true;
@@ -257,22 +283,23 @@ impl Node {
     }
 
     /// Records that the log agrees with the leader's up to `last`, and acknowledges the durable
-    /// part. If entries were just `written`, the reply waits until their fsync has completed.
+    /// part. `is_writing` says that the caller has just requested a disk write. In that case no
+    /// reply is sent here, and `on_persisted` replies after the fsync.
     pub(super) fn acknowledge_up_to(
         &mut self,
         last: Index,
-        mut written: bool,
+        mut is_writing: bool,
         context: &mut Context<'_>,
     ) {
         let mut durable = self.durable_index;
         if is_on(Bug::AnswersBeforeDurable) {
             durable = last;
-            written = false;
+            is_writing = false;
         }
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
         leader.matched = leader.matched.max(last);
         leader.reply_pending = leader.matched > durable;
-        if !written {
+        if !is_writing {
             self.reply_to_leader(AppendOutcome::Matched(last.min(durable)), context);
         }
     }
@@ -293,10 +320,14 @@ impl Node {
                 context,
             );
         }
-        // From now on, a new promise to this leader replaces the earlier one.
+
+        // Having heard from the leader, this server promises to elect no other for a while. That
+        // promise is derived from `leader.heard_at`, so end any recorded earlier promise to the
+        // same leader.
         if self.promise.to == Some(from) {
             self.promise.until = self.promise.until.min(context.now);
         }
+
         self.set_election_deadline(self.new_election_deadline(context));
         self.fast_failover_until = context.now;
         if let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role {
@@ -304,13 +335,17 @@ impl Node {
             leader.gone = false;
             leader.round = leader.round.max(round);
         }
+
         self.expire_reads(context);
         self.ask_to_rejoin(context);
     }
 
-    /// Skips the entries that the log already has (a delayed message must not truncate what a later
-    /// one appended, TRAPS 5), replaces the log from the first conflicting entry on, and appends
-    /// the rest. Returns whether anything has to be written.
+    /// Merges the leader's `entries`, which follow the index `prev`, into the log. Returns whether
+    /// anything has to be written to disk.
+    ///
+    /// Entries that the log already has are skipped, because a delayed message must not truncate
+    /// what a later message appended (TRAPS 5). The log is truncated only at an entry that
+    /// conflicts.
     fn append_new(
         &mut self,
         prev: Index,
@@ -384,10 +419,10 @@ impl Node {
 
     /// Records that the entries up to `last`, whose write was requested in `term`, are durable.
     ///
-    /// The report is ignored if entries were replaced since then, even if the same entries were
-    /// appended again (TRAPS 15). The write that replaced them is reported later and covers them.
-    /// Comparing terms is enough, because no entry is replaced in the term in which its write was
-    /// requested.
+    /// The report is ignored if the log was truncated after the write was requested, even if the
+    /// same entries were appended again (TRAPS 15). The report of the write that truncated the log
+    /// follows later, and covers all remaining entries. Comparing terms is enough, because no entry
+    /// is replaced in the term in which its write was requested.
     pub(super) fn on_persisted(&mut self, term: Term, last: Index, context: &mut Context<'_>) {
         let mut replaced = term < self.truncated_in;
         if is_on(Bug::TrustsStaleDiskReports) {
@@ -423,25 +458,26 @@ impl Node {
         }
         let last = self.log.last().index;
         let committed = self.commit_index;
+        // A correct peer cannot acknowledge entries beyond the leader's log. Drop such a reply.
         if matches!(reply.outcome, AppendOutcome::Matched(index) if index > last) {
-            return; // Nobody has entries of this term that its leader lacks: treated as lost.
+            return;
         }
 
         // Record what the reply says about the peer, whether or not its log matched.
         let timeout = self.late_reply_threshold();
         let Role::Leader(leader) = &mut self.role else { return };
         let latest_round = leader.round;
-        let mut answered = reply.round;
+        let mut answered_round = reply.round;
         if is_on(Bug::EarlierRoundConfirms) {
-            answered = latest_round;
+            answered_round = latest_round;
         }
-        let late = leader.is_quorum_late(timeout, context.now);
+        let is_quorum_late = leader.is_quorum_late(timeout, context.now);
         let Some(peer) = leader.peer_mut(from) else { return };
         let counted_before = peer.counts_for_quorum();
-        let in_flight = peer.bytes_in_flight();
+        let in_flight_before = peer.bytes_in_flight();
         peer.on_reply(&reply, last, committed, context.now);
         let starts_to_count = peer.counts_for_quorum() && !counted_before;
-        let answers_new_round = peer.on_round_answered(answered);
+        let answers_new_round = peer.on_round_answered(answered_round);
 
         // A match may advance the commit index. A rejection moves `next_index` back.
         match reply.outcome {
@@ -450,7 +486,7 @@ impl Node {
                     index = peer.next_index.previous();
                 }
                 let advanced = peer.on_matched(index);
-                peer.adjust_window(in_flight, late);
+                peer.adjust_window(in_flight_before, is_quorum_late);
                 if advanced {
                     peer.matched_round = latest_round;
                 }
@@ -465,7 +501,8 @@ impl Node {
                     // are sent again.
                     peer.match_index = peer.match_index.min(agreed);
                 }
-                // Figure 2 decrements `nextIndex`; the hint is the optimization of section 5.3.
+                // Without pipelining, go back by one entry, as in figure 2. Otherwise, skip back to
+                // where the peer's hint says that the logs may agree (section 5.3).
                 let is_pipelining_off = self.options.limits.window_messages == 0;
                 peer.on_rejected(prev, if is_pipelining_off { prev.previous() } else { agreed });
             }
@@ -491,10 +528,14 @@ impl Node {
     /// counting replicas (section 5.4.2).
     pub(super) fn advance_commit(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        if leader.no_commit_before.is_some_and(|from| context.now < from) {
+
+        // After an election that an operator forced, wait until the previous leader's read lease
+        // has expired.
+        if leader.no_commit_before.is_some_and(|lease_end| context.now < lease_end) {
             return;
         }
         leader.no_commit_before = None;
+
         let replicated = self.log.configuration().reached_by_quorum(|server| {
             if is_on(Bug::CountsOwnUnsyncedCopy) && server == self.id {
                 return self.log.last().index;
@@ -523,6 +564,7 @@ impl Node {
         assert!(index <= self.log.last().index, "invariant: what is committed is in the log");
         let before = std::mem::replace(&mut self.commit_index, index);
         context.effects.push(Effect::Commit(index));
+
         if self.log.configured_at() <= before {
             return;
         }
@@ -538,7 +580,7 @@ impl Node {
     /// led after that round had begun.
     pub(super) fn confirm_round(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let heard = self.log.configuration().reached_by_quorum(|server| {
+        let quorum_round = self.log.configuration().reached_by_quorum(|server| {
             if is_on(Bug::ReadQuorumOneShort)
                 && leader.peers.first().is_some_and(|peer| peer.id == server)
             {
@@ -549,11 +591,13 @@ impl Node {
             }
             leader.peer(server).map_or(Round(0), |peer| peer.round)
         });
-        if heard <= leader.confirmed.0 {
+        let (confirmed_round, _) = leader.confirmed;
+        if quorum_round <= confirmed_round {
             return;
         }
+
         while let Some(&(round, began)) = leader.rounds.front()
-            && round <= heard
+            && round <= quorum_round
         {
             leader.confirmed = (round, began);
             leader.rounds.pop_front();

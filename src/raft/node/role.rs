@@ -3,7 +3,8 @@
 //! a change.
 //!
 //! A *round* is a numbered heartbeat from the leader to all peers. A quorum's replies to a round
-//! confirm that the leader still leads.
+//! confirm that the leader still leads. They also give it a *lease*: a short time in which no other
+//! leader can be elected, so that it may answer reads without another round.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -45,7 +46,8 @@ pub(crate) struct KnownLeader {
     pub(crate) round: Round,
     /// The log agrees with the leader's up to this index.
     pub(crate) matched: Index,
-    /// A reply is due once the disk has written the entries.
+    /// Whether some entries up to `matched` are not on disk yet, so that the follower must reply
+    /// again once they are.
     pub(crate) reply_pending: bool,
     /// Reads forwarded to the leader, with the time of the request, oldest first.
     pub(crate) reads: VecDeque<(Ticket, Time)>,
@@ -55,15 +57,16 @@ pub(crate) struct KnownLeader {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Campaign {
     pub(crate) election_deadline: Time,
-    /// The replies so far, by voter; the candidate's own vote comes first.
+    /// Each voter that has replied so far, and whether it granted its vote. The candidate's own
+    /// vote comes first.
     pub(crate) votes: Vec<(ServerId, bool)>,
     /// How many servers the candidate heard from in its previous election, including itself; `None`
     /// in its first election.
     pub(crate) heard_before: Option<usize>,
     /// Who told the server to start an election, if not its own timer.
     pub(crate) forced: Option<ForcedBy>,
-    /// Whether one of the votes, maybe the candidate's own, comes from a server that another
-    /// leader's lease may still rely on.
+    /// Whether some voter, maybe the candidate itself, voted before its promise to elect no other
+    /// leader had expired. The previous leader may then still hold a lease.
     pub(crate) early: bool,
 }
 
@@ -73,8 +76,8 @@ pub(crate) struct Leader {
     /// `next_index` and `match_index` (figure 2) of all other members, and of those that are being
     /// removed, sorted by ID.
     pub(crate) peers: Vec<Progress>,
-    /// The no-op that began the term: until it is committed, nothing else is, and no read is
-    /// served.
+    /// The index of the no-op that began the term. Until it is committed, the commit index does not
+    /// advance, and no read is served.
     pub(crate) no_op_index: Index,
     pub(crate) heartbeat_due: Time,
     /// The latest round that has begun.
@@ -82,8 +85,9 @@ pub(crate) struct Leader {
     /// The rounds that no quorum has replied to yet, with their start times, oldest first; at most
     /// `MAX_PENDING_ROUNDS`.
     pub(crate) rounds: VecDeque<(Round, Time)>,
-    /// The latest round that a quorum has replied to, and when it began. The time is moved forward
-    /// if the leader could not have received replies in the meantime.
+    /// The latest round that a quorum has replied to, and when it began. The leader steps down if
+    /// this time gets too old (check-quorum). The time is therefore reset to the present after a
+    /// period in which the leader could not expect replies, such as an aborted leadership transfer.
     pub(crate) confirmed: (Round, Time),
     /// Reads that wait for a round, oldest first.
     pub(crate) reads: VecDeque<PendingRead>,
@@ -94,12 +98,13 @@ pub(crate) struct Leader {
     pub(crate) no_commit_before: Option<Time>,
     /// The leadership transfer in progress.
     pub(crate) handover: Option<Handover>,
-    /// Rounds up to this one give no lease: the leader was transferring leadership, and the server
-    /// that was told to start an election may still do so.
+    /// Rounds up to this one give no lease. It is set when a leadership transfer is aborted,
+    /// because the target may still start its election. It is also set when the timings change or
+    /// the clock goes backwards.
     pub(crate) last_round_without_lease: Round,
     /// Until this time, the leader does not transfer leadership because of priorities.
     pub(crate) priority_backoff_until: Time,
-    /// The latest trial of servers with a higher priority.
+    /// The latest test of whether a server with a higher priority is fast enough to take over.
     pub(crate) trial: Option<Trial>,
     /// Detects whether the leader's own disk has stalled.
     pub(crate) disk: StallDetector,
@@ -137,14 +142,15 @@ impl Leader {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// Whether the target of a leadership transfer was told to start an election. From then on no
-    /// write is accepted, because the target would fall behind, and no round begins, because
-    /// servers that have heard a later round do not vote for it.
+    /// Returns whether the target of a leadership transfer was told to start an election. From then
+    /// on, the leader accepts no writes, because the target would fall behind. It also begins no
+    /// new round, because servers that have received a later round do not vote for the target.
     pub(crate) fn has_sent_timeout_now(&self) -> bool {
         self.handover.is_some_and(|handover| handover.timeout_now_sent)
     }
 
-    /// Whether a quorum takes longer than `timeout` to reply to a round.
+    /// Returns whether some round has been waiting for a quorum's replies for longer than
+    /// `timeout`.
     pub(crate) fn is_quorum_late(&self, timeout: Duration, now: Time) -> bool {
         self.rounds.front().is_some_and(|(_, began)| now.since(*began) > timeout)
     }
@@ -168,11 +174,13 @@ impl Campaign {
         }
     }
 
-    /// How many replies granted a vote. Only the configuration can tell whether they are a quorum.
+    /// Returns how many replies granted a vote. Only the configuration can tell whether they are a
+    /// quorum.
     pub(crate) fn votes_granted(&self) -> usize {
         self.votes.iter().filter(|(_, granted)| *granted).count()
     }
 
+    /// Returns whether `voter` granted its vote, or `None` if it has not replied.
     pub(crate) fn vote_of(&self, voter: ServerId) -> Option<bool> {
         self.votes.iter().find(|(id, _)| *id == voter).map(|(_, granted)| *granted)
     }
@@ -192,7 +200,8 @@ pub(crate) struct Handover {
 /// A test of whether a higher-priority server is fast enough to take over as leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Trial {
-    /// The entry that must be committed, and on the server's disk.
+    /// A no-op that was appended for the test. To pass, the tested server must store it, and it
+    /// must be committed, before `until`.
     pub(crate) entry: Index,
     /// The index that the server must have applied. The leader had applied it one round before the
     /// trial.
@@ -218,7 +227,10 @@ impl StallDetector {
     /// Records that the component has `reached` this index and has work up to `goal`. Returns how
     /// long it has had work without making progress.
     pub(crate) fn stalled_for(&mut self, now: Time, reached: Index, goal: Index) -> Duration {
-        if reached > self.reached || reached >= goal || now < self.since {
+        let has_progressed = reached > self.reached;
+        let is_idle = reached >= goal;
+        let clock_went_backwards = now < self.since;
+        if has_progressed || is_idle || clock_went_backwards {
             *self = Self { reached, since: now };
         }
         now.since(self.since)

@@ -1,17 +1,22 @@
 //! A leader detects a follower whose disk was rolled back to an older copy. That happens if a data
 //! directory is restored from a backup, or a disk loses writes that it had reported as complete.
 //!
-//! The server cannot know, and continues as if nothing had happened. The leader detects it when the
-//! server rejects an entry that it has acknowledged in this term. The rejection is proof only if it
-//! answers a message that was sent after the leader had received the acknowledgement: within a
-//! term, entries that agree with the leader's are never replaced, so a server that still has the
-//! entry does not reject it. Any other rejection may be late, or from before a loss of the disk.
+//! The follower cannot notice the rollback, and continues as if nothing had happened. The leader
+//! notices it when the follower rejects an entry that it has already acknowledged in this term. An
+//! intact follower never does that, because within a term it never replaces entries that agree with
+//! the leader's.
+//!
+//! The rejection is proof only if it answers a message that the leader sent after it had received
+//! the acknowledgement. Any other rejection may just be delayed, or be from before a loss of the
+//! disk. The leader can tell, because each reply names the latest *round* (numbered heartbeat) that
+//! the follower has seen.
 //!
 //! A server that lost entries may also have forgotten a vote that elected another leader in a later
 //! term. The current leader must not use such a server to commit entries or confirm reads. So the
-//! server is treated as if it had lost its disk (`rejoin.rs`): it does not count until an entry
-//! that is appended now is committed without it, and is on its disk. No late reply from before the
-//! rollback can refer to that entry. Meanwhile the server votes, which a leader cannot prevent.
+//! server is treated as if it had lost its disk (`rejoin.rs`). The leader appends a new no-op, and
+//! does not count the server towards a quorum until the other servers have committed the no-op and
+//! the server has stored it. No delayed reply from before the rollback can refer to that entry.
+//! Meanwhile the server can still vote, which a leader cannot prevent.
 
 use super::{Context, Node};
 use crate::node::progress::QuorumStatus;
@@ -19,8 +24,8 @@ use crate::node::role::Role;
 use crate::{AppendEntriesReply, AppendOutcome, Effect, Position, ServerId, Ticket};
 
 impl Node {
-    /// Resets a peer's progress and returns true if this reply proves that its disk was rolled
-    /// back.
+    /// Checks whether `reply` proves that the disk of the peer `from` was rolled back. If so,
+    /// starts the peer's recovery and returns `true`.
     pub(super) fn detect_rollback(
         &mut self,
         from: ServerId,
@@ -29,8 +34,9 @@ impl Node {
     ) -> bool {
         let AppendOutcome::Rejected { hint, .. } = reply.outcome else { return false };
         if self.refusal().is_some() {
-            // The new no-op would make the target of the leadership transfer fall behind. Detection
-            // can wait, because the peer will reject again.
+            // This server is not the leader, or is transferring leadership. During a transfer, a
+            // new no-op would make the target fall behind. Detection can wait, because the peer
+            // will reject again.
             return false;
         }
 
@@ -40,7 +46,8 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(peer) = leader.peer_mut(from) else { return false };
         let acknowledged = peer.match_index;
-        // If the peer still had that entry, its hint would be that entry or a later one.
+        // `hint` is the peer's last entry that may agree with the leader's log. If the peer still
+        // had the acknowledged entry, `hint` would be that entry or a later one.
         let has_lost_entry =
             hint.index < acknowledged || self.log.term_at(acknowledged) > Some(hint.term);
         let is_recovering = !peer.counts_for_quorum() || reply.recovering;

@@ -1,6 +1,10 @@
 //! A server has one timer, whose meaning depends on its role. Followers and candidates start an
 //! election when it fires (sections 5.2 and 5.6). A leader sends heartbeats, or steps down if no
 //! quorum has replied (check-quorum, thesis 6.2).
+//!
+//! A *round* is a numbered heartbeat to all peers. A follower that receives one *promises* to elect
+//! no other leader for the minimum election timeout, and the leader's read *lease* relies on those
+//! promises. Both must stay safe when the timings change or the clock goes backwards.
 
 use std::time::Duration;
 
@@ -12,21 +16,27 @@ use crate::node::role::{Campaign, Follower, Leader, Role};
 use crate::{RoleChangeReason, Time, Timing};
 
 impl Node {
-    /// The time at which the server next needs an [`Input::Deadline`](crate::Input::Deadline).
+    /// Returns the time at which the server next needs an
+    /// [`Input::Deadline`](crate::Input::Deadline).
     pub fn deadline(&self) -> Time {
         match &self.role {
             Role::Follower(follower) => follower.election_deadline,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.election_deadline,
             Role::Leader(leader) => {
                 // A leader has up to four deadlines, and the earliest one counts.
-                let earliest = leader.heartbeat_due.min(self.check_quorum_deadline(leader));
-                let handover = leader.handover.as_ref().map(|handover| handover.until);
-                let optional = [handover, leader.no_commit_before].into_iter().flatten();
-                optional.fold(earliest, Time::min)
+                let mut earliest = leader.heartbeat_due.min(self.check_quorum_deadline(leader));
+                if let Some(handover) = &leader.handover {
+                    earliest = earliest.min(handover.until);
+                }
+                if let Some(commits_resume_at) = leader.no_commit_before {
+                    earliest = earliest.min(commits_resume_at);
+                }
+                earliest
             }
         }
     }
 
+    /// Handles the timer. Does nothing if the deadline has not been reached yet.
     pub(super) fn on_deadline(&mut self, context: &mut Context<'_>) {
         if context.now < self.deadline() {
             return;
@@ -40,7 +50,9 @@ impl Node {
             {
                 self.abort_handover(context);
             }
-            Role::Leader(Leader { no_commit_before: Some(from), .. }) if context.now >= *from => {
+            Role::Leader(Leader { no_commit_before: Some(commits_resume_at), .. })
+                if context.now >= *commits_resume_at =>
+            {
                 self.advance_commit(context);
             }
             Role::Leader(_) => {
@@ -72,7 +84,8 @@ impl Node {
     }
 
     /// Returns when the leader steps down unless a quorum confirms another heartbeat round. There
-    /// is no such deadline once it has sent `TimeoutNow`, because it then begins no rounds.
+    /// is no such deadline once it has sent `TimeoutNow` to transfer leadership, because it then
+    /// begins no rounds.
     pub(super) fn check_quorum_deadline(&self, leader: &Leader) -> Time {
         let mut expects_replies = !leader.has_sent_timeout_now();
         if is_on(Bug::NoCheckQuorum) {
@@ -83,12 +96,14 @@ impl Node {
         } else {
             Duration::MAX
         };
-        leader.confirmed.1 + timeout
+        let (_, confirmed_at) = leader.confirmed;
+        confirmed_at + timeout
     }
 
     /// Switches to new timings, and adjusts the running timers to them.
     pub(super) fn set_timing(&mut self, timing: Timing, context: &mut Context<'_>) {
-        // The leader may not know the new timings yet, and rely on the promise under the old ones.
+        // The leader may not know the new timings yet, so its lease may still rely on this server's
+        // promise under the old timings. Record that promise first.
         if self.options.leases {
             self.record_promise(context.now);
         }
@@ -96,9 +111,11 @@ impl Node {
         self.fast_failover_until =
             self.fast_failover_until.min(context.now + timing.election_timeout_min);
         self.set_election_deadline(self.new_election_deadline(context));
+
         let Role::Leader(leader) = &mut self.role else { return };
         leader.heartbeat_due = leader.heartbeat_due.min(context.now + timing.heartbeat);
-        // The followers made their promises under the old timings.
+        // The followers' promises so far were made under the old timings, and may end before a
+        // lease under the new timings would. So the rounds so far give no lease.
         leader.last_round_without_lease = leader.round;
         // No follower has had to reply within the new timeouts yet, so check-quorum counts from
         // now.
@@ -108,8 +125,9 @@ impl Node {
     }
 
     /// Prevents a clock that went backwards from delaying any timer. Clocks should be monotonic.
-    /// Where one is not, a server must neither fall silent nor trust its leader, or its own
-    /// leadership, for longer than the timings allow from now on.
+    /// But if one jumps back by an hour, for example, all stored deadlines are suddenly an hour
+    /// away. For that hour, a leader would send no heartbeats and still trust its lease, and a
+    /// follower would start no election.
     pub(super) fn clamp_timers(&mut self, context: &mut Context<'_>) {
         let now = context.now;
         let timing = self.options.timing;
@@ -123,14 +141,14 @@ impl Node {
         self.fast_failover_until = self.fast_failover_until.min(now + timing.election_timeout_min);
 
         // Leave the role's timers alone if the next deadline is still within the timings.
-        let longest = match self.role {
+        let longest_wait = match self.role {
             Role::Leader(_) => timing.heartbeat,
             _ => timing.election_timeout_max,
         };
         if is_on(Bug::NoTimerAfterSteppingDown) {
             return;
         }
-        if self.deadline() <= now + longest {
+        if self.deadline() <= now + longest_wait {
             return;
         }
 
@@ -152,8 +170,8 @@ impl Node {
                 leader.elected_at = now.min(leader.elected_at);
                 leader.priority_backoff_until = now.min(leader.priority_backoff_until);
                 leader.trial = None;
-                if let Some(from) = &mut leader.no_commit_before {
-                    *from = now + timing.election_timeout_max;
+                if let Some(commits_resume_at) = &mut leader.no_commit_before {
+                    *commits_resume_at = now + timing.election_timeout_max;
                 }
                 if let Some(handover) = &mut leader.handover {
                     handover.until = now;
@@ -173,7 +191,8 @@ impl Node {
     }
 }
 
-/// A random timeout between the minimum and the maximum, both included (section 5.2).
+/// Returns a random election timeout between the minimum and the maximum, both included (section
+/// 5.2).
 pub(super) fn random_election_timeout(timing: &Timing, rng: &mut dyn RandomSource) -> Duration {
     let min = timing.election_timeout_min;
     let max = timing.election_timeout_max;

@@ -1,5 +1,10 @@
 //! A server changes its role through the methods of this module, which are the arrows of figure 4.
 //! `role` is assigned only here, and `current_term` and `voted_for` only by `save_vote`.
+//!
+//! A follower that hears from a leader *promises* to elect no other for the minimum election
+//! timeout. The leader's read *lease* relies on that promise, so a follower records it before it
+//! changes its role. An election is *forced* if an operator, or a leader that transfers leadership,
+//! has requested it.
 
 use std::time::Duration;
 
@@ -32,8 +37,9 @@ impl Node {
             election_deadline = context.now + A_WEEK;
         }
 
-        // Leave the old role. The promise to the previous leader outlasts it, whereas pending reads
-        // and a recovery entry do not.
+        // Leave the old role: refuse its pending reads, but keep the promise to the previous
+        // leader. A server that is recovering from a lost disk must ask the next leader for a new
+        // recovery entry.
         self.refuse_reads(context);
         self.record_promise(context.now);
         if let Some(recovery) = &mut self.recovery {
@@ -67,8 +73,9 @@ impl Node {
         self.become_follower(self.current_term, None, why, context);
     }
 
-    /// Asks for pre-votes, without changing its term or vote. If it was told to start an election,
-    /// servers that hear from a leader may grant theirs too.
+    /// Becomes a pre-candidate and asks for pre-votes, without changing this server's term or vote.
+    /// If the election is `forced`, even servers that still hear from a leader may grant their
+    /// pre-votes.
     pub(super) fn become_pre_candidate(
         &mut self,
         forced: Option<ForcedBy>,
@@ -84,8 +91,8 @@ impl Node {
         self.request_votes(context);
     }
 
-    /// Enters the next term as a candidate and votes for itself. If it was told to start an
-    /// election, servers that hear from a leader may vote for it too.
+    /// Enters the next term as a candidate, votes for itself and asks for votes. If the election is
+    /// `forced`, even servers that still hear from a leader may grant their votes.
     pub(super) fn become_candidate(
         &mut self,
         forced: Option<ForcedBy>,
@@ -95,7 +102,8 @@ impl Node {
         assert!(self.may_campaign(), "invariant: only voters stand, and know what they promised");
         self.refuse_reads(context);
         let mut campaign = self.new_campaign(forced, context);
-        // Allows the vote as much time as the pre-vote took.
+        // Right after the leader's process has exited (fast failover), election deadlines are very
+        // short. Extend the deadline, so that the vote gets as much time as the pre-vote took.
         campaign.election_deadline =
             campaign.election_deadline + self.fast_failover_elapsed(context.now);
         self.record_promise(context.now);
@@ -105,11 +113,13 @@ impl Node {
         self.request_votes(context);
     }
 
-    /// Whether this server may start an election: as a voter with a priority above 0 that is not
-    /// recovering. A server that is being removed may do so until its removal is committed, because
-    /// its log may be the most complete (thesis 4.2.2).
+    /// Returns whether this server may start an election. It must be a voter with a priority above
+    /// 0, and must not be recovering from a lost disk. A server that is being removed may do so
+    /// until its removal is committed, because its log may be the most complete (thesis 4.2.2).
     pub(super) fn may_campaign(&self) -> bool {
-        let is_eligible = |it: &Configuration| it.is_voter(self.id) && it.priority(self.id) > 0;
+        let is_eligible = |configuration: &Configuration| {
+            configuration.is_voter(self.id) && configuration.priority(self.id) > 0
+        };
         let configured_at = self.log.configured_at();
         let is_removal_uncommitted = || {
             let (_, previous) = self.log.configuration_at(configured_at.previous());
@@ -119,8 +129,8 @@ impl Node {
             && (is_eligible(self.log.configuration()) || is_removal_uncommitted())
     }
 
-    /// Starts to lead the current term, after winning its election. Committing the no-op also
-    /// commits the entries that earlier terms left (sections 5.4.2 and 8).
+    /// Starts to lead the current term after winning its election, and appends a no-op. Committing
+    /// the no-op also commits the entries that earlier terms left (sections 5.4.2 and 8).
     pub(super) fn become_leader(&mut self, context: &mut Context<'_>) {
         let Role::Candidate(campaign) = &self.role else {
             panic!("invariant: only candidates win");
@@ -172,17 +182,22 @@ impl Node {
         self.begin_round(context);
     }
 
-    /// Returns the time until which the previous leader may still serve reads under its lease, if
-    /// it may. A leader that transfers leadership gives up its lease, but a leader that an operator
-    /// deposes does not.
+    /// Returns the time until which the previous leader may still serve reads under its lease, or
+    /// `None` if it cannot hold a lease any more. A leader that transfers leadership gives up its
+    /// lease, but a leader that an operator deposes does not.
     fn end_of_deposed_lease(&self, campaign: &Campaign, now: Time) -> Option<Time> {
         if is_on(Bug::ForcedElectionsBreakLeases) {
             return None;
         }
-        let deposes = campaign.early && campaign.forced == Some(ForcedBy::Operator);
-        // The promise that the lease relies on, with an allowance for clock drift.
-        let lease = self.options.timing.election_timeout_min.saturating_mul(10) / 9;
-        (deposes && self.options.leases).then(|| now + lease)
+        let broke_promise = campaign.early && campaign.forced == Some(ForcedBy::Operator);
+        if !broke_promise || !self.options.leases {
+            return None;
+        }
+
+        // The lease ends before the voters' promises would have, which last for the minimum
+        // election timeout. Wait a ninth longer than that, in case this server's clock runs fast.
+        let wait = self.options.timing.election_timeout_min.saturating_mul(10) / 9;
+        Some(now + wait)
     }
 
     fn report_role(&self, why: RoleChangeReason, context: &mut Context<'_>) {
@@ -212,6 +227,8 @@ impl Node {
         context.effects.push(Effect::SaveVote { term, voted_for });
     }
 
+    /// Creates the state for a new election or pre-vote, with this server's own vote already
+    /// counted.
     fn new_campaign(&self, forced: Option<ForcedBy>, context: &mut Context<'_>) -> Campaign {
         let heard_before = match &self.role {
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => Some(campaign.votes.len()),

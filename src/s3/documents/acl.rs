@@ -10,17 +10,21 @@ use crate::gate::admission::OWNER;
 use crate::response::{Response, document, write_owner};
 use crate::xml::Node;
 
+/// The URI of the group of all users, including anonymous ones.
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
+/// The XML attributes of a `Grantee` element that names a user.
 const USER: &str =
     r#" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="CanonicalUser""#;
+/// The XML attributes of a `Grantee` element that names a group.
 const GROUP: &str = r#" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="Group""#;
 
-/// The ownership that switches ACLs off, and the two that switch them on.
+/// The `ObjectOwnership` value that disables ACLs for a bucket.
 pub(super) const ENFORCED: &str = "BucketOwnerEnforced";
+/// The `ObjectOwnership` values that enable ACLs. jangada treats them alike.
 const WITH_ACLS: [&str; 2] = ["BucketOwnerPreferred", "ObjectWriter"];
 
-/// Whether the headers of a request ask for `public-read`. `gate/admission.rs` has already refused
-/// other public ACLs.
+/// Returns whether the headers of a request ask for `public-read`. `gate/admission.rs` has already
+/// refused other public ACLs.
 pub(crate) fn is_public(head: &Head) -> bool {
     head.header("x-amz-acl").is_some_and(|acl| acl.eq_ignore_ascii_case("public-read"))
 }
@@ -32,16 +36,16 @@ pub(crate) fn requested(head: &Head) -> Option<bool> {
     has_acl.then(|| is_public(head))
 }
 
-/// For an operation that cannot change the ACL, fails if the request asks for an ACL other than the
-/// current one, `is_public`.
+/// Fails if the request asks for an ACL other than the current one, which is `public-read` if
+/// `is_public` is set. Used by operations that cannot change the ACL.
 pub(crate) fn require_unchanged(head: &Head, is_public: bool) -> S3Result {
     if requested(head).is_none_or(|requested| requested == is_public) {
         return Ok(());
     }
-    let present = if is_public { "public-read" } else { "private" };
+    let current = if is_public { "public-read" } else { "private" };
     Err(s3_error!(
         NotImplemented,
-        "this operation cannot change the ACL, which is `{present}`: omit the ACL, or change it \
+        "this operation cannot change the ACL, which is `{current}`: omit the ACL, or change it \
          with a request of its own"
     ))
 }
@@ -82,18 +86,21 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
         }
         grant.finish()?;
     }
-    list.finish().and(root.finish())?;
+    list.finish()?;
+    root.finish()?;
 
+    // A `public-read` header was refused above, so any ACL in the headers is private.
     if is_public && requested(head).is_some() {
         return Err(s3_error!(InvalidRequest, "the header and the body have different ACLs"));
     }
     Ok(is_public)
 }
 
-/// Whether an `Owner` or `Grantee` element names nobody other than `OWNER`, who owns everything.
+/// Returns whether an `Owner` or `Grantee` element names nobody other than `OWNER`, who owns
+/// everything.
 fn is_owner(person: &Node) -> bool {
     person.children.iter().all(|Node { name, text, .. }| {
-        name == "DisplayName" || name == "ID" && text.trim().eq_ignore_ascii_case(OWNER)
+        name == "DisplayName" || (name == "ID" && text.trim().eq_ignore_ascii_case(OWNER))
     })
 }
 
@@ -144,6 +151,8 @@ pub(crate) fn set_ownership(change: &mut BucketChange, ownership: &str) -> S3Res
             ));
         }
     }
+
+    // Store the exact value as well, so that the client reads back the same one of `WITH_ACLS`.
     change.public_acls = Some(with_acls.is_some());
     change
         .s3_wording
@@ -151,11 +160,14 @@ pub(crate) fn set_ownership(change: &mut BucketChange, ownership: &str) -> S3Res
     Ok(())
 }
 
+/// Returns the `ObjectOwnership` value in an `OwnershipControls` document.
 pub(super) fn parse_ownership(body: &[u8]) -> S3Result<String> {
     let mut root = Node::parse(body, "OwnershipControls", &["Rule"])?;
     let mut rule = root.required("Rule")?;
     let ownership = rule.required("ObjectOwnership")?.text.trim().to_owned();
-    rule.finish().and(root.finish()).map(|()| ownership)
+    rule.finish()?;
+    root.finish()?;
+    Ok(ownership)
 }
 
 /// Returns the `OwnershipControls` document. `wording` is the value that the client last put.

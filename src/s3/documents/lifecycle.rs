@@ -4,6 +4,9 @@
 //!
 //! The *wording* is the document as the client put it. It is stored with the rules, because some
 //! tools compare what they read back with what they put.
+//!
+//! Each accessor of `Node` removes the elements that it returns, and `finish` fails if any are
+//! left. That is how unknown elements are refused.
 
 use jangada_files::ExpiryRule;
 use jangada_files::internal::MAX_TAGS;
@@ -32,7 +35,8 @@ const PARENTS: &[&str] = &[
     TRANSITIONS[1],
 ];
 
-/// Returns the rules, and their wording. As at Amazon, a rule without an ID gets one.
+/// Parses a `LifecycleConfiguration`. Returns its rules, and the document text to store with them.
+/// As in Amazon S3, a rule without an ID gets a generated one, which also appears in that text.
 pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ExpiryRule>, String)> {
     let mut root = Node::parse(body, ROOT, PARENTS)?;
     // A generated ID consists of a hash of the document and the number of the rule.
@@ -43,12 +47,16 @@ pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ExpiryRule>, String)> {
         rule.children.insert(0, id);
     }
     let wording = Xml::document(ROOT, |xml| root.write_children(xml));
-    let rules = [root.required("Rule")?].into_iter().chain(root.all("Rule"));
+
+    // At least one rule is required.
+    let rule_nodes = [root.required("Rule")?].into_iter().chain(root.all("Rule"));
     root.finish()?;
-    Ok((rules.map(parse_rule).collect::<S3Result<_>>()?, String::from_utf8_lossy(&wording).into()))
+    let rules = rule_nodes.map(parse_rule).collect::<S3Result<Vec<_>>>()?;
+    Ok((rules, String::from_utf8_lossy(&wording).into()))
 }
 
 fn parse_rule(mut node: Node) -> S3Result<ExpiryRule> {
+    // Every transition is refused, but an invalid date is reported first.
     if let Some(mut transition) = TRANSITIONS.iter().find_map(|name| node.optional(name)) {
         if transition.value("Date", parse_date)?.is_some_and(|date| date % (24 * 60 * 60) != 0) {
             return Err(s3_error!(InvalidArgument, "`Date` must be at midnight UTC"));
@@ -90,7 +98,11 @@ fn parse_rule(mut node: Node) -> S3Result<ExpiryRule> {
     })?;
     noncurrent.value("NoncurrentDays", number::<u32>)?;
     noncurrent.value("NewerNoncurrentVersions", number::<u32>)?;
-    actions.into_iter().try_for_each(Node::finish).map(|()| rule)
+
+    for action in actions {
+        action.finish()?;
+    }
+    Ok(rule)
 }
 
 /// Reads the conditions of a filter into `rule`. All must hold, whether they are inside `And` or
@@ -108,20 +120,22 @@ fn parse_filter(mut filter: Node, rule: &mut ExpiryRule) -> S3Result {
 /// Returns the client's wording if it still describes `rules`, and otherwise a generated document.
 pub(super) fn show(rules: &[ExpiryRule], wording: &str) -> Response {
     let response = match parse(wording.as_bytes()) {
-        Ok((worded, text)) if worded == rules => of_xml(text.into()),
+        Ok((rules_in_wording, text)) if rules_in_wording == rules => of_xml(text.into()),
         _ => document(ROOT, |xml| {
             for rule in rules {
                 xml.element("Rule", |xml| write_rule(xml, rule));
             }
         }),
     };
-    // Amazon's default, which OpenTofu waits to read back.
+    // After putting the rules, OpenTofu polls until it reads back this header with Amazon's default
+    // value.
     response.with("x-amz-transition-default-minimum-object-size", "all_storage_classes_128K")
 }
 
 fn write_rule(xml: &mut Xml, rule: &ExpiryRule) {
     xml.text("ID", &rule.id);
     xml.text("Status", if rule.disabled { "Disabled" } else { "Enabled" });
+
     let write_conditions = |xml: &mut Xml| {
         xml.text("Prefix", &rule.prefix);
         tagging::write(xml, &rule.tags);
@@ -134,6 +148,7 @@ fn write_rule(xml: &mut Xml, rule: &ExpiryRule) {
     xml.element("Filter", |xml| {
         if has_only_prefix { write_conditions(xml) } else { xml.element("And", write_conditions) }
     });
+
     if let Some(days) = rule.upload_days {
         xml.element(ABORT, |xml| xml.text("DaysAfterInitiation", days));
     }
@@ -141,6 +156,7 @@ fn write_rule(xml: &mut Xml, rule: &ExpiryRule) {
     match (rule.days, date, rule.upload_days) {
         (Some(days), ..) => xml.element("Expiration", |xml| xml.text("Days", days)),
         (_, Some(date), _) => xml.element("Expiration", |xml| xml.text("Date", date)),
+        // The rule's only action is to abort incomplete uploads, which was written above.
         (.., Some(_)) => {}
         // A client can put the rule back only if it has an action, so add one that does nothing.
         _ => xml.element("Expiration", |xml| xml.text("ExpiredObjectDeleteMarker", true)),

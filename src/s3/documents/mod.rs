@@ -1,8 +1,11 @@
 //! Translates between S3's configuration documents and the file store's [`BucketSettings`].
 //!
-//! Tools such as OpenTofu compare what they read back with what they have put, and S3 has several
-//! ways to say the same. So the client's wording is stored beside a setting, and is returned for as
-//! long as it still means that setting. Otherwise a document is generated.
+//! A request names a document with a *subresource*, which is a URL parameter such as `?cors`.
+//!
+//! Tools such as OpenTofu compare what they read back with what they have put, but different
+//! documents can describe the same setting. So the client's original text, the *wording*, is stored
+//! beside the setting. A `GET` returns the wording for as long as it still describes the setting,
+//! and a generated document otherwise.
 
 pub(crate) mod acl;
 mod cors;
@@ -27,21 +30,21 @@ pub(crate) fn show(
 ) -> S3Result<Response> {
     let wording = settings.s3_wording.get(subresource).map_or("", String::as_str);
     let has_policy = !settings.public_read.is_empty() || !settings.public_list.is_empty();
-    let missing = |code| Err(missing(subresource, code));
+    let not_found = |code| Err(missing(subresource, code));
     match subresource {
         "acl" => Ok(acl::show(settings.public_acls && settings.has_public_acl)),
-        "cors" if settings.cors.is_empty() => missing("NoSuchCORSConfiguration"),
+        "cors" if settings.cors.is_empty() => not_found("NoSuchCORSConfiguration"),
         "cors" => Ok(cors::show(&settings.cors)),
-        "lifecycle" if settings.expiry.is_empty() => missing("NoSuchLifecycleConfiguration"),
+        "lifecycle" if settings.expiry.is_empty() => not_found("NoSuchLifecycleConfiguration"),
         "lifecycle" => Ok(lifecycle::show(&settings.expiry, wording)),
         "ownershipControls" if wording == DELETED && !settings.public_acls => {
-            missing("OwnershipControlsNotFoundError")
+            not_found("OwnershipControlsNotFoundError")
         }
         "ownershipControls" => Ok(acl::show_ownership(settings.public_acls, wording)),
-        "policy" | "policyStatus" if !has_policy => missing("NoSuchBucketPolicy"),
+        "policy" | "policyStatus" if !has_policy => not_found("NoSuchBucketPolicy"),
         "policy" => Ok(policy::show(bucket, settings, wording)),
         "policyStatus" => Ok(document("PolicyStatus", |xml| xml.text("IsPublic", true))),
-        "tagging" if settings.tags.is_empty() => missing("NoSuchTagSet"),
+        "tagging" if settings.tags.is_empty() => not_found("NoSuchTagSet"),
         "tagging" => Ok(tagging::show(&settings.tags)),
         _ => Err(not_implemented()),
     }
@@ -50,12 +53,12 @@ pub(crate) fn show(
 /// Returns the change that a `PUT` of a subresource asks for.
 pub(crate) fn parse(subresource: &str, head: &Head, body: &[u8]) -> S3Result<BucketChange> {
     let mut change = BucketChange::default();
-    let mut code = S3ErrorCode::InvalidArgument;
+    let mut code_if_invalid = S3ErrorCode::InvalidArgument;
     match subresource {
         "acl" => acl::set(&mut change, acl::parse(head, body)?),
         "cors" => {
             change.cors = Some(cors::parse(body)?);
-            code = S3ErrorCode::InvalidRequest;
+            code_if_invalid = S3ErrorCode::InvalidRequest;
         }
         "lifecycle" => {
             let (rules, wording) = lifecycle::parse(body)?;
@@ -65,16 +68,17 @@ pub(crate) fn parse(subresource: &str, head: &Head, body: &[u8]) -> S3Result<Buc
         "ownershipControls" => acl::set_ownership(&mut change, &acl::parse_ownership(body)?)?,
         "policy" => {
             change = policy::parse(&head.bucket, body)?;
-            code = S3ErrorCode::MalformedPolicy;
+            code_if_invalid = S3ErrorCode::MalformedPolicy;
         }
         "tagging" => change.tags = Some(tagging::parse(body, MAX_BUCKET_TAGS)?),
         _ => return Err(not_implemented()),
     }
 
-    // The store validates the change, too, but does not know Amazon's error code for each document.
+    // Validate the change by applying it to default settings. The store validates it again, but
+    // does not know Amazon's error code for each document.
     match BucketSettings::default().changed(change.clone()) {
         Ok(_) => Ok(change),
-        Err(refusal) => Err(S3Error::new(code, refusal.to_string())),
+        Err(refusal) => Err(S3Error::new(code_if_invalid, refusal.to_string())),
     }
 }
 
@@ -93,8 +97,10 @@ pub(crate) fn removal(subresource: &str) -> S3Result<BucketChange> {
         "tagging" => change.tags = Some(Default::default()),
         _ => return Err(s3_error!(NotImplemented, "`{subresource}` cannot be deleted")),
     }
-    // As at Amazon, a new bucket has ownership controls. After deleting them, Terraform waits until
-    // a `GET` returns 404, so the deletion is recorded in the wording.
+
+    // Clear the stored wording. Ownership controls are special: as in Amazon S3, a new bucket has
+    // them by default. After deleting them, Terraform waits until a `GET` returns 404. So store a
+    // marker that distinguishes "deleted" from "never configured".
     let wording = if subresource == "ownershipControls" { DELETED } else { "" };
     change.s3_wording.insert(subresource.to_owned(), wording.to_owned());
     Ok(change)

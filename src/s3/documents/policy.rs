@@ -1,5 +1,5 @@
-//! Reads and writes the one kind of bucket policy that is supported: everybody may get, or list, the
-//! objects below some prefixes. Any other statement is refused, because ignoring a `Deny` or a
+//! Reads and writes the one kind of bucket policy that is supported: everybody may get, or list,
+//! the objects below some prefixes. Any other statement is refused, because ignoring a `Deny` or a
 //! condition would make more public than was meant.
 
 use jangada_files::{BucketChange, BucketSettings};
@@ -11,6 +11,7 @@ use crate::response::{Response, WithHeader};
 
 /// The largest policy, in bytes.
 const MAX_POLICY: usize = 20 << 10;
+/// The start of every S3 resource name. `BUCKET` or `BUCKET/PATTERN` follows.
 const ARN: &str = "arn:aws:s3:::";
 
 /// The prefixes below which everybody may get objects, and may list them.
@@ -26,6 +27,8 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
     if body.len() > MAX_POLICY {
         return Err(s3_error!(MalformedPolicy, "a policy may have at most {MAX_POLICY} bytes"));
     }
+
+    // Parse the JSON, without a leading byte order mark.
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let policy: Value = serde_json::from_slice(body)
         .map_err(|error| s3_error!(MalformedPolicy, "the policy is not JSON: {error}"))?;
@@ -37,6 +40,7 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
         ));
     }
     check_object(&policy, &["Version", "Id", "Statement"])?;
+
     let mut grants = Grants::default();
     for statement in one_or_more(&policy["Statement"]) {
         grants.add(bucket, statement)?;
@@ -44,6 +48,7 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
     if grants.read.is_empty() && grants.list.is_empty() {
         return Err(s3_error!(MalformedPolicy, "the policy grants nothing: delete it instead"));
     }
+
     let mut change = BucketChange::default();
     change.public_read = Some(grants.read);
     change.public_list = Some(grants.list);
@@ -90,7 +95,8 @@ impl Grants {
             }
         }
 
-        // Reading applies to the patterns, and listing to the bucket.
+        // `s3:GetObject` needs object patterns as its resources, and `s3:ListBucket` needs the
+        // bucket itself.
         for action in texts(statement, "Action")? {
             match action.to_ascii_lowercase().as_str() {
                 "s3:getobject" if !is_empty(condition) => {
@@ -123,12 +129,16 @@ impl Grants {
             self.list.push(String::new());
             return Ok(());
         }
-        let test = only_entry(condition)
-            .filter(|(_, test)| only_entry(test).is_some_and(|it| it.0 == "s3:prefix"));
-        let Some((operator @ ("StringEquals" | "StringLike"), test)) = test else {
+
+        // The only supported form is `{"StringLike": {"s3:prefix": VALUES}}`, or the same with
+        // `StringEquals`.
+        let prefix_condition = only_entry(condition).filter(|(_, operands)| {
+            only_entry(operands).is_some_and(|(key, _)| key == "s3:prefix")
+        });
+        let Some((operator @ ("StringEquals" | "StringLike"), operands)) = prefix_condition else {
             return Err(unsupported("a condition on anything but `s3:prefix`"));
         };
-        for value in texts(test, "s3:prefix")? {
+        for value in texts(operands, "s3:prefix")? {
             let is_pattern = operator == "StringLike" && value.contains(['*', '?']);
             self.list.push(if is_pattern { prefix_of(value)? } else { value.to_owned() });
         }
@@ -139,7 +149,8 @@ impl Grants {
 /// The special characters of a pattern, each with its escape sequence in a policy.
 const ESCAPES: [(&str, &str); 3] = [("$", "${$}"), ("*", "${*}"), ("?", "${?}")];
 
-/// Returns the prefix in a pattern whose only wildcard is at its end.
+/// Returns the unescaped prefix of a pattern, such as `logs/` for `logs/*`. Fails unless the
+/// pattern ends in `*`, and has no other wildcard and no policy variable such as `${aws:username}`.
 fn prefix_of(pattern: &str) -> S3Result<String> {
     let prefix = pattern.trim_end_matches('*');
     let without_escapes =
@@ -156,14 +167,15 @@ fn prefix_of(pattern: &str) -> S3Result<String> {
 /// Otherwise returns a generated policy.
 pub(super) fn show(bucket: &str, settings: &BucketSettings, wording: &str) -> Response {
     let BucketSettings { public_read, public_list, .. } = settings;
-    let is_current = parse(bucket, wording.as_bytes()).is_ok_and(|worded| {
-        worded.public_read.as_ref() == Some(public_read)
-            && worded.public_list.as_ref() == Some(public_list)
+    let is_current = parse(bucket, wording.as_bytes()).is_ok_and(|parsed| {
+        parsed.public_read.as_ref() == Some(public_read)
+            && parsed.public_list.as_ref() == Some(public_list)
     });
     let text = if is_current { wording.to_owned() } else { generate(bucket, settings).to_string() };
     Response::new(Body::Full(text.into())).with("content-type", "application/json")
 }
 
+/// Builds a policy with one statement for each prefix that everybody may read or list.
 fn generate(bucket: &str, settings: &BucketSettings) -> Value {
     let pattern = |prefix: &String| {
         ESCAPES.iter().fold(prefix.clone(), |text, (plain, code)| text.replace(plain, code)) + "*"
@@ -185,7 +197,10 @@ fn generate(bucket: &str, settings: &BucketSettings) -> Value {
 
 /// Checks that a value is an object with no other fields than these.
 fn check_object(value: &Value, fields: &[&str]) -> S3Result {
-    if value.as_object().is_some_and(|it| it.keys().all(|key| fields.contains(&key.as_str()))) {
+    if value
+        .as_object()
+        .is_some_and(|object| object.keys().all(|key| fields.contains(&key.as_str())))
+    {
         Ok(())
     } else {
         Err(s3_error!(MalformedPolicy, "expected an object with only the fields {fields:?}"))
@@ -194,6 +209,8 @@ fn check_object(value: &Value, fields: &[&str]) -> S3Result {
 
 /// Counts the fields in valid JSON, by counting the colons outside strings.
 fn count_fields(json: &[u8]) -> usize {
+    // Without the escaped backslashes and quotes, each remaining quote starts or ends a string.
+    // Splitting at the quotes then yields text outside and inside of strings in turn.
     let unescaped = String::from_utf8_lossy(json).replace(r"\\", "").replace(r#"\""#, "");
     unescaped.split('"').step_by(2).map(|outside| outside.matches(':').count()).sum()
 }
@@ -211,6 +228,7 @@ fn texts<'a>(object: &'a Value, field: &str) -> S3Result<Vec<&'a str>> {
     })
 }
 
+/// Returns the name and the value of a JSON object's field, if it has exactly one.
 fn only_entry(object: &Value) -> Option<(&str, &Value)> {
     let (name, value) = object.as_object().filter(|it| it.len() == 1)?.iter().next()?;
     Some((name, value))

@@ -1,4 +1,5 @@
-//! Reads and writes tags, which S3 has in a document, in a header and in lifecycle rules.
+//! Reads and writes the tags of objects and buckets. S3 carries tags in three places: the XML
+//! document `Tagging`, the header `x-amz-tagging`, and the filters of lifecycle rules.
 
 use jangada_files::Tags;
 use jangada_files::internal::{MAX_TAGS, check_tags};
@@ -9,7 +10,8 @@ use crate::response::{Response, document};
 use crate::text::form_decode;
 use crate::xml::{Node, Xml};
 
-/// The maximum average size of a tag, in bytes. Ten such tags fit into the space for an object's
+/// The maximum average size of a tag, in bytes: 128 for its key and 256 for its value. Only the
+/// total over all tags is checked against it. Ten such tags fit into the space for an object's
 /// headers, with room to spare.
 const TAG_BYTES: usize = 128 + 256;
 
@@ -18,10 +20,13 @@ pub(crate) fn parse(body: &[u8], limit: usize) -> S3Result<Tags> {
     let mut root = Node::parse(body, "Tagging", &["TagSet", "Tag"])?;
     let mut set = root.optional("TagSet").unwrap_or_default();
     let tags = take(&mut set, limit)?;
-    set.finish().and(root.finish()).map(|()| tags)
+    set.finish()?;
+    root.finish()?;
+    Ok(tags)
 }
 
-/// Removes the `Tag` elements from `parent`, and returns them as at most `limit` tags.
+/// Removes the `Tag` elements from `parent`, and returns them as tags. Fails if there are more than
+/// `limit`.
 pub(crate) fn take(parent: &mut Node, limit: usize) -> S3Result<Tags> {
     let pairs = parent.all("Tag").into_iter().map(|mut tag| {
         let pair = (tag.required("Key")?.text, tag.text_of("Value"));
@@ -54,11 +59,12 @@ fn collect(
             return Err(s3_error!(InvalidTag, "two tags have the same key"));
         }
     }
+
     check_tags(&tags, limit).map_err(|refusal| s3_error!(InvalidTag, "{refusal}"))?;
     let bytes = tags.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
-    let most = limit * TAG_BYTES;
-    if bytes > most {
-        return Err(s3_error!(InvalidTag, "the tags have {bytes} bytes; the limit is {most}"));
+    let max_bytes = limit * TAG_BYTES;
+    if bytes > max_bytes {
+        return Err(s3_error!(InvalidTag, "the tags have {bytes} bytes; the limit is {max_bytes}"));
     }
     Ok(tags)
 }

@@ -1,6 +1,7 @@
-//! The S3 operation `PostObject`, with which a browser uploads a file from a form. The form's fields
-//! have a policy and its signature. Once both are verified, the fields become the headers of an
-//! ordinary `PutObject`, and only then is the file read.
+//! The S3 operation `PostObject`, with which a browser uploads a file from a form. The form's
+//! fields include a *policy*, which restricts what may be uploaded, and a signature of that policy.
+//! Once both are verified, the fields become the headers of an ordinary `PutObject`, and only then
+//! is the file read.
 
 mod policy;
 
@@ -19,7 +20,7 @@ use crate::response::{Response, WithHeader, empty, of_xml};
 use crate::text::url_encode;
 use crate::xml::Xml;
 
-/// The fields of a signature of version 4.
+/// The form fields that make up a signature of AWS Signature Version 4.
 const V4_FIELDS: [&str; 4] =
     ["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
 
@@ -40,7 +41,8 @@ impl Form {
         body.length = head.number_header("content-length")?.unwrap_or(0);
         let (fields, path) = body.fields().await?;
         let mut form = Self(fields);
-        // Some browsers send the whole path of a file.
+
+        // Some browsers send the whole path of the file. Keep only its last component.
         let name = path.rsplit(['/', '\\']).next().unwrap_or_default();
         if name.is_empty() && form.field("key")?.contains(FILE_NAME) {
             return Err(s3_error!(
@@ -51,7 +53,8 @@ impl Form {
         form.insert_file_name(name)?;
         head.key = form.field("key")?.to_owned();
 
-        // The policy checks the bucket like a field, whether or not the form has sent one.
+        // The policy's conditions treat the bucket as a field, so add the bucket from the URL as
+        // one. If the form already had that field, the two must agree.
         let bucket_field = form.0.insert("bucket".to_owned(), head.bucket.clone());
         if bucket_field.is_some_and(|bucket| bucket != head.bucket) {
             return Err(s3_error!(
@@ -64,31 +67,38 @@ impl Form {
 
     /// Replaces `${filename}` in all fields, before the policy is checked against them.
     fn insert_file_name(&mut self, name: &str) -> S3Result {
-        if self.0.values().map(|it| it.matches(FILE_NAME).count()).sum::<usize>() > MAX_NAMES {
+        let occurrences: usize =
+            self.0.values().map(|value| value.matches(FILE_NAME).count()).sum();
+        if occurrences > MAX_NAMES {
             return Err(s3_error!(
                 InvalidArgument,
                 "a form may use `{FILE_NAME}` at most {MAX_NAMES} times"
             ));
         }
-        for (field, value) in self.0.iter_mut().filter(|(_, it)| it.contains(FILE_NAME)) {
-            // The name is the user's text, and must not add syntax to a URL or to XML.
-            let name = match field.as_str() {
+
+        for (field, value) in self.0.iter_mut().filter(|(_, value)| value.contains(FILE_NAME)) {
+            // The user chooses the name, so escape it in the fields that hold a URL or XML.
+            let escaped_name = match field.as_str() {
                 "redirect" | "success_action_redirect" => url_encode(name).into_owned(),
                 "tagging" => name.replace('&', "&amp;").replace('<', "&lt;"),
                 _ => name.to_owned(),
             };
-            *value = value.replace(FILE_NAME, &name);
+            *value = value.replace(FILE_NAME, &escaped_name);
         }
         Ok(())
     }
 
-    /// Returns the access key that the form names as the signer of its policy, and the result of
-    /// verifying that signature.
+    /// Verifies the signature of the policy. `secret_of` looks up the secret of an access key.
+    ///
+    /// Returns the access key that the form names, and an inner result that says whether the
+    /// signature is correct. The outer result is an error if the fields are missing or malformed,
+    /// or if the lookup fails.
     pub(crate) async fn verify(
         &self,
         secret_of: impl AsyncFn(&str) -> S3Result<String>,
     ) -> S3Result<(&str, S3Result)> {
-        // The fields show whether the signature is of version 2 or 4. Only version 4 has a scope.
+        // The fields show whether the signature is of version 2 or 4. Only version 4 has a scope,
+        // which is `DAY/REGION/s3/aws4_request`.
         let has = |name: &&str| self.0.contains_key(*name);
         let (access_key, scope, signature) = if ["awsaccesskeyid", "signature"].iter().any(has) {
             (self.field("awsaccesskeyid")?, None, self.field("signature")?)
@@ -116,15 +126,16 @@ impl Form {
         Ok((access_key, verify_policy(policy, scope, signature, &secret)))
     }
 
-    /// Checks the fields against the policy, and has `body` check the size of the file.
+    /// Checks the fields against the policy. It also passes the policy's size limits to `body`,
+    /// which enforces them while the file is read. `now` is in seconds since 1970.
     pub(crate) fn check_policy(&self, body: &mut FormBody, now: u64) -> S3Result {
         let policy = Policy::decode(self.field("policy")?)?;
         body.sizes = policy.sizes.clone();
         policy.check(&self.0, now)
     }
 
-    /// Returns the `PutObject` request that the fields stand for. It has none of the headers of the
-    /// original request, because those are not signed.
+    /// Returns the `PutObject` request that is equivalent to the form. It has none of the headers
+    /// of the original request, because those are not signed.
     pub(crate) fn to_put(&self, head: &Head) -> S3Result<Head> {
         let mut headers = HeaderMap::new();
         for (field, value) in &self.0 {
@@ -157,7 +168,7 @@ impl Form {
         let redirect =
             self.field("success_action_redirect").or_else(|_| self.field("redirect")).ok();
         let is_url = |url: &&str| {
-            ["http://", "https://"].iter().any(|it| url.starts_with(it))
+            ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme))
                 && !url.contains(char::is_control)
         };
 
@@ -165,10 +176,11 @@ impl Form {
         let mut location = head.url();
         let mut response = match (redirect.filter(is_url), self.field("success_action_status")) {
             (Some(url), _) => {
+                // Add the object's details to the query of the URL, in front of any `#fragment`.
                 let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
                 let query = query([("bucket", &*head.bucket), ("key", &head.key), ("etag", etag)]);
-                location =
-                    [url, if url.contains('?') { "&" } else { "?" }, &query, fragment].concat();
+                let separator = if url.contains('?') { "&" } else { "?" };
+                location = [url, separator, &query, fragment].concat();
                 empty(StatusCode::SEE_OTHER)
             }
             (None, Ok("200")) => empty(StatusCode::OK),

@@ -12,10 +12,11 @@ use crate::codes::{S3Error, S3Result, s3_error};
 use crate::payload::form_body::Fields;
 use crate::text::{number, parse_date};
 
-/// The fields that a policy cannot cover, because they sign it.
-const UNCOVERED: [&str; 4] = ["policy", "signature", "x-amz-signature", "awsaccesskeyid"];
-/// The prefixes of the fields that a policy need not cover. A checksum only adds a check.
-const HARMLESS: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
+/// The fields that hold the policy and its signature. They need no condition in the policy.
+const SIGNING_FIELDS: [&str; 4] = ["policy", "signature", "x-amz-signature", "awsaccesskeyid"];
+/// Fields with these prefixes need no condition either. `x-ignore-*` has no effect, and a checksum
+/// can only cause a corrupted upload to be refused.
+const HARMLESS_PREFIXES: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
 
 pub(crate) struct Policy {
     /// The Unix time, in seconds, from which the form is refused.
@@ -33,7 +34,7 @@ struct Condition {
 }
 
 impl Policy {
-    /// Reads the value of the field `policy`.
+    /// Decodes and parses the form field `policy`, which is JSON in Base64.
     pub(super) fn decode(text: &str) -> S3Result<Self> {
         let json = BASE64.decode(text.replace(['\r', '\n'], ""));
         Self::parse(&json.map_err(|_| invalid("it is not Base64"))?)
@@ -94,13 +95,17 @@ impl Policy {
 
     /// Restricts the allowed file sizes to a range. Returns `None` if a bound is not a number, or
     /// if no size remains.
-    fn narrow_sizes(&mut self, least: &Value, most: &Value) -> Option<()> {
-        let [least, most] = [least, most].map(|size| number::<u64>(&text(size)?));
-        self.sizes = least?.max(*self.sizes.start())..=most?.min(*self.sizes.end());
+    fn narrow_sizes(&mut self, min: &Value, max: &Value) -> Option<()> {
+        let min_size = number::<u64>(&text(min)?)?;
+        let max_size = number::<u64>(&text(max)?)?;
+
+        // Intersect the new range with the current one.
+        self.sizes = min_size.max(*self.sizes.start())..=max_size.min(*self.sizes.end());
         (!self.sizes.is_empty()).then_some(())
     }
 
-    /// Checks the fields of a form, among which are its bucket and its final key.
+    /// Checks that the policy has not expired, and allows these fields. `fields` must include
+    /// `bucket`, and must have `${filename}` already replaced. `now` is in seconds since 1970.
     pub(super) fn check(&self, fields: &Fields, now: u64) -> S3Result {
         // These messages begin with Amazon's words, which programs look for.
         let denied =
@@ -108,17 +113,20 @@ impl Policy {
         if now >= self.expiration {
             return denied("Policy expired.".to_owned());
         }
+
         if let Some(Condition { field, value, is_prefix }) =
-            self.conditions.iter().find(|it| !it.holds(fields))
+            self.conditions.iter().find(|condition| !condition.holds(fields))
         {
             let verb = if *is_prefix { "begin with" } else { "be" };
             return denied(format!(
                 "Policy Condition failed: the field {field:?} must {verb} {value:?}"
             ));
         }
+
+        // Refuse any field that the signer of the policy has not allowed with a condition.
         let is_covered = |name: &String| {
-            UNCOVERED.contains(&name.as_str())
-                || HARMLESS.iter().any(|start| name.starts_with(start))
+            SIGNING_FIELDS.contains(&name.as_str())
+                || HARMLESS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
                 || self.conditions.iter().any(|condition| condition.field == *name)
         };
         match fields.keys().find(|name| !is_covered(name)) {
@@ -141,7 +149,7 @@ impl Condition {
     }
 }
 
-/// Returns a value that is a text or a number, as text.
+/// Converts a JSON string or unsigned integer to text. Returns `None` for any other value.
 fn text(value: &Value) -> Option<String> {
     value.as_str().map(str::to_owned).or_else(|| value.as_u64().map(|number| number.to_string()))
 }

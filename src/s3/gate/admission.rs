@@ -1,8 +1,12 @@
 //! Decides which parameters and headers each S3 operation accepts.
 //!
-//! A read may have any parameters and headers: at worst, the server ignores a hint. A write is
-//! refused if it has an unsupported one that would change its meaning. Unknown ones might do so,
-//! and are refused as well.
+//! A read may have any parameters and headers: at worst, the server ignores a hint. For a write,
+//! ignoring them is dangerous. For example, a client that asks for encryption must not be told that
+//! its object was stored, if it was stored unencrypted. So a write is refused if it has an
+//! unsupported or unknown parameter or header that might change its meaning.
+//!
+//! A *subresource* is a URL parameter that selects the operation, such as `?acl`. A `Names` value
+//! is a list of names separated by spaces, in which a trailing `*` is a wildcard.
 
 use http02::Method;
 
@@ -64,6 +68,7 @@ impl Operation {
         if self == Self::Unknown {
             return Err(unknown(head));
         }
+
         if !head.method.is_safe() {
             self.admit_write(head)?;
         } else if self == Self::ListObjects
@@ -71,11 +76,14 @@ impl Operation {
         {
             return Err(unsupported(head, name));
         }
+
         for name in ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"] {
             if head.header(name).is_some_and(|owner| !may_be_owner(owner)) {
                 return Err(s3_error!(AccessDenied, "the owner of every bucket is `{OWNER}`"));
             }
         }
+
+        // Versioning is not supported, so the only version of an object is `null`.
         if head.parameter("versionId").is_some_and(|version| !["", "null"].contains(&version)) {
             return Err(no_versions());
         }
@@ -100,13 +108,13 @@ impl Operation {
     }
 
     fn understands_parameter(self, name: &str) -> bool {
-        let own = match self {
+        let operation_parameters = match self {
             Self::UploadPart | Self::UploadPartCopy => "partNumber",
             Self::PutBucketSetting | Self::DeleteBucketSetting => "id",
             _ => "",
         };
         // Any subresource is fine: a request has at most one, and that has selected the operation.
-        contains(own, name) || is_subresource(name) || is_common_parameter(name)
+        contains(operation_parameters, name) || is_subresource(name) || is_common_parameter(name)
     }
 
     fn understands_header(self, name: &str, value: &str) -> bool {
@@ -119,7 +127,7 @@ impl Operation {
         }
 
         // These are the headers that the operation accepts in addition to the common ones.
-        let own: &[Names] = match self {
+        let operation_headers: &[Names] = match self {
             Self::PutObject => &[METADATA, CHECKSUMS, CONDITIONS, "x-amz-write-offset-bytes"],
             Self::CopyObject => &[METADATA, CONDITIONS, COPY_SOURCE],
             Self::RenameObject => &[CHECKSUMS, CONDITIONS, RENAME],
@@ -129,7 +137,8 @@ impl Operation {
                 CONDITIONS,
                 "x-amz-if-match-size x-amz-if-match-last-modified-time",
             ],
-            // The parts of a copy name their source again.
+            // `x-amz-copy-source` can be ignored here, because each part of a multipart copy names
+            // its source again.
             Self::CreateMultipartUpload => &[METADATA, CHECKSUMS, "x-amz-copy-source"],
             Self::UploadPartCopy => &[METADATA, COPY_SOURCE, "x-amz-copy-source-range"],
             Self::CompleteMultipartUpload => {
@@ -142,15 +151,17 @@ impl Operation {
         // An unsupported header is harmless if its value asks for the default.
         let is_default = |(names, values): &(Names, &[&str])| {
             contains(names, name)
-                && (value.is_empty() || values.iter().any(|it| it.eq_ignore_ascii_case(value)))
+                && (value.is_empty()
+                    || values.iter().any(|allowed| allowed.eq_ignore_ascii_case(value)))
         };
         contains(COMMON_HEADERS, name)
-            || own.iter().any(|names| contains(names, name))
+            || operation_headers.iter().any(|names| contains(names, name))
             || DEFAULTS.iter().any(is_default)
             || self.takes_setting(name, value)
     }
 
-    /// Whether a header asks for a tag, an ACL or another setting that this operation can make.
+    /// Returns whether a header asks for a tag, an ACL or another setting that this operation
+    /// supports.
     fn takes_setting(self, name: &str, value: &str) -> bool {
         // Clients repeat the headers of an upload with each of its steps.
         let makes_object = matches!(
@@ -174,28 +185,32 @@ impl Operation {
     }
 }
 
-/// Whether any request may have this parameter. S3 leaves `x-*` to its users, and SDKs put the name
-/// of the operation into `x-id`. In a presigned URL of Signature Version 2, boto3 adds the two
-/// signed headers `Content-Type` and `Content-MD5` as parameters.
+/// Returns whether this parameter is allowed in every request. S3 ignores custom parameters named
+/// `x-*`, and SDKs put the name of the operation into `x-id`. In a presigned URL of Signature
+/// Version 2, boto3 adds the two signed headers `Content-Type` and `Content-MD5` as parameters.
 fn is_common_parameter(name: &str) -> bool {
     contains("x-* X-* response-* versionId content-type content-md5 Content-Type Content-MD5", name)
         || V4_PARAMETERS.contains(&name)
         || V2_PARAMETERS.contains(&name)
 }
 
-/// Finds a parameter that looks like a subresource that Amazon has added since this was written: it
-/// has no value, and the request has no listing parameters. If such a request were answered with a
-/// listing, an SDK would take that for an empty configuration.
+/// Returns a parameter that looks like a subresource that jangada does not know yet: it
+/// has no value, and the request has no listing parameters.
+///
+/// Suppose that Amazon adds `GET /bucket?newFeature`. jangada would treat that as `ListObjects`,
+/// and an SDK would misread the listing as an empty configuration. So the caller refuses such a
+/// request.
 fn future_subresource(head: &Head) -> Option<&str> {
     if head.query.keys().any(|name| contains(LISTING, name)) {
         return None;
     }
-    let mut bare = head.query.iter().filter(|(_, value)| value.is_empty()).map(|it| it.0.as_str());
-    bare.find(|name| name.starts_with(char::is_alphabetic) && !is_common_parameter(name))
+    let mut valueless =
+        head.query.iter().filter(|(_, value)| value.is_empty()).map(|(name, _)| name.as_str());
+    valueless.find(|name| name.starts_with(char::is_alphabetic) && !is_common_parameter(name))
 }
 
-/// Whether an expected bucket owner is acceptable. jangada has no accounts, so any AWS account ID
-/// is.
+/// Returns whether the bucket owner that a client expects is acceptable. jangada has no accounts,
+/// so it accepts any AWS account ID, which has 12 digits.
 fn may_be_owner(expected: &str) -> bool {
     let is_account = expected.len() == 12 && expected.bytes().all(|byte| byte.is_ascii_digit());
     is_account || ["", OWNER].contains(&expected)
@@ -213,10 +228,10 @@ fn unsupported(head: &Head, subresource: &str) -> S3Error {
 fn unknown(head: &Head) -> S3Error {
     let mut subresources = head.query.keys().filter(|name| is_subresource(name));
     match (subresources.next(), subresources.next()) {
-        (Some(one), Some(other)) => {
+        (Some(first), Some(second)) => {
             s3_error!(
                 InvalidArgument,
-                "the parameters `{one}` and `{other}` cannot be used together"
+                "the parameters `{first}` and `{second}` cannot be used together"
             )
         }
         (Some(subresource), None) => unsupported(head, subresource),

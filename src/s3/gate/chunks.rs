@@ -16,7 +16,7 @@ use ring::digest::{Context, SHA256};
 use super::signature::Chain;
 use crate::codes::{S3Error, S3Result, s3_error};
 
-/// The longest line before a chunk, and the most bytes after the last one.
+/// The maximum length, in bytes, of the size line of a chunk, and of all trailers together.
 const MAX_TEXT: usize = 1024;
 
 /// An incremental decoder. The body may arrive in pieces of any size.
@@ -24,21 +24,25 @@ pub(crate) struct Chunks {
     /// `None` if the chunks have no signatures.
     signed: Option<Box<Signed>>,
     state: State,
-    /// What has arrived of the current line, or of the trailers.
+    /// Buffers the current line until it is complete. After the last chunk, it buffers all
+    /// trailers.
     text: Vec<u8>,
 }
 
 /// The state for verifying the signatures of the chunks.
 struct Signed {
+    /// Verifies each signature, which also covers the previous signature.
     chain: Chain,
-    /// The signature of the current chunk, and the hash of what has arrived of its data.
+    /// The signature in the size line of the current chunk.
     signature: String,
+    /// The running SHA-256 of the current chunk's data.
     hash: Context,
 }
 
 /// What the decoder expects next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
+    /// The line with the size of a chunk.
     Size,
     /// This many more bytes of the chunk's data.
     Data(u64),
@@ -48,7 +52,8 @@ enum State {
 }
 
 impl Chunks {
-    /// With a `chain`, every chunk must be signed, and so must the trailer.
+    /// Creates a decoder. If a signature `chain` is given, every chunk must be signed, and so must
+    /// the trailer.
     pub(crate) fn new(chain: Option<Chain>) -> Self {
         let signed = chain.map(|chain| {
             Box::new(Signed { chain, signature: String::new(), hash: Context::new(&SHA256) })
@@ -60,6 +65,7 @@ impl Chunks {
     /// result is empty if `input` runs out before any content.
     pub(crate) fn decode(&mut self, input: &mut Bytes) -> S3Result<Bytes> {
         while !input.is_empty() {
+            // Pass the data of a chunk on without copying it.
             if let State::Data(left) = self.state {
                 let length = left.min(input.len() as u64);
                 self.state =
@@ -70,6 +76,8 @@ impl Chunks {
                 }
                 return Ok(data);
             }
+
+            // Everything else is text, which is buffered byte by byte.
             let byte = input.get_u8();
             self.text.push(byte);
             if self.text.len() > MAX_TEXT {
@@ -90,6 +98,8 @@ impl Chunks {
         if self.state == State::EndOfData {
             return if line.is_empty() { self.end_chunk(State::Size) } else { Err(malformed()) };
         }
+
+        // This is a size line. It must have a signature if and only if the body is signed.
         let size = match (&mut self.signed, line.split_once(";chunk-signature=")) {
             (Some(signed), Some((size, signature))) => {
                 signature.clone_into(&mut signed.signature);
@@ -116,14 +126,17 @@ impl Chunks {
         Ok(next)
     }
 
-    /// Checks that the body has ended with its last chunk, and with the `announced` trailer if
-    /// there is one. Returns the value of that trailer.
+    /// Checks that the body is complete. `announced` is the name of the trailer that the header
+    /// `x-amz-trailer` has declared, if any. Returns the value of that trailer, which must be
+    /// present.
     pub(crate) fn finish(&mut self, announced: Option<&str>) -> S3Result<Option<String>> {
         if self.state != State::Trailers {
             return Err(s3_error!(IncompleteBody, "the body ends before its last chunk"));
         }
+
+        // The only trailers allowed are the announced one and its signature.
         let text = String::from_utf8(mem::take(&mut self.text)).map_err(|_| malformed())?;
-        let mut found = None;
+        let mut trailer_value = None;
         let mut signature = "";
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let (name, value) = line.split_once(':').ok_or_else(malformed)?;
@@ -132,16 +145,18 @@ impl Chunks {
                 continue;
             }
             let is_announced = announced.is_some_and(|it| it.eq_ignore_ascii_case(name));
-            if !is_announced || found.replace(value.trim()).is_some() {
+            if !is_announced || trailer_value.is_some() {
                 return Err(s3_error!(
                     InvalidRequest,
                     "the trailer {name:?} is repeated, or was not declared in `x-amz-trailer`"
                 ));
             }
+            trailer_value = Some(value.trim());
         }
+
         let Some(name) = announced else { return Ok(None) };
-        let value =
-            found.ok_or_else(|| s3_error!(IncompleteBody, "the trailer `{name}` is missing"))?;
+        let value = trailer_value
+            .ok_or_else(|| s3_error!(IncompleteBody, "the trailer `{name}` is missing"))?;
         if let Some(signed) = &mut self.signed {
             signed.chain.verify_trailer(name, value, signature)?;
         }

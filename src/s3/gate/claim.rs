@@ -1,5 +1,9 @@
 //! Finds the signature in a request, and the access key that is claimed to have made it. It checks
-//! that the signature is recent and covers all that matters; `signature.rs` then verifies it.
+//! that the signature is recent and covers every header that affects the request. The result is a
+//! `Claim`, which `signature.rs` then verifies cryptographically.
+//!
+//! There are four forms: AWS Signature Version 2 or 4, each either in the `Authorization` header or
+//! in the query of a presigned URL.
 
 use http02::header::AUTHORIZATION;
 
@@ -7,7 +11,7 @@ use super::Head;
 use crate::codes::{S3Error, S3Result, s3_error};
 use crate::text::{basic_date, number, parse_date};
 
-/// The parameters of a presigned URL, by the version of its signature.
+/// The parameters of a URL that is presigned with Signature Version 4.
 pub(super) const V4_PARAMETERS: [&str; 6] = [
     "X-Amz-Algorithm",
     "X-Amz-Credential",
@@ -16,13 +20,14 @@ pub(super) const V4_PARAMETERS: [&str; 6] = [
     "X-Amz-Signature",
     "X-Amz-SignedHeaders",
 ];
+/// The parameters of a URL that is presigned with Signature Version 2.
 pub(super) const V2_PARAMETERS: [&str; 3] = ["AWSAccessKeyId", "Expires", "Signature"];
 
 /// How long a presigned URL may last, in seconds.
 const MAX_LIFETIME: u64 = 7 * 24 * 60 * 60;
 /// How far a client's clock may be off, in seconds.
 const MAX_SKEW: u64 = 15 * 60;
-/// The longest id of an access key.
+/// The maximum length of an access key's ID, in bytes.
 const MAX_ID: usize = 128;
 
 /// A signature that has yet to be verified.
@@ -53,13 +58,14 @@ pub(crate) struct V4<'a> {
 }
 
 impl<'a> Claim<'a> {
-    /// Whether a request has no signature in its head.
+    /// Returns whether a request has no signature in its headers or its URL.
     pub(crate) fn is_missing(head: &Head) -> bool {
         head.header(AUTHORIZATION.as_str()).is_none_or(str::is_empty)
             && head.parameter("X-Amz-Signature").or(head.parameter("Signature")).is_none()
     }
 
-    /// Finds the one signature of a request. `now` is in seconds since 1970.
+    /// Extracts the signature of a request, and fails unless there is exactly one. `now` is in
+    /// seconds since 1970.
     pub(crate) fn of(head: &'a Head, now: u64) -> S3Result<Self> {
         let header = head.header(AUTHORIZATION.as_str()).filter(|value| !value.is_empty());
         let claim = match (header, head.parameter("X-Amz-Signature"), head.parameter("Signature")) {
@@ -86,6 +92,7 @@ impl<'a> Claim<'a> {
         Ok(claim)
     }
 
+    /// Parses a Version 4 `Authorization` header. `fields` is the text after the algorithm's name.
     fn v4_header(head: &Head, fields: &'a str, now: u64) -> S3Result<Self> {
         let malformed = || {
             s3_error!(
@@ -124,11 +131,13 @@ impl<'a> Claim<'a> {
         Ok(Self { access_key, signature, scheme })
     }
 
+    /// Parses the parameters of a Version 4 presigned URL, and checks that it is currently valid.
     fn v4_url(head: &'a Head, signature: &'a str, now: u64) -> S3Result<Self> {
         let invalid = |name: &str, expected: &str| {
             s3_error!(AuthorizationQueryParametersError, "`{name}` must be {expected}")
         };
         let parameter = |name| head.parameter(name).ok_or_else(|| invalid(name, "in the URL"));
+
         if parameter("X-Amz-Algorithm")? != "AWS4-HMAC-SHA256" {
             return Err(invalid("X-Amz-Algorithm", "AWS4-HMAC-SHA256"));
         }
@@ -140,24 +149,28 @@ impl<'a> Claim<'a> {
         let time = basic_date(signed_at);
         let (access_key, scope) = split_credential(parameter("X-Amz-Credential")?, &time)
             .ok_or_else(|| invalid("X-Amz-Credential", "ID/DAY/REGION/s3/aws4_request"))?;
+
         if signed_at > now + MAX_SKEW {
             return Err(s3_error!(AccessDenied, "Request is not valid yet"));
         }
         if signed_at + lifetime <= now {
             return Err(expired());
         }
+
         let headers = parameter("X-Amz-SignedHeaders")?;
         check_coverage(head, headers)?;
         let scheme = Scheme::V4(V4 { time, scope, headers, is_presigned: true });
         Ok(Self { access_key, signature, scheme })
     }
 
+    /// Parses a Version 2 `Authorization` header. `fields` is the text after `AWS `.
     fn v2_header(head: &'a Head, fields: &'a str, now: u64) -> S3Result<Self> {
         let Some((access_key, signature)) = fields.trim().split_once(':') else {
             return Err(s3_error!(InvalidArgument, "`Authorization` must be `AWS ID:SIGNATURE`"));
         };
         recent_date(head, now)?;
-        // `x-amz-date` is signed among the other headers, and then `Date` is not.
+        // If the request has `x-amz-date`, that is signed with the other `x-amz-*` headers, and the
+        // date line of the string to sign stays empty.
         let date = match head.header("x-amz-date") {
             Some(_) => "",
             None => head.header("date").unwrap_or_default(),
@@ -165,6 +178,7 @@ impl<'a> Claim<'a> {
         Ok(Self { access_key, signature, scheme: Scheme::V2 { date } })
     }
 
+    /// Parses the parameters of a Version 2 presigned URL, and checks that it has not expired.
     fn v2_url(head: &'a Head, signature: &'a str, now: u64) -> S3Result<Self> {
         let date = head.parameter("Expires").unwrap_or_default();
         let (Some(access_key), Some(expires)) =
@@ -182,7 +196,8 @@ impl<'a> Claim<'a> {
     }
 }
 
-/// Returns the time of a request that is signed in its header, if that is close enough to `now`.
+/// Returns the time in the request's `x-amz-date` or `Date` header, in seconds since 1970. Fails if
+/// it differs from `now` by more than `MAX_SKEW`.
 fn recent_date(head: &Head, now: u64) -> S3Result<u64> {
     let date = head.header("x-amz-date").or_else(|| head.header("date"));
     let Some(time) = date.and_then(parse_date) else {
@@ -201,7 +216,9 @@ fn recent_date(head: &Head, now: u64) -> S3Result<u64> {
     }
 }
 
-/// Returns the access key and the scope, which must be for S3 and for the day of `time`.
+/// Splits `ID/DAY/REGION/s3/aws4_request` into the access key `ID` and the rest, which is the
+/// *scope*. Returns `None` if the credential has another form, or if `DAY` is not the day of
+/// `time`.
 pub(crate) fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&'a str, &'a str)> {
     let (access_key, scope) = credential.split_once('/')?;
     let (day, _) = time.split_once('T')?;
@@ -215,8 +232,9 @@ pub(crate) fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&
 /// the signer lists. Without this check, anyone with a presigned upload URL could add
 /// `x-amz-copy-source`, and read any object of the signer.
 fn check_coverage(head: &Head, signed: &str) -> S3Result {
-    // The body's hash and the time need not be listed: each is either part of the signature anyway,
-    // or only adds a check.
+    // `x-amz-content-sha256` and `x-amz-date` need not be listed. Either their values enter the
+    // signature in another way, or they can only cause the request to be refused. A header that was
+    // sent as a URL parameter is signed as part of the query.
     let must_be_signed = head.headers.keys().map(http02::HeaderName::as_str).filter(|name| {
         name.starts_with("x-amz-")
             && !["x-amz-content-sha256", "x-amz-date"].contains(name)

@@ -30,25 +30,28 @@ use crate::text::{form_decode, number, url_decode, url_encode};
 const MAX_TARGET: usize = 16 << 10;
 /// The longest key, in bytes.
 const MAX_KEY: usize = 1024;
-/// The most parameters of a query.
+/// The maximum number of parameters in a query.
 const MAX_PARAMETERS: usize = 128;
 
-/// A request without its body. Every header and parameter occurs once.
+/// A parsed request without its body. Repeated headers and parameters have been merged, so each
+/// name occurs once.
 #[derive(Clone)]
 pub(crate) struct Head {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
     pub(crate) headers: HeaderMap,
     pub(crate) query: BTreeMap<String, String>,
-    /// Empty if the request is for the service.
+    /// The bucket's name. Empty if the request names no bucket, as in `ListBuckets`.
     pub(crate) bucket: String,
-    /// Empty if the request is for the service or a bucket.
+    /// The object's key. Empty if the request names no object.
     pub(crate) key: String,
+    /// Whether the bucket was named in the `Host` header instead of in the path.
     pub(crate) has_bucket_in_host: bool,
     is_over_tls: bool,
     /// The address from which the request has come.
     pub(crate) client: Option<std::net::IpAddr>,
-    /// The headers that came as parameters.
+    /// The names of the `x-amz-*` headers that were sent as URL parameters, and were moved from
+    /// `query` to `headers`.
     from_parameters: Vec<HeaderName>,
 }
 
@@ -61,10 +64,13 @@ impl Head {
         if uri.path().len() + uri.query().map_or(0, str::len) > MAX_TARGET {
             return Err(s3_error!(InvalidURI, "the URL has more than {MAX_TARGET} bytes"));
         }
+
         let headers = join_repeated_headers(headers)?;
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-        let in_host = host.and_then(|host| domains.bucket(host)).map(str::to_ascii_lowercase);
-        let (bucket, key) = parse_path(in_host.as_deref(), &url_decode(uri.path())?)?;
+        let bucket_in_host =
+            host.and_then(|host| domains.bucket(host)).map(str::to_ascii_lowercase);
+        let (bucket, key) = parse_path(bucket_in_host.as_deref(), &url_decode(uri.path())?)?;
+
         let mut head = Self {
             query: parse_query(&uri, method.is_safe())?,
             method,
@@ -72,7 +78,7 @@ impl Head {
             headers,
             bucket,
             key,
-            has_bucket_in_host: in_host.is_some(),
+            has_bucket_in_host: bucket_in_host.is_some(),
             client: extensions.get().copied(),
             is_over_tls: extensions.get() == Some(&UriScheme::HTTPS),
             from_parameters: Vec::new(),
@@ -82,25 +88,28 @@ impl Head {
     }
 
     /// Returns a copy of the request in which each `+` in the path is read as a space; `None` if
-    /// the path has no `+`.
+    /// the path has no `+`. Amazon S3 reads paths that way and other stores do not, so the caller
+    /// tries the signature against both readings.
     pub(crate) fn with_plus_as_space(&self) -> Option<Self> {
         if !self.uri.path().contains('+') {
             return None;
         }
         let path = self.uri.path().replace('+', "%20");
-        let in_host = self.has_bucket_in_host.then_some(self.bucket.as_str());
-        let (_, key) = parse_path(in_host, &url_decode(&path).ok()?).ok()?;
+        let bucket_in_host = self.has_bucket_in_host.then_some(self.bucket.as_str());
+        let (_, key) = parse_path(bucket_in_host, &url_decode(&path).ok()?).ok()?;
         let uri = format!("{path}?{}", self.uri.query().unwrap_or_default()).parse().ok()?;
         Some(Self { uri, key, ..self.clone() })
     }
 
-    /// The URL of the object, as the client has addressed it.
+    /// Returns the URL of the object, as the client has addressed it.
     pub(crate) fn url(&self) -> String {
         // A load balancer that terminates TLS reports the original scheme in this header. A client
         // that forges it misleads only itself.
         let forwarded = self.header("x-forwarded-proto").and_then(|all| all.split(',').next());
-        let is_secure = forwarded
-            .map_or(self.is_over_tls, |scheme| scheme.trim().eq_ignore_ascii_case("https"));
+        let is_secure = match forwarded {
+            Some(scheme) => scheme.trim().eq_ignore_ascii_case("https"),
+            None => self.is_over_tls,
+        };
         let scheme = if is_secure { "https" } else { "http" };
         let host = self.header(HOST.as_str()).unwrap_or_default();
         let key = url_encode(&self.key);
@@ -111,21 +120,23 @@ impl Head {
         }
     }
 
-    /// Returns the value of a header. One that is not UTF-8 counts as missing; the gate lets such a
-    /// header pass only if S3 does not read it.
+    /// Returns the value of a header, whose `name` must be in lowercase. A value that is not UTF-8
+    /// counts as missing. That hides nothing important, because `parse` has refused such values in
+    /// the headers that affect an operation.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         debug_assert!(!name.contains(char::is_uppercase), "{name} is compared as it is");
         // A request has few headers. Comparing them all costs less than hashing the name.
-        self.headers.iter().find(|(found, _)| found.as_str() == name).and_then(|it| text(it.1))
+        let (_, value) = self.headers.iter().find(|(found, _)| found.as_str() == name)?;
+        text(value)
     }
 
     pub(crate) fn all_headers(&self) -> impl Iterator<Item = (&str, &str)> {
         self.headers.iter().filter_map(|(name, value)| Some((name.as_str(), text(value)?)))
     }
 
-    /// Whether the header has come as a parameter of the URL.
+    /// Returns whether this header was sent as a parameter of the URL.
     pub(crate) fn came_as_parameter(&self, name: &str) -> bool {
-        self.from_parameters.iter().any(|from_parameters| from_parameters == name)
+        self.from_parameters.iter().any(|header| header == name)
     }
 
     pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
@@ -185,7 +196,10 @@ impl Domains {
         if name.parse::<std::net::IpAddr>().is_ok() {
             return None;
         }
-        // The longest domain wins, if one is below another.
+
+        // Several domains may match, such as `example.org` and `s3.example.org`. The longest one
+        // wins, which leaves the shortest subdomain. An empty subdomain means that the host names
+        // no bucket.
         let subdomains = self.0.iter().filter_map(|domain| {
             let domain_start = name.len().checked_sub(domain.len())?;
             let (front, suffix) = name.split_at_checked(domain_start)?;
@@ -215,7 +229,9 @@ fn join_repeated_headers(headers: HeaderMap) -> S3Result<HeaderMap> {
     if let Some((name, _)) = headers.iter().find(is_binary) {
         return Err(s3_error!(InvalidArgument, "the header `{name}` is not UTF-8"));
     }
-    if headers.len() == headers.keys_len() {
+
+    let has_repeated_header = headers.len() != headers.keys_len();
+    if !has_repeated_header {
         return Ok(headers);
     }
     let joined = headers.keys().map(|name| {
@@ -226,7 +242,8 @@ fn join_repeated_headers(headers: HeaderMap) -> S3Result<HeaderMap> {
     Ok(joined.collect())
 }
 
-/// The names and values in the query of a URL, decoded, and in the order in which they were sent.
+/// Returns the names and values in the query of a URL, decoded, and in the order in which they were
+/// sent.
 pub(crate) fn parameters_of(uri: &Uri) -> impl Iterator<Item = S3Result<(String, String)>> {
     let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| {
@@ -258,8 +275,11 @@ fn parse_query(uri: &Uri, is_read: bool) -> S3Result<BTreeMap<String, String>> {
     Ok(parameters)
 }
 
-/// Returns the bucket and the key of a decoded path, which is not normalized. `bucket` is the
-/// bucket that the host names, if any; then the whole path is the key.
+/// Splits a decoded path into a bucket and a key, without resolving `.`, `..` or `//`. Both are
+/// empty if the request names no bucket.
+///
+/// `bucket` is the bucket that the `Host` header names, if any. In that case, the whole path is the
+/// key.
 pub(crate) fn parse_path(bucket: Option<&str>, path: &str) -> S3Result<(String, String)> {
     let Some(path) = path.strip_prefix('/') else {
         return Err(s3_error!(InvalidURI, "the path must begin with `/`"));

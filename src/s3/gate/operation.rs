@@ -3,14 +3,16 @@
 
 use super::{Head, Setting};
 
+/// Defines the enum `Operation`, and the list of its variants' names in the same order.
 macro_rules! operations {
     ($($name:ident)*) => {
-        /// An operation of S3, as Amazon's reference names it. Those that end in `Setting` stand
-        /// for the operations on every other [`Setting`] of a bucket.
+        /// An operation of S3, as Amazon's reference names it. A variant that ends in `Setting`
+        /// covers every [`Setting`] of a bucket that has no variant of its own. For example,
+        /// `GetBucketSetting` includes `GetBucketCors`.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(crate) enum Operation { $($name),* }
 
-        /// The names of all operations. What is none of the others is `Unknown`.
+        /// The names of all operations, including `Unknown` for a request that matches no other.
         pub(crate) const OPERATIONS: &[&str] = &[$(stringify!($name)),*];
     };
 }
@@ -40,14 +42,17 @@ impl Operation {
             return Self::Unknown;
         };
         let request = (head.method.as_str(), subresource.map_or("", String::as_str));
-        match (head.bucket.is_empty(), head.key.is_empty()) {
-            (true, _) if request == ("GET", "") => Self::ListBuckets,
-            (true, _) => Self::Unknown,
-            (false, true) => Self::on_bucket(head, request),
-            (false, false) => Self::on_object(head, request),
+        if head.bucket.is_empty() {
+            if request == ("GET", "") { Self::ListBuckets } else { Self::Unknown }
+        } else if head.key.is_empty() {
+            Self::on_bucket(head, request)
+        } else {
+            Self::on_object(head, request)
         }
     }
 
+    /// Returns the operation on a bucket. `request` is the HTTP method and the subresource, which
+    /// is empty if there is none.
     fn on_bucket(head: &Head, request: (&str, &str)) -> Self {
         let is_setting = || Setting::of(head).is_some();
         match request {
@@ -76,8 +81,10 @@ impl Operation {
         }
     }
 
+    /// Returns the operation on an object. `request` is the HTTP method and the subresource, which
+    /// is empty if there is none.
     fn on_object(head: &Head, request: (&str, &str)) -> Self {
-        let copies = head.headers.contains_key("x-amz-copy-source");
+        let is_copy = head.headers.contains_key("x-amz-copy-source");
         match request {
             ("GET", "") => Self::GetObject,
             ("GET", "uploadId") => Self::ListParts,
@@ -87,9 +94,9 @@ impl Operation {
             ("GET", "retention") => Self::GetObjectRetention,
             ("GET", "legal-hold") => Self::GetObjectLegalHold,
             ("HEAD", "") => Self::HeadObject,
-            ("PUT", "") if copies => Self::CopyObject,
+            ("PUT", "") if is_copy => Self::CopyObject,
             ("PUT", "") => Self::PutObject,
-            ("PUT", "uploadId") if copies => Self::UploadPartCopy,
+            ("PUT", "uploadId") if is_copy => Self::UploadPartCopy,
             ("PUT", "uploadId") => Self::UploadPart,
             ("PUT", "renameObject") => Self::RenameObject,
             ("PUT", "acl") => Self::PutObjectAcl,
@@ -103,13 +110,13 @@ impl Operation {
         }
     }
 
-    /// Whether the operation builds an object or a part from stored bytes, which the server
+    /// Returns whether the operation builds an object or a part from stored bytes, which the server
     /// verifies first.
     pub(crate) fn reuses_stored_bytes(self) -> bool {
         matches!(self, Self::CopyObject | Self::UploadPartCopy | Self::CompleteMultipartUpload)
     }
 
-    /// Whether a bucket's settings can allow this operation without a signature.
+    /// Returns whether a bucket's settings can allow this operation without a signature.
     pub(crate) fn can_be_public(self) -> bool {
         matches!(
             self,
@@ -127,7 +134,7 @@ impl Operation {
     }
 }
 
-/// Whether the request's body is an HTML form.
+/// Returns whether the request's body is an HTML form.
 pub(crate) fn is_form(head: &Head) -> bool {
     let kind = head.header("content-type").and_then(|kind| kind.split(';').next());
     kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("multipart/form-data"))

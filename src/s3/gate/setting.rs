@@ -1,11 +1,14 @@
-//! Lists the subresources of S3, such as `?acl` and `?tagging`. Most are settings of features that
-//! jangada does not have, and a table says how Amazon responds while such a setting is at its
-//! default.
+//! Lists the *subresources* of S3. These are URL parameters, such as `?acl` and `?tagging`, that
+//! make a request address a setting or a special operation instead of the object or the bucket's
+//! listing.
+//!
+//! Most subresources are bucket settings for features that jangada does not have. For those,
+//! jangada responds as Amazon S3 does for a bucket on which the feature was never configured. The
+//! table `OF_BUCKETS` lists these responses.
 
 use super::names::{Names, contains};
 
-/// The subresources: the parameters that make a request address something other than the object or
-/// the listing. The last line has MinIO's extensions.
+/// All known subresources. The last line has MinIO's extensions.
 const SUBRESOURCES: Names = "abac accelerate acl analytics annotation attributes cors delete \
     encryption intelligent-tiering inventory legal-hold lifecycle location logging \
     metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics \
@@ -14,7 +17,7 @@ const SUBRESOURCES: Names = "abac accelerate acl analytics annotation attributes
     versioning versions website \
     events lambdaArn replication-check replication-metrics";
 
-/// The subresources that an object has. A read of an object ignores the others.
+/// The subresources that a `GET` or `HEAD` of an object recognizes. It ignores all others.
 const OF_OBJECT_READS: Names = "acl annotation attributes lambdaArn legal-hold retention select tagging torrent uploadId uploads";
 
 /// A setting of a bucket. Unless its feature is supported, it keeps its default.
@@ -25,13 +28,15 @@ pub(crate) struct Setting {
 
 /// How Amazon responds to a `GET` of a setting that was never configured.
 pub(crate) enum Unset {
-    /// With 404 and this code. Deleting such a setting succeeds.
+    /// The response is 404 with this error code. Deleting such a setting succeeds.
     Missing(&'static str),
-    /// With a document that has this root and this content, which may also be put.
+    /// The response is an XML document with this root element and these children. A client may also
+    /// `PUT` that same document.
     Document(&'static str, &'static [Element]),
-    /// With an empty list under this root, or with 404 for an `id`.
+    /// The response is an empty list with this root element, or 404 if the request asks for one
+    /// item by its `id`.
     List(&'static str),
-    /// The feature is supported, and `documents/` has the answer.
+    /// jangada supports the feature, so the module `documents` builds the response.
     Supported,
 }
 
@@ -44,6 +49,7 @@ const fn setting(subresource: &'static str, default: Unset) -> Setting {
     Setting { subresource, default }
 }
 
+/// The settings of a bucket, each with its response while it is not configured.
 static OF_BUCKETS: [Setting; 20] = [
     setting("accelerate", Unset::Document("AccelerateConfiguration", &[])),
     setting("acl", Unset::Supported),
@@ -68,14 +74,14 @@ static OF_BUCKETS: [Setting; 20] = [
 ];
 
 impl Setting {
-    /// The setting of a bucket that a request names.
+    /// Returns the bucket setting that the request's subresource names, if any.
     pub(crate) fn of(head: &super::Head) -> Option<&'static Self> {
         let first = subresources(head).next()?;
         OF_BUCKETS.iter().find(|setting| setting.subresource == first)
     }
 }
 
-/// The parameters that say what a request is about.
+/// Returns the names of the request's parameters that are subresources.
 pub(super) fn subresources(head: &super::Head) -> impl Iterator<Item = &String> {
     let reads_object = !head.key.is_empty() && matches!(head.method.as_str(), "GET" | "HEAD");
     let names = if reads_object { OF_OBJECT_READS } else { SUBRESOURCES };

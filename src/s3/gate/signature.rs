@@ -1,5 +1,12 @@
-//! Verifies signatures, of requests and of chunks. The strings to sign are built here, in all the
-//! ways that Amazon accepts, and ring does the cryptography.
+//! Verifies AWS signatures (Versions 2 and 4) of requests, of upload forms, and of the chunks of a
+//! body.
+//!
+//! A signature is an HMAC of a *string to sign*, which the client derives from its request. The
+//! server rebuilds that string and checks the HMAC. Clients differ in how they build it, so the
+//! server tries every variant that Amazon accepts. The crate `ring` does the cryptography.
+//!
+//! Version 4 does not sign with the secret itself. It uses a *signing key*, which is derived from
+//! the secret and a *scope* of the form `DAY/REGION/s3/aws4_request`.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -33,17 +40,18 @@ pub(crate) struct Chain {
     previous: [u8; 32],
 }
 
-/// The most signing keys that a [`Verifier`] keeps.
+/// The maximum number of signing keys that a [`Verifier`] caches.
 const MAX_SIGNING_KEYS: usize = 32;
 
 /// Verifies the signatures of requests.
 #[derive(Default)]
 pub(crate) struct Verifier {
-    /// The keys of recent valid signatures. Deriving one costs more than the rest of a signature.
+    /// A cache of the signing keys of recent valid signatures, newest first. Deriving a key costs
+    /// more than the rest of the verification.
     recent: RefCell<VecDeque<SigningKey>>,
 }
 
-/// What an access key signs with on one day, and for one region.
+/// The cached signing key of one access key, for one day and one region.
 struct SigningKey {
     access_key: String,
     scope: String,
@@ -67,11 +75,19 @@ impl Verifier {
             Scheme::V2 { .. } => return Err(wrong_signature()),
             Scheme::V4(v4) => v4,
         };
+
         let mut recent = self.recent.borrow_mut();
-        let known = recent.iter().find(|it| it.access_key == access_key && it.scope == v4.scope);
-        let key = known.map_or_else(|| signing_key(v4.scope, &secret()), |it| it.key.clone());
+        let cached =
+            recent.iter().find(|entry| entry.access_key == access_key && entry.scope == v4.scope);
+        let key = match cached {
+            Some(entry) => entry.key.clone(),
+            None => signing_key(v4.scope, &secret()),
+        };
         let chain = verify_v4(head, v4, signature, key).ok_or_else(wrong_signature)?;
-        if known.is_none() {
+
+        // Cache the key only after a valid signature, so that invalid requests cannot evict other
+        // keys.
+        if cached.is_none() {
             let access_key = access_key.to_owned();
             let scope = v4.scope.to_owned();
             recent.truncate(MAX_SIGNING_KEYS - 1);
@@ -108,24 +124,33 @@ fn wrong_signature() -> S3Error {
 
 /// Derives the Version 4 signing key, with one HMAC for each part of the scope.
 fn signing_key(scope: &str, secret: &str) -> hmac::Key {
-    let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
-    let derive = |from, part: &str| key(hmac::sign(&from, part.as_bytes()).as_ref());
-    scope.split('/').fold(key(["AWS4", secret].concat().as_bytes()), derive)
+    let mut key = hmac::Key::new(hmac::HMAC_SHA256, ["AWS4", secret].concat().as_bytes());
+    for part in scope.split('/') {
+        let tag = hmac::sign(&key, part.as_bytes());
+        key = hmac::Key::new(hmac::HMAC_SHA256, tag.as_ref());
+    }
+    key
 }
 
-/// Tries each canonical request that the client may have signed. Returns the chain if one matches.
+/// Verifies a Version 4 signature, which covers the hash of a normalized *canonical request*. Tries
+/// each form of it that the client may have signed. Returns the chain if one matches.
 fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Option<Chain> {
     let mut chain = Chain { key, context: [&v4.time, "\n", v4.scope].concat(), previous: [0; 32] };
     let query = canonical_query(head)?;
     let headers = canonical_headers(head, v4.headers);
-    let sent = head.uri.path();
-    let decoded = url_decode(sent).ok()?;
-    let encoded = url_encode(&decoded);
+
     // Some clients sign the path as they send it, and not as the specification encodes it.
-    let paths = [Some(&*encoded), (sent != encoded).then_some(sent)];
-    // A presigned URL usually does not sign the body, but may sign its hash.
-    let unsigned = v4.is_presigned.then_some("UNSIGNED-PAYLOAD");
-    for payload in unsigned.into_iter().chain(head.header("x-amz-content-sha256")) {
+    let sent_path = head.uri.path();
+    let decoded_path = url_decode(sent_path).ok()?;
+    let canonical_path = url_encode(&decoded_path);
+    let paths = [Some(&*canonical_path), (sent_path != canonical_path).then_some(sent_path)];
+
+    // The last line of the canonical request is the hash of the body. A presigned URL usually has a
+    // placeholder there instead, but may also sign the hash.
+    let placeholder = v4.is_presigned.then_some("UNSIGNED-PAYLOAD");
+    let payload_hashes = placeholder.into_iter().chain(head.header("x-amz-content-sha256"));
+
+    for payload_hash in payload_hashes {
         for path in paths.into_iter().flatten() {
             let mut request = digest::Context::new(&SHA256);
             for line in
@@ -134,7 +159,7 @@ fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Optio
                 request.update(line);
                 request.update(b"\n");
             }
-            request.update(payload.as_bytes());
+            request.update(payload_hash.as_bytes());
             if chain.advance("AWS4-HMAC-SHA256", &hex(request.finish().as_ref()), signature) {
                 return Some(chain);
             }
@@ -143,6 +168,8 @@ fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Optio
     None
 }
 
+/// Returns the query as Version 4 signs it: encoded, sorted, and without the signature itself.
+/// Returns `None` if the query cannot be decoded.
 fn canonical_query(head: &Head) -> Option<String> {
     let encode = |text: &str| url_encode(text).replace('/', "%2F");
     let mut pairs = Vec::new();
@@ -156,18 +183,21 @@ fn canonical_query(head: &Head) -> Option<String> {
     Some(pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&"))
 }
 
-/// Returns a line for each signed header, an empty line, and the names. A header that is missing
-/// counts as empty, because libraries and proxies drop empty ones.
+/// Returns the headers as Version 4 signs them: a line `name:value` for each of the `signed`
+/// headers, an empty line, and the list of their names. A header that is missing counts as empty,
+/// because libraries and proxies drop empty ones.
 fn canonical_headers(head: &Head, signed: &str) -> Vec<u8> {
     let signed = signed.to_ascii_lowercase();
     let mut names: Vec<_> = signed.split(';').collect();
     names.sort_unstable();
     names.dedup();
+
     let mut text = Vec::with_capacity(512);
     for name in &names {
         text.extend_from_slice(name.as_bytes());
         text.push(b':');
         let value = head.headers.get(*name).map(HeaderValue::as_bytes).unwrap_or_default();
+        // Trim the value, and collapse each run of white space into one space.
         let words = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
         for (position, word) in words.enumerate() {
             if position > 0 {
@@ -224,36 +254,44 @@ fn verify_v2(head: &Head, date: &str, signature: &str, secret: &str) -> bool {
 
     // Build the string to sign, up to the end of the path.
     let header = |name| head.header(name).unwrap_or_default();
-    let mut start =
+    let mut up_to_path =
         [head.method.as_str(), header("content-md5"), header("content-type"), date, ""].join("\n");
-    let mut headers: Vec<_> = head.all_headers().filter(|it| it.0.starts_with("x-amz-")).collect();
+    let mut headers: Vec<_> =
+        head.all_headers().filter(|(name, _)| name.starts_with("x-amz-")).collect();
     headers.sort_unstable();
-    start.extend(headers.into_iter().flat_map(|(name, value)| [name, ":", value.trim(), "\n"]));
+    up_to_path
+        .extend(headers.into_iter().flat_map(|(name, value)| [name, ":", value.trim(), "\n"]));
     if head.has_bucket_in_host {
-        start.extend(["/", &head.bucket]);
+        up_to_path.extend(["/", &head.bucket]);
     }
-    start.push_str(head.uri.path());
+    up_to_path.push_str(head.uri.path());
 
-    // Try each variant of the rest.
+    // Try each variant of what follows the path: an optional slash, and the signed part of the
+    // query.
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
     // boto3 sends `/bucket` but signs `/bucket/`, which means the same.
-    let slash = (head.key.is_empty() && !start.ends_with('/')).then_some("/");
+    let may_add_slash = head.key.is_empty() && !up_to_path.ends_with('/');
+    let path_suffixes: &[&str] = if may_add_slash { &["", "/"] } else { &[""] };
     // Signers disagree on the subresources that were added after version 2 was described.
     let queries = [subresources_v2(head, |_| false), subresources_v2(head, is_subresource)];
-    [""].into_iter().chain(slash).any(|slash| {
-        let is_signed = |query: &String| {
-            hmac::verify(&key, [&start, slash, query].concat().as_bytes(), &signature).is_ok()
-        };
-        queries.iter().any(is_signed)
-    })
+    for &path_suffix in path_suffixes {
+        for query in &queries {
+            let string_to_sign = [up_to_path.as_str(), path_suffix, query.as_str()].concat();
+            if hmac::verify(&key, string_to_sign.as_bytes(), &signature).is_ok() {
+                return true;
+            }
+        }
+    }
+    false
 }
 
-/// The part of the query that version 2 signs, with the parameters that `also` selects.
-fn subresources_v2(head: &Head, also: fn(&str) -> bool) -> String {
+/// Returns the part of the query that Version 2 signs, such as `?acl`. It has the parameters that
+/// every signer covers, and those for which `is_also_signed` returns `true`.
+fn subresources_v2(head: &Head, is_also_signed: fn(&str) -> bool) -> String {
     let signed = head.query.iter().filter(|(name, _)| {
         name.starts_with("response-")
             || V2_SUBRESOURCES.split_ascii_whitespace().any(|listed| listed == *name)
-            || also(name)
+            || is_also_signed(name)
     });
     let pairs: Vec<_> =
         signed

@@ -16,7 +16,8 @@ const STORED: [&str; 5] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
 const METADATA: &str = "x-amz-meta-";
 
-/// Whether this standard header is kept with an object, and can be overridden for a download.
+/// Returns whether this standard header is kept with an object, and can be overridden for a
+/// download.
 pub(crate) fn is_stored(name: &str) -> bool {
     name == "content-type" || STORED.contains(&name)
 }
@@ -68,8 +69,8 @@ fn without_framing(encodings: &str) -> String {
     kept.collect::<Vec<_>>().join(",").trim().to_owned()
 }
 
-/// Sets the headers of an object. Other APIs can store any header, but only those that S3 would
-/// store are sent.
+/// Adds an object's stored headers and metadata to a response. jangada's other APIs can store any
+/// header with a file, but the response gets only the headers that S3 would store.
 pub(super) fn set_headers(response: &mut Response, attributes: &Attributes) {
     let content_type = attributes.content_type.as_deref();
     response.set("content-type", content_type.unwrap_or("binary/octet-stream"));

@@ -16,7 +16,7 @@ use crate::response::{REGION, Response, WithHeader, document, empty, write_owner
 use crate::text::xml_date;
 use crate::xml::Node;
 
-/// The most buckets in one response.
+/// The maximum number of buckets in one response.
 const MAX_BUCKETS: u64 = 10_000;
 
 impl Call<'_> {
@@ -31,6 +31,8 @@ impl Call<'_> {
             ));
         }
 
+        // Find the key's permissions. A `chosen` key is defined by the server's configuration, and
+        // is not in the store.
         let reader = self.host.reader();
         let key = match self.chosen {
             Some(key) => key.clone(),
@@ -57,6 +59,7 @@ impl Call<'_> {
         let has_more = buckets.len() as u64 > limit;
         buckets.truncate(limit as usize);
 
+        let next_token = if has_more { buckets.last().map(|(name, _)| *name) } else { None };
         Ok(document("ListAllMyBucketsResult", |xml| {
             write_owner(xml, "Owner");
             xml.element("Buckets", |xml| {
@@ -68,14 +71,16 @@ impl Call<'_> {
                     });
                 }
             });
-            xml.optional("ContinuationToken", buckets.last().filter(|_| has_more).map(|it| it.0));
+            xml.optional("ContinuationToken", next_token);
             xml.optional("Prefix", prefix);
         }))
     }
 
-    /// Creates a bucket. As in `us-east-1`, creating a bucket again changes nothing, and succeeds
-    /// unless the request's ACL differs from the bucket's.
+    /// Creates a bucket. As in Amazon's region `us-east-1`, creating a bucket again changes
+    /// nothing, and succeeds unless the request's ACL differs from the bucket's.
     pub(super) async fn create_bucket(&self, body: &[u8]) -> S3Result<Response> {
+        // Collect the settings that the request asks for. Any other than the defaults need a
+        // cluster whose feature level supports bucket settings.
         let tags = if body.is_empty() { Tags::new() } else { parse_configuration(body)? };
         let bucket = &self.head.bucket;
         let mut change = BucketChange::default();
@@ -86,16 +91,17 @@ impl Call<'_> {
             acl::set_ownership(&mut change, ownership)?;
         }
         change.tags = Some(tags).filter(|tags| !tags.is_empty());
-        let has_settings = change.public_acls == Some(true) || change.tags.is_some();
-        if has_settings {
+        let requests_settings = change.public_acls == Some(true) || change.tags.is_some();
+        if requests_settings {
             self.require_settings().await?;
         }
 
-        // Create the bucket, and apply the settings only if it is new.
+        // Create the bucket's record, idempotently. The result is `Ok(true)` if the record is new.
         let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
-        // A top-level folder that another API has put files into is not a new bucket, even if its
-        // record was just created.
-        if has_settings
+
+        // Apply the settings only to a new bucket. A top-level folder that another API has put
+        // files into is not a new bucket, even if its record was just created.
+        if requests_settings
             && matches!(created, Ok(true))
             && self.reader(Access::Admin).bucket_details(bucket).await.or_s3()?.files == 0
         {
@@ -109,6 +115,8 @@ impl Call<'_> {
                 return Err(refused);
             }
             let found = self.reader(Access::Write).bucket(bucket).await.or_s3();
+            // If that check fails too, report the original refusal, unless the failure is
+            // temporary.
             found.map_err(|error| match error.code {
                 S3ErrorCode::ServiceUnavailable => error,
                 _ => refused,
@@ -140,7 +148,8 @@ impl Call<'_> {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    /// The name of the file that keeps the bucket when it has no objects.
+    /// Returns the name of the bucket's record: the empty file `BUCKET/`, which keeps the bucket in
+    /// existence while it has no objects.
     pub(super) fn record(&self) -> String {
         [&self.head.bucket, "/"].concat()
     }
@@ -161,9 +170,12 @@ impl Call<'_> {
         if has_record {
             return deletion.await;
         }
+
         match self.writer()?.create_bucket(bucket).await.or_s3() {
             Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Err(error),
-            // A full store must allow deletions, which then make room for the record.
+            // The store is too full for the record, but must still allow deletions. So delete
+            // first, which frees space, and then try to create the record again. The bucket may be
+            // gone by then, so use a writer that does not require it to exist.
             Err(error) if error.status == StatusCode::INSUFFICIENT_STORAGE => {
                 let deleted = deletion.await?;
                 if let Some(writer) = self.unchecked_writer() {
@@ -172,8 +184,9 @@ impl Call<'_> {
                 }
                 Ok(deleted)
             }
-            // The record exists now, or was refused for another reason. The deletion then gets the
-            // same refusal, unless it is a retry whose result is already saved.
+            // Either the record exists now, or creating it was refused for another reason. In the
+            // second case, the deletion gets the same refusal, unless it is a retry whose result is
+            // already saved.
             _ => deletion.await,
         }
     }
@@ -183,12 +196,14 @@ impl Call<'_> {
 fn parse_configuration(body: &[u8]) -> S3Result<Tags> {
     let mut root =
         Node::parse(body, "CreateBucketConfiguration", &["Tags", "Tag", "Location", "Bucket"])?;
-    // Clients name the region that they were configured with, and every region is here.
+    // Discard the region. Clients send the one that they were configured with, and jangada accepts
+    // any.
     root.optional("LocationConstraint");
     let mut list = root.optional("Tags").unwrap_or_default();
     if !root.children.is_empty() {
         return Err(s3_error!(NotImplemented, "a new bucket can be given only a region and tags"));
     }
     let tags = tagging::take(&mut list, MAX_BUCKET_TAGS)?;
-    list.finish().map(|()| tags)
+    list.finish()?;
+    Ok(tags)
 }

@@ -17,8 +17,9 @@ use crate::error::OrS3;
 use crate::response::{Response, WithHeader};
 use crate::text::{http_date, url_encode};
 
-/// For how long expiry rules are remembered, and for how many buckets.
+/// How long the expiry rules of a bucket stay in the cache.
 const LIFETIME: Duration = Duration::from_secs(1);
+/// The maximum number of buckets whose expiry rules are cached.
 const MAX_BUCKETS: usize = 256;
 /// The timeout for an optional read, such as a local one that only saves a round trip to the
 /// leader.
@@ -32,31 +33,34 @@ pub(crate) struct Remembered {
     /// Whether the cluster's feature level was found to support settings. The level never
     /// decreases.
     has_settings: Cell<bool>,
-    /// The expiry rules of buckets, and when they were read.
+    /// Maps the name of a bucket to the time at which its expiry rules were read, and those rules.
     rules: RefCell<BTreeMap<String, (Duration, Rules)>>,
 }
 
 impl Call<'_> {
-    /// Whether the cluster is at the feature level that has tags, ACLs and the settings of buckets.
+    /// Returns whether the cluster's feature level supports tags, ACLs and bucket settings.
     pub(super) async fn has_settings(&self) -> S3Result<bool> {
-        let ask = async |client: Client| {
+        let supports_settings = async |client: Client| {
             let answer = client.query(Query::Level).await.or_s3()?.answer;
             S3Result::Ok(
                 matches!(answer, Answer::Level(level) if level >= FeatureLevel::BUCKET_SETTINGS),
             )
         };
-        let known = &self.remembered.has_settings;
-        if known.get() {
+        let cached = &self.remembered.has_settings;
+        if cached.get() {
             return Ok(true);
         }
 
-        // The local state may be behind, so only its "yes" is final.
-        let is_known_locally =
-            ask(self.host.local().with_timeout(LOCAL_READ_TIMEOUT)).await.unwrap_or(false);
-        if is_known_locally || ask(self.host.reader()).await? {
-            known.set(true);
+        // Try this server's local state first. The level never decreases, so a positive answer is
+        // final. A negative answer may be out of date, so confirm it with a linearizable read.
+        let is_supported_locally =
+            supports_settings(self.host.local().with_timeout(LOCAL_READ_TIMEOUT))
+                .await
+                .unwrap_or(false);
+        if is_supported_locally || supports_settings(self.host.reader()).await? {
+            cached.set(true);
         }
-        Ok(known.get())
+        Ok(cached.get())
     }
 
     /// Fails unless the cluster [has settings](Self::has_settings).
@@ -67,7 +71,8 @@ impl Call<'_> {
         Err(s3_error!(NotImplemented, "this needs feature level 4: run `jangada upgrade --raise`"))
     }
 
-    /// Tells the client when an object will expire, if a rule selects it.
+    /// Sets the header `x-amz-expiration` if an expiry rule applies to the object. If several rules
+    /// apply, the earliest date counts.
     pub(super) async fn set_expiration(
         &self,
         response: &mut Response,
@@ -77,7 +82,8 @@ impl Call<'_> {
     ) {
         let rules = self.rules().await;
         let expiries = rules.iter().filter_map(|rule| {
-            Some((rule.expiry_of(file.name.as_str(), file.size, modified, tags)?, &rule.id))
+            let date = rule.expiry_of(file.name.as_str(), file.size, modified, tags)?;
+            Some((date, &rule.id))
         });
         if let Some((date, id)) = expiries.min() {
             let date = http_date(seconds(Some(date)));
@@ -102,13 +108,15 @@ impl Call<'_> {
 
     /// Returns the bucket's expiry rules, from the cache if they are recent enough.
     async fn rules(&self) -> Rules {
-        let known = self.remembered.rules.borrow().get(&self.head.bucket).cloned();
-        match known {
+        let cached = self.remembered.rules.borrow().get(&self.head.bucket).cloned();
+        match cached {
             Some((read_at, rules)) if self.now.abs_diff(read_at) < LIFETIME => rules,
             _ => Box::pin(self.read_rules()).await,
         }
     }
 
+    /// Reads the bucket's expiry rules from this server's local state, and caches them. A failed
+    /// read counts as no rules.
     async fn read_rules(&self) -> Rules {
         let found = self
             .host
@@ -119,13 +127,15 @@ impl Call<'_> {
         self.remember_rules(found.unwrap_or_default().settings.expiry)
     }
 
+    /// Caches the expiry rules of the request's bucket, and returns them. A full cache is emptied
+    /// first.
     pub(super) fn remember_rules(&self, rules: Vec<ExpiryRule>) -> Rules {
-        let mut all = self.remembered.rules.borrow_mut();
+        let mut cache = self.remembered.rules.borrow_mut();
         let rules = Rules::from(rules);
-        if all.len() >= MAX_BUCKETS {
-            all.clear();
+        if cache.len() >= MAX_BUCKETS {
+            cache.clear();
         }
-        all.insert(self.head.bucket.clone(), (self.now, Rc::clone(&rules)));
+        cache.insert(self.head.bucket.clone(), (self.now, Rc::clone(&rules)));
         rules
     }
 }

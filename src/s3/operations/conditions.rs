@@ -11,9 +11,9 @@ use crate::text::parse_date;
 
 /// The conditions on one object.
 pub(super) struct Conditions {
-    /// `If-Match`, or else `If-Unmodified-Since`.
+    /// The version that the object must still have, from `If-Match` or else `If-Unmodified-Since`.
     unchanged: Option<Version>,
-    /// `If-None-Match`, or else `If-Modified-Since`.
+    /// The version that the object must not have, from `If-None-Match` or else `If-Modified-Since`.
     changed: Option<Version>,
 }
 
@@ -23,7 +23,7 @@ enum Version {
     Any,
     /// Entity tags without their quotes. A weak tag begins with `W/`.
     Etags(Vec<String>),
-    /// The object as it was at this second.
+    /// The object as it was at this time, in seconds since 1970.
     At(u64),
 }
 
@@ -37,13 +37,17 @@ impl Conditions {
         if !head.headers.keys().any(|name| is_condition(name.as_str())) {
             return Ok(Self { unchanged: None, changed: None });
         }
-        let version = |by_etag: &str, by_time: &str| {
-            if let Some(etags) = head.header(&[prefix, by_etag].concat()) {
+
+        // Reads one pair of headers. The header with ETags takes precedence over the one with a
+        // date.
+        let version = |etag_header: &str, date_header: &str| {
+            if let Some(etags) = head.header(&[prefix, etag_header].concat()) {
                 return Ok(Some(Version::of_etags(etags)));
             }
-            let name = [prefix, by_time].concat();
+            let name = [prefix, date_header].concat();
             match head.header(&name).map(parse_date) {
-                // HTTP says to ignore an invalid date, which is harmless only for a read.
+                // HTTP says to ignore an invalid date. That is harmless for a read, but would make
+                // a write unconditional, so a write is refused.
                 Some(None) if !head.method.is_safe() => {
                     Err(s3_error!(InvalidArgument, "`{name}` is not a valid date"))
                 }
@@ -79,8 +83,8 @@ impl Conditions {
     }
 
     /// Checks the conditions of a read against the object's ETag and modification time. Returns
-    /// `false` if the client already has this version (304), and an error if a precondition fails
-    /// (412).
+    /// `true` if the object is to be sent, `false` if the client already has this version (304),
+    /// and an error if a precondition fails (412).
     pub(super) fn wants(&self, etag: &str, modified: u64) -> S3Result<bool> {
         let is_match = |version: &Version, normalize: fn(&str) -> &str| match version {
             Version::Any => true,
@@ -100,7 +104,7 @@ impl Conditions {
 }
 
 impl Version {
-    /// Clients send ETags with and without quotes, and `*` too.
+    /// Parses a comma-separated list of ETags, or `*`. Clients send both with and without quotes.
     fn of_etags(list: &str) -> Self {
         match unquoted(list).as_str() {
             "*" => Self::Any,

@@ -1,5 +1,10 @@
 //! The S3 operations that copy an object or a part, and rename an object. The store shares the
-//! content, so no bytes go through the log.
+//! content between the original and the copy, so no bytes go through the log.
+//!
+//! Each operation has two steps. It first *prepares* a `Change`, which is a store command with its
+//! preconditions. For that, it may have to read and hash the original. It then passes the result to
+//! `Call::change`, which sends the command idempotently: a retry gets the answer of the first
+//! attempt.
 
 use std::ops::Range;
 
@@ -37,6 +42,8 @@ impl Call<'_> {
         let head = self.head;
         let original = Original::of(head)?;
         let name = self.name()?;
+
+        // `None` means that the copy keeps the attributes of the original.
         let directive = head.header("x-amz-metadata-directive").map(str::to_ascii_uppercase);
         let attributes = match directive.as_deref() {
             None | Some("" | "COPY") => None,
@@ -48,14 +55,17 @@ impl Call<'_> {
         };
         let algorithm = Algorithm::requested(head)?;
 
-        // A failure to prepare the copy goes through `change`, too, so that a retry gets the answer
-        // of the first attempt.
+        // Pass even a failed preparation to `change`, instead of returning its error. This may be a
+        // retry of a copy that has succeeded, and whose original is gone. `change` then returns the
+        // first attempt's answer.
         let prepared = self.prepare_copy(&original, &name, attributes, algorithm).await;
-        let computed = prepared.as_ref().ok().and_then(|(_, computed)| computed.clone());
+        let digests = prepared.as_ref().ok().and_then(|(_, digests)| digests.clone());
         let prepared = prepared.map(|(change, _)| change);
+        // A copy is identified by its URL and headers alone, so no content enters its idempotency
+        // key.
         let mut content: &[u8] = &[];
         if is_on(Bug::CopyKeyHasVersion)
-            && let Some((md5, _)) = &computed
+            && let Some((md5, _)) = &digests
         {
             content = md5.as_bytes();
         }
@@ -63,9 +73,10 @@ impl Call<'_> {
             return Err(unexpected());
         };
 
-        let checksum = match computed {
+        let checksum = match digests {
             Some((md5, checksum)) if md5 == written.etag => Some(checksum),
-            // An earlier attempt has copied another version.
+            // The answer is from an earlier attempt, which copied another version of the original.
+            // Report the checksum that it stored.
             _ if algorithm.is_some() => self.checksum_as(&written).await,
             _ => None,
         };
@@ -81,8 +92,9 @@ impl Call<'_> {
         Ok(response)
     }
 
-    /// Builds the command for a copy. With an `algorithm`, it also hashes the original, and returns
-    /// its MD5 and its checksum.
+    /// Builds the command that copies `original` to the file `name`. `attributes` replace those of
+    /// the original, if given. With an `algorithm`, it also hashes the original, and returns its
+    /// MD5 in hex and its checksum.
     async fn prepare_copy(
         &self,
         original: &Original,
@@ -99,8 +111,8 @@ impl Call<'_> {
         let is_public = acl::is_public(self.head);
         self.check_tags_and_acl(&tagging::of_request(self.head)?, is_public).await?;
 
-        // A copy onto itself must change something. A missing object or permission is reported
-        // first.
+        // Refuse a copy onto itself that changes nothing. Read the object first, so that a missing
+        // object or permission is reported instead.
         let changes_something = attributes.is_some()
             || tags.is_some()
             || algorithm.is_some()
@@ -111,18 +123,18 @@ impl Call<'_> {
         }
 
         let tests = Conditions::of(self.head, "")?.tests();
-        let mut hashed = None;
-        let mut computed = None;
 
         // A requested checksum is stored with the copy, together with the MD5 as its ETag.
+        let mut hashed_original = None;
+        let mut digests = None;
         if algorithm.is_some() {
-            let file = hashed.insert(self.details_of(original).await?);
+            let file = hashed_original.insert(self.details_of(original).await?);
             let (md5, checksum) = self.digests_of(file, 0..file.info.size, algorithm).await?;
             let attributes = attributes.get_or_insert_with(|| file.attributes.clone());
             attributes.modified = None;
             attributes.etag = Some(md5.clone());
             attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
-            computed = checksum.map(|checksum| (md5, checksum));
+            digests = checksum.map(|checksum| (md5, checksum));
         }
 
         // At a feature level without bucket settings, fall back to the older command `Copy`.
@@ -135,14 +147,18 @@ impl Call<'_> {
             Command::Copy { file, uuid, name: name.to_owned(), replace: true, attributes }
         };
         let conditions = tests.map(|test| Condition::on(name, test));
-        Ok((self.guard_copy(original, hashed.as_ref(), conditions, copy)?, computed))
+        let change = self.guard_copy(original, hashed_original.as_ref(), conditions, copy)?;
+        Ok((change, digests))
     }
 
     /// Returns the stored checksum of the object that an earlier attempt has `written`; `None` if
     /// that object was deleted or replaced since.
     pub(super) async fn checksum_as(&self, written: &Written) -> Option<Checksum> {
         let file = self.reader(Access::Write).details(written.file.name.as_str()).await.ok()?;
-        checksum_of(&file).filter(|_| file.info.uuid == written.file.uuid)
+        if file.info.uuid != written.file.uuid {
+            return None;
+        }
+        checksum_of(&file)
     }
 
     pub(super) async fn upload_part_copy(&self) -> S3Result<Response> {
@@ -175,15 +191,18 @@ impl Call<'_> {
         let range = range.unwrap_or(0..file.info.size);
         if range.end > file.info.size {
             let mut error = unsatisfiable(file.info.size);
-            // The status 416 would refer to the target of the request, but this range is one of the
-            // source.
+            // Use 400 instead of the usual 416. A 416 would refer to a range of the request's
+            // target, but this range refers to the source.
             error.status = StatusCode::BAD_REQUEST;
             return Err(error);
         }
+
+        // Hash the range, with the checksum algorithm that the upload was created with, if any.
         let algorithm = Plan::of(&info).map(|plan| plan.algorithm);
         let (md5, checksum) = self.digests_of(&file, range.clone(), algorithm).await?;
         let mut label = PartLabel::new(number, md5);
         label.checksum = checksum.as_ref().map(Checksum::to_stored);
+
         // The command needs no range if it copies the whole object.
         let range = (range != (0..file.info.size)).then_some(range);
         let upload = info.upload;
@@ -210,8 +229,11 @@ impl Call<'_> {
     }
 
     /// Returns the file name of the source of a rename. The header has `KEY`, `/KEY` or
-    /// `/BUCKET/KEY`. Its meaning never depends on which objects exist, because two requests with
-    /// the same source must race for the same object.
+    /// `/BUCKET/KEY`.
+    ///
+    /// A value that begins with `/BUCKET/` is ambiguous, and is always read in the third form.
+    /// Choosing by which object exists would be wrong: two concurrent requests with the same source
+    /// could then rename different objects.
     fn rename_source(&self) -> S3Result<String> {
         let missing = || s3_error!(InvalidArgument, "`x-amz-rename-source` is missing");
         let source = decode_source(self.head.header("x-amz-rename-source").ok_or_else(missing)?)?;
@@ -224,8 +246,9 @@ impl Call<'_> {
     /// may read it, the `x-amz-copy-source-if-*` headers hold, and the `conditions` on the target
     /// hold.
     ///
-    /// If the original was `hashed`, it must also still be at the same revision; a rename changes
-    /// the revision, too. That failure is not reported as 412, so the client retries.
+    /// `hashed` is the version of the original whose digests the command stores, if any. The
+    /// command then also requires that the original is still at that revision, which even a rename
+    /// changes. If it is not, the client gets a retryable error rather than 412.
     fn guard_copy(
         &self,
         original: &Original,
@@ -258,15 +281,17 @@ impl Call<'_> {
         range: Range<u64>,
         algorithm: Option<Algorithm>,
     ) -> S3Result<(String, Option<Checksum>)> {
-        let known = checksum_of(file)
-            .filter(|known| Some(known.algorithm) == algorithm && known.kind() == Kind::FullObject);
+        let stored_checksum = checksum_of(file).filter(|stored| {
+            Some(stored.algorithm) == algorithm && stored.kind() == Kind::FullObject
+        });
         let is_whole_file = range == (0..file.info.size);
-        if is_whole_file
-        && unhex::<16>(&file.etag()).is_some() // The ETag is a plain MD5.
-        && known.is_some() == algorithm.is_some()
-        {
-            return Ok((file.etag(), known));
+        let has_needed_checksum = algorithm.is_none() || stored_checksum.is_some();
+        // An ETag is the MD5 of the content only if it is 16 bytes in hex. A multipart object's is
+        // not.
+        if is_whole_file && unhex::<16>(&file.etag()).is_some() && has_needed_checksum {
+            return Ok((file.etag(), stored_checksum));
         }
+
         let content = self.download(file.info.uuid, range, Bytes::new()).await?;
         let digests = content.hash(Hasher::with(algorithm)).await?;
         Ok((hex(&digests.md5), algorithm.and_then(|algorithm| digests.checksum(algorithm))))
@@ -274,6 +299,7 @@ impl Call<'_> {
 }
 
 impl Original {
+    /// Parses the header `x-amz-copy-source`, which is `BUCKET/KEY` with an optional leading slash.
     fn of(head: &Head) -> S3Result<Self> {
         let source = decode_source(head.header("x-amz-copy-source").unwrap_or_default())?;
         let path = source.strip_prefix('/').unwrap_or(&source);
@@ -297,6 +323,7 @@ fn decode_source(source: &str) -> S3Result<String> {
     form_decode(path).map_err(|_| s3_error!(InvalidArgument, "the source is not URL-encoded UTF-8"))
 }
 
+/// Parses `bytes=FIRST-LAST`, which includes both bounds, into a half-open range.
 fn parse_range(text: &str) -> S3Result<Range<u64>> {
     let range = text.strip_prefix("bytes=").and_then(|range| {
         let (first, last) = range.split_once('-')?;

@@ -1,6 +1,9 @@
 //! The S3 operations that delete one object or many. A missing object counts as deleted, unless
 //! `If-Match` requires that it exists: if clients race to delete a version, only one may be told
 //! that it has succeeded.
+//!
+//! The store takes a `Deletion` for each object, whose `tests` are its preconditions, and returns a
+//! `Removal` that says what happened to the object.
 
 use http02::StatusCode;
 use jangada_files::{Deletion, MAX_DELETIONS, Removal, Test};
@@ -15,7 +18,7 @@ use crate::response::{Response, document, empty};
 use crate::text::{number, parse_date};
 use crate::xml::{self, Invalid, Parsed, Parser};
 
-/// An `Object` of a `Delete` document.
+/// An `Object` element in the XML body of a `DeleteObjects` request.
 pub(super) struct ObjectToDelete {
     key: String,
     version: Option<String>,
@@ -27,11 +30,14 @@ impl Call<'_> {
         let head = self.head;
         let mut deletion = Deletion::new(self.lookup_name()?);
         deletion.tests.extend(Conditions::of(head, "")?.tests());
-        deletion.tests.extend(head.number_header("x-amz-if-match-size")?.map(Test::Size));
+        if let Some(size) = head.number_header("x-amz-if-match-size")? {
+            deletion.tests.push(Test::Size(size));
+        }
         if let Some(time) = head.header("x-amz-if-match-last-modified-time") {
             let invalid = || s3_error!(InvalidArgument, "{time:?} is not a valid date");
             deletion.tests.extend(modified_at(time).ok_or_else(invalid)?);
         }
+
         let removals = self.delete_each(vec![deletion.clone()], &[]).await?;
         outcome(removals.first().copied(), &deletion.tests)?;
         Ok(empty(StatusCode::NO_CONTENT))
@@ -43,22 +49,25 @@ impl Call<'_> {
 
         // An invalid object gets its own error, and is left out of the command.
         let mut deletions = Vec::new();
-        let mut checked = Vec::new();
+        let mut validations = Vec::new();
         for object in &objects {
             match object.deletion(&self.head.bucket) {
                 Ok(deletion) => {
                     deletions.push(deletion);
-                    checked.push(Ok(()));
+                    validations.push(Ok(()));
                 }
-                Err(error) => checked.push(Err(error)),
+                Err(error) => validations.push(Err(error)),
             }
         }
 
         // `removals` has one result for each valid object, in the same order.
         let mut removals = self.delete_each(deletions, body).await?.into_iter();
         Ok(document("DeleteResult", |xml| {
-            for (object, checked) in objects.iter().zip(checked) {
-                let error = checked.and_then(|()| outcome(removals.next(), &object.tests)).err();
+            for (object, validation) in objects.iter().zip(validations) {
+                let error = match validation {
+                    Ok(()) => outcome(removals.next(), &object.tests).err(),
+                    Err(error) => Some(error),
+                };
                 if is_quiet && error.is_none() {
                     continue;
                 }
@@ -74,6 +83,8 @@ impl Call<'_> {
         }))
     }
 
+    /// Sends the deletions as one idempotent command, and makes sure that the bucket outlives its
+    /// last object. The request's `body` helps to recognize a retry.
     async fn delete_each(&self, deletions: Vec<Deletion>, body: &[u8]) -> S3Result<Vec<Removal>> {
         let delete = async { self.once(self.writer()?, body).delete_each(deletions).await.or_s3() };
         self.keeping_bucket(delete).await
@@ -91,17 +102,20 @@ impl ObjectToDelete {
             b"Key" => xml::field(parser, &mut key, xml::any),
             b"VersionId" => xml::field(parser, &mut version, xml::any),
             b"ETag" => xml::field(parser, &mut etag, |etag| match unquoted(etag) {
-                any if any == "*" => Some(Test::Exists),
+                etag if etag == "*" => Some(Test::Exists),
                 etag => Some(Test::EtagIn(vec![etag])),
             }),
             b"Size" => xml::field(parser, &mut size, |size| number(size).map(Test::Size)),
             b"LastModifiedTime" => xml::field(parser, &mut time, modified_at),
             _ => Err(Invalid::Structure),
         })?;
+
+        // Each of the three optional conditions has been parsed into preconditions for the store.
         let tests = etag.into_iter().chain(size).chain(time.into_iter().flatten()).collect();
         Ok(Self { key: key.ok_or(Invalid::Structure)?, version, tests })
     }
 
+    /// Validates this object's key and version, and converts it into the store's `Deletion`.
     fn deletion(&self, bucket: &str) -> S3Result<Deletion> {
         if !matches!(self.version.as_deref(), None | Some("" | "null")) {
             return Err(s3_error!(NoSuchVersion, "every object has only one version, `null`"));
@@ -117,10 +131,11 @@ pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ObjectToDelete>, bool)> {
     let mut objects = Vec::new();
     let mut is_quiet = None;
     let parsed = xml::parse(body, "Delete", |parser, name| match name {
+        // Accept one object more than the limit, so that the check below can report the excess.
         b"Object" if objects.len() <= MAX_DELETIONS => {
             ObjectToDelete::parse(parser).map(|object| objects.push(object))
         }
-        b"Quiet" => xml::field(parser, &mut is_quiet, |it| match it.trim() {
+        b"Quiet" => xml::field(parser, &mut is_quiet, |text| match text.trim() {
             "0" => Some(false),
             "1" => Some(true),
             word => word.to_lowercase().parse().ok(),
@@ -143,7 +158,8 @@ fn modified_at(date: &str) -> Option<[Test; 2]> {
     Some([Test::ModifiedSince(before), Test::UnmodifiedSince(timestamp(second))])
 }
 
-/// Converts the store's result of one deletion, whose preconditions were `tests`, into S3's.
+/// Converts the store's result for one object into an S3 result. `tests` are the preconditions of
+/// that deletion. `removal` is `None` if the store returned no result for it.
 fn outcome(removal: Option<Removal>, tests: &[Test]) -> S3Result {
     if is_on(Bug::DeleteMatchesMissing) && removal == Some(Removal::Missing) {
         return Ok(());
