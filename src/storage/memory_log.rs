@@ -2,7 +2,12 @@
 //! one, and the segment log uses one as a cache of its latest entries.
 //!
 //! Entries are stored in *runs*, the batches in which they were appended. Short runs are later
-//! *packed* into longer ones, to save memory.
+//! *packed*, which means merged into longer runs, to save memory. This has nothing to do with the
+//! pack files on a disk.
+//!
+//! The oldest entries can leave memory in two ways. *Compaction* removes entries from the log,
+//! because a snapshot covers them. *Eviction* only frees their memory: they remain part of the log,
+//! and the owner of the `MemoryLog` reads them from its disk.
 
 use std::collections::VecDeque;
 
@@ -11,10 +16,11 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Entries, Entry, Index, Payload, Position, Term};
 
-/// Payloads of at least this many bytes are not copied when runs are packed, because the content of
-/// a file may be a slice of them. Lower in tests, whose segments are small.
+/// Payloads of at least this many bytes are not copied when runs are packed. The file store may
+/// keep a file's content as a slice of such a payload, so a copy would not free the old buffer. The
+/// limit is lower in tests, whose segments are small.
 pub(super) const LARGE_PAYLOAD_BYTES: usize = if cfg!(test) { 32 } else { 16 << 10 };
-/// At least this many runs at the end are kept as they were appended: they are still on their way
+/// At least this many of the latest runs are not packed, because their entries are still being sent
 /// to other servers and to the state machine.
 const UNPACKED_RUNS: usize = 64;
 /// Older runs are packed if they have fewer entries than this on average: an entry in a run of its
@@ -25,13 +31,14 @@ const PACKED_RUN_ENTRIES: usize = 256;
 /// [`MemoryLog::pack`] ends a packed run once it has this many bytes of payload.
 const PACKED_RUN_BYTES: u64 = 64 << 10;
 
-/// The entries after the position `base`. The latest are in the runs in which they were appended,
-/// older ones are [packed](packed), and the oldest may be [evicted](MemoryLog::evict_entries).
+/// The entries of a log after the position `base`. The latest entries are in the runs in which they
+/// were appended, older ones are [packed](packed), and the oldest may be
+/// [evicted](MemoryLog::evict_entries).
 #[derive(Clone, Default)]
 pub(super) struct MemoryLog {
     /// Each run with the index of its first entry, ascending and without gaps.
     runs: VecDeque<(Index, Entries)>,
-    /// Where each term after that of the base begins, ascending.
+    /// The position of the first entry of each term that begins after `base`, ascending.
     terms: VecDeque<Position>,
     /// How many runs at the end have not been considered for packing yet.
     unpacked: usize,
@@ -68,48 +75,56 @@ impl MemoryLog {
         }
     }
 
-    /// Packs the older half of the runs that have not been considered yet, if they are short.
+    /// Merges the older half of the last `2 * UNPACKED_RUNS` runs into one run, if those runs are
+    /// short on average. Either way, they no longer count as `unpacked`.
     fn pack_older_runs(&mut self) {
         self.unpacked = UNPACKED_RUNS;
         let start = self.runs.len() - 2 * UNPACKED_RUNS;
         let end = self.runs.len() - UNPACKED_RUNS;
-        let entries = self.runs[end].0 - self.runs[start].0;
-        if entries < UNPACKED_RUNS as u64 * SHORT_RUN_ENTRIES {
-            let old: Vec<_> = self.runs.drain(start..end).collect();
-            self.runs.insert(start, packed(&old));
+        let entry_count = self.runs[end].0 - self.runs[start].0;
+        if entry_count < UNPACKED_RUNS as u64 * SHORT_RUN_ENTRIES {
+            let short_runs: Vec<_> = self.runs.drain(start..end).collect();
+            self.runs.insert(start, packed(&short_runs));
         }
     }
 
     /// Packs every run, so that the buffers from which the entries were read can be freed.
     pub(super) fn pack(&mut self) {
         let mut group = Vec::new();
-        let mut entries = 0;
-        let mut bytes = 0;
-        let count = self.runs.len();
-        for place in 0..count {
+        let mut group_entries = 0;
+        let mut group_bytes = 0;
+
+        // Take the old runs from the front of the queue in groups, and push each group to the back
+        // as one packed run. In the end, only the packed runs are left, in the original order.
+        let run_count = self.runs.len();
+        for run_number in 0..run_count {
             let (first, run) = self.runs.pop_front().expect("invariant: they were counted");
-            entries += run.len();
-            bytes += run.bytes();
+            group_entries += run.len();
+            group_bytes += run.bytes();
             group.push((first, run));
-            let is_last = place + 1 == count;
-            if entries >= PACKED_RUN_ENTRIES || bytes >= PACKED_RUN_BYTES || is_last {
+
+            let is_full = group_entries >= PACKED_RUN_ENTRIES || group_bytes >= PACKED_RUN_BYTES;
+            let is_last_run = run_number + 1 == run_count;
+            if is_full || is_last_run {
                 self.runs.push_back(packed(&group));
                 group.clear();
-                entries = 0;
-                bytes = 0;
+                group_entries = 0;
+                group_bytes = 0;
             }
         }
         self.unpacked = 0;
     }
 
-    /// Returns the first entry that is in memory, or the next index if there is none.
+    /// Returns the index of the first entry that is in memory. If no entry is in memory, returns
+    /// the index after the end of the log.
     pub(super) fn first(&self) -> Index {
         self.runs.front().map_or(self.last.index.next(), |(first, _)| *first)
     }
 
-    /// Evicts the oldest entries while those in memory take more than `bytes`. Only entries up to
-    /// `to` are evicted, which the caller can read from elsewhere.
-    pub(super) fn evict_entries(&mut self, to: Index, bytes: u64) {
+    /// Evicts the oldest runs until the entries in memory take at most `max_bytes`. Entries after
+    /// `to` are never evicted. The caller must be able to read the entries up to `to` from its
+    /// disk.
+    pub(super) fn evict_entries(&mut self, to: Index, max_bytes: u64) {
         while let Some((first, run)) = self.runs.front() {
             let ends_after_to = first.0 + run.len() as u64 > to.0 + 1;
             if ends_after_to {
@@ -117,7 +132,7 @@ impl MemoryLog {
             }
             let entries_in_memory = self.last.index.next() - *first;
             let memory_bytes = self.bytes + entries_in_memory * size_of::<Entry>() as u64;
-            if memory_bytes <= bytes {
+            if memory_bytes <= max_bytes {
                 break;
             }
             self.bytes -= run.bytes();
@@ -131,9 +146,9 @@ impl MemoryLog {
         self.base = Position::new(self.term_at(to), to);
 
         // Drop the runs that end at or before `to`, and then cut the run that straddles it.
-        let whole =
+        let covered_runs =
             self.runs.partition_point(|(first, run)| first.0 + run.len() as u64 <= to.0 + 1);
-        self.bytes -= self.runs.drain(..whole).map(|(_, run)| run.bytes()).sum::<u64>();
+        self.bytes -= self.runs.drain(..covered_runs).map(|(_, run)| run.bytes()).sum::<u64>();
         if let Some((first, run)) = self.runs.front_mut()
             && *first <= to
         {
@@ -143,11 +158,13 @@ impl MemoryLog {
             *run = run.slice(cut, run.len());
         }
         self.unpacked = self.unpacked.min(self.runs.len());
-        let later = self.terms.partition_point(|start| start.index <= to);
-        self.terms.drain(..later);
+
+        let covered_terms = self.terms.partition_point(|start| start.index <= to);
+        self.terms.drain(..covered_terms);
     }
 
-    /// Returns whether the log survives saving a snapshot that covers its beginning.
+    /// Returns whether the entries are kept when a snapshot that ends at `last_included` is saved.
+    /// The result is `keep_log`, unless a known bug is switched on for testing.
     pub(super) fn survives_snapshot(&self, last_included: Position, keep_log: bool) -> bool {
         if is_on(Bug::KeepsLogBehindInstall)
             && (self.base.index..self.last.index).contains(&last_included.index)
@@ -165,8 +182,8 @@ impl MemoryLog {
             self.base,
             self.last
         );
-        let later = self.terms.partition_point(|start| start.index <= index);
-        later.checked_sub(1).map_or(self.base.term, |place| self.terms[place].term)
+        let begun_terms = self.terms.partition_point(|start| start.index <= index);
+        if begun_terms == 0 { self.base.term } else { self.terms[begun_terms - 1].term }
     }
 
     /// Removes every entry from `first` on, which must be after the base, and returns those that
@@ -177,37 +194,45 @@ impl MemoryLog {
         if first > self.last.index {
             return removed;
         }
-        let place = self.run_index(first);
-        self.unpacked = self.unpacked.saturating_sub(self.runs.len() - place);
-        for (run_first, entries) in self.runs.split_off(place) {
+
+        // Remove the runs from the one that contains `first` on, and put back the entries of that
+        // run that precede `first`.
+        let cut_run = self.run_index(first);
+        self.unpacked = self.unpacked.saturating_sub(self.runs.len() - cut_run);
+        for (run_first, entries) in self.runs.split_off(cut_run) {
             let keep = (first - run_first) as usize;
             if keep > 0 {
                 self.runs.push_back((run_first, entries.slice(0, keep)));
             }
             removed.extend(entries.slice(keep, entries.len()));
         }
-        let earlier = self.terms.partition_point(|start| start.index < first);
-        self.terms.truncate(earlier);
+
+        let kept_terms = self.terms.partition_point(|start| start.index < first);
+        self.terms.truncate(kept_terms);
         self.last = Position::new(self.term_at(first.previous()), first.previous());
         self.bytes -= removed.bytes();
         removed
     }
 
-    /// Reads entries like [`Storage::read`](super::Storage::read). The first of them must be in
-    /// memory.
+    /// Returns the entries after `after`, up to and including `last`, like
+    /// [`Storage::read`](super::Storage::read): as many as fit into `max_bytes` of payload, but at
+    /// least one if there is any. The first of them must not have been evicted.
     pub(super) fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries {
         let last = last.min(self.last.index);
         let mut result = Entries::default();
         if after >= last || after < self.base.index {
             return result;
         }
+
         let mut next = after.next();
         let mut bytes = 0;
-        // Take the entries `start..fitting` of each run, where `fitting` is at most `end`.
         for (first, run) in self.runs.range(self.run_index(next)..) {
+            // The caller has asked for the entries `start..end` of this run.
             let start = (next - *first) as usize;
             let end = run.len().min((last.next() - *first) as usize);
-            // Without a limit, no entry has to be looked at.
+
+            // Advance `fitting` until `start..fitting` are the entries that fit into `max_bytes`.
+            // Without a limit they all fit, and the loop has no iterations.
             let mut fitting = if max_bytes == u64::MAX { end } else { start };
             for entry in run.iter().skip(start).take(end - fitting) {
                 bytes += entry.bytes();
@@ -218,6 +243,7 @@ impl MemoryLog {
                 }
                 fitting += 1;
             }
+
             result.extend(run.slice(start, fitting));
             next = Index(first.0 + fitting as u64);
             if fitting < end || next > last || bytes >= max_bytes {
@@ -231,14 +257,14 @@ impl MemoryLog {
         self.bytes
     }
 
-    /// Returns the position of the run that contains `index`, or 0 if that entry was evicted.
+    /// Returns where in `runs` the entry at `index` is, or 0 if that entry was evicted.
     fn run_index(&self, index: Index) -> usize {
-        let begun = |(first, _): &(Index, Entries)| *first <= index;
+        let starts_at_or_before = |(first, _): &(Index, Entries)| *first <= index;
         // Most reads are of the latest runs, so scan those first. A binary search of all runs would
         // miss the CPU cache at each step.
-        match self.runs.iter().rev().take(UNPACKED_RUNS).position(begun) {
-            Some(later) => self.runs.len() - 1 - later,
-            None => self.runs.partition_point(begun).saturating_sub(1),
+        match self.runs.iter().rev().take(UNPACKED_RUNS).position(starts_at_or_before) {
+            Some(from_end) => self.runs.len() - 1 - from_end,
+            None => self.runs.partition_point(starts_at_or_before).saturating_sub(1),
         }
     }
 }
@@ -246,19 +272,22 @@ impl MemoryLog {
 /// Merges runs into one. Small payloads are copied into one new buffer, so that their old buffers
 /// can be freed. Large payloads stay shared.
 fn packed(runs: &[(Index, Entries)]) -> (Index, Entries) {
-    fn small(entry: &Entry) -> Option<&Bytes> {
+    fn small_payload(entry: &Entry) -> Option<&Bytes> {
         match &entry.payload {
             Payload::Command(bytes) if bytes.len() < LARGE_PAYLOAD_BYTES => Some(bytes),
             _ => None,
         }
     }
+
     let entries = || runs.iter().flat_map(|(_, run)| run.iter());
-    let mut buffer = Vec::with_capacity(entries().filter_map(small).map(Bytes::len).sum());
-    for bytes in entries().filter_map(small) {
+    let mut buffer = Vec::with_capacity(entries().filter_map(small_payload).map(Bytes::len).sum());
+    for bytes in entries().filter_map(small_payload) {
         buffer.extend_from_slice(bytes);
     }
+
+    // Rebuild the entries, and give each one with a small payload its slice of the new buffer.
     let mut rest = Bytes::from(buffer);
-    let mut repack = |entry: &Entry| match small(entry) {
+    let mut repack = |entry: &Entry| match small_payload(entry) {
         Some(bytes) => {
             let payload = Payload::Command(rest.split_to(bytes.len()));
             Entry { term: entry.term, payload }

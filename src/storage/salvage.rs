@@ -2,6 +2,10 @@
 //! data of one surviving server into a new cluster, with that server as its only member.
 //!
 //! The new cluster has a new uuid, so servers of the old one are ignored until they join it.
+//!
+//! This module has the steps that real data directories (`directory/salvage.rs`) and the disks of a
+//! sandbox (`server_disk.rs`) share: copying the snapshot and the entries to a fresh log, and
+//! appending the configuration of the new cluster.
 
 use std::fmt;
 
@@ -17,32 +21,34 @@ use super::segments::{LostEntries, SegmentLog, Tolerance};
 use super::{ChunkReader, ChunkWrite, Storage, StorageError};
 use crate::identity::Identity;
 
-/// How many bytes of entries or chunks are written at a time, because a log accepts only a limited
-/// backlog.
+/// How many bytes of entries or chunks are copied before the salvage waits for the disk. A log
+/// fails if too many of its writes are waiting.
 const COPY_BATCH_BYTES: u64 = 8 << 20;
 
-/// What one server still had of a cluster that lost its majority. Whatever was acknowledged after
-/// `last` is lost. Some of the entries between `snapshot` and `last` may never have been committed.
+/// The report of a salvage, which says what data the surviving server had. Whatever the old cluster
+/// acknowledged after `last` is lost. Some of the entries between `snapshot` and `last` may never
+/// have been committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Salvage {
-    /// The last entry of its log.
+    /// The last entry of the server's log.
     pub last: Position,
-    /// The last entry that its snapshot covers: everything up to here was committed.
+    /// The last entry that the server's snapshot covers: everything up to here was committed.
     pub snapshot: Position,
-    /// The cluster that it belonged to.
+    /// The cluster that the server belonged to.
     pub old_cluster: Uuid,
-    /// The cluster that it now forms on its own.
+    /// The cluster that the server now forms on its own.
     pub new_cluster: Uuid,
-    /// The chunks of its snapshot that could not be read. Some files are corrupted or missing then.
+    /// The chunks of the snapshot that could not be read. If there are any, some files are
+    /// corrupted or missing.
     pub lost_chunks: Vec<ChunkId>,
 }
 
 /// What a disk that is being salvaged has lost.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DiskLosses {
-    /// The chunks and lists of its snapshot that cannot be read.
+    /// The chunks and lists of the snapshot that cannot be read.
     pub chunks: Vec<ChunkId>,
-    /// The entries after its snapshot that cannot be read.
+    /// The entries after the snapshot that cannot be read.
     pub entries: LostEntries,
 }
 
@@ -53,7 +59,7 @@ impl DiskLosses {
     }
 }
 
-/// Why a disk cannot be salvaged; nothing was changed then.
+/// Why a disk cannot be salvaged. A salvage that fails has changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SalvageError {
     /// The server has not been stopped.
@@ -75,7 +81,7 @@ pub enum SalvageError {
          run `jangada archive restore`"
     )]
     NeedsChunk(StorageError),
-    /// The log is corrupted in more than what its snapshot covers.
+    /// The log has lost a record that its snapshot does not make up for, such as a later entry.
     #[error(
         "{0}. If another server is left, salvage that one; otherwise create a new cluster and \
          restore a backup, or run `jangada archive restore`"
@@ -129,9 +135,9 @@ pub(super) fn salvaged_state(old: &dyn Storage) -> PersistentState {
     PersistentState { current_term, voted_for, snapshot, ..PersistentState::default() }
 }
 
-/// Copies everything a server has to a log formatted with its [`salvaged_state`], and makes the
-/// server the only member of the new cluster there. Chunks that the old disk has lost remain lost
-/// in the copy.
+/// Copies a server's snapshot and entries from `old` to `fresh`, which must have been formatted
+/// with the [`salvaged_state`] of `old`. In the copy, makes the server the only member of the new
+/// cluster. Chunks that the old disk has lost remain lost in the copy.
 ///
 /// # Errors
 /// If anything else cannot be read, or something cannot be written.
@@ -168,7 +174,8 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     Ok(Salvage { lost_chunks, ..salvage })
 }
 
-/// Durably copies the chunks of a snapshot. Returns those that the old disk has lost.
+/// Durably copies the chunks of a snapshot. Returns the IDs of the chunks that the old disk has
+/// lost.
 fn copy_chunks<D: Disk>(
     old: &dyn Storage,
     fresh: &mut SegmentLog<D>,
@@ -176,8 +183,8 @@ fn copy_chunks<D: Disk>(
     tolerance: Tolerance,
 ) -> Result<Vec<ChunkId>, SalvageError> {
     let mut lost_chunks = Vec::new();
-    let mut unflushed = 0;
-    let mut put = ChunkWrite(0);
+    let mut unflushed_bytes = 0;
+    let mut last_write = ChunkWrite(0);
     while let Some(id) = walk.advance() {
         // A chunk or a list may occur several times, for example in copies of a file.
         if fresh.has_chunk(&id) {
@@ -187,13 +194,14 @@ fn copy_chunks<D: Disk>(
         let bytes = match old.chunk(&id).ok_or_else(|| old.chunk_error(id)) {
             Ok(bytes) => bytes,
             Err(error @ StorageError::ChunkLost { .. }) => {
-                // A lost list hides which chunks it named, so it needs the higher tolerance.
+                // If a list is lost, the report cannot name the chunks that were in it. Only
+                // `Tolerance::Structure` accepts such a loss.
                 if is_list(&id) && tolerance == Tolerance::Chunks {
                     return Err(SalvageError::NeedsChunk(error));
                 }
                 lost_chunks.push(id);
-                // An empty chunk does not match the hash, so it counts as corrupted on the new disk
-                // too.
+                // Store an empty placeholder. It does not match the chunk's hash, so the chunk
+                // counts as corrupted on the new disk too.
                 Bytes::new()
             }
             Err(error) => return Err(error.into()),
@@ -202,21 +210,26 @@ fn copy_chunks<D: Disk>(
             walk.enter(&bytes, 0);
         }
 
-        unflushed += bytes.len() as u64;
-        put = fresh.put_chunk(id, bytes);
-        if unflushed >= COPY_BATCH_BYTES {
-            flush_chunks(fresh, put)?;
-            unflushed = 0;
+        unflushed_bytes += bytes.len() as u64;
+        last_write = fresh.put_chunk(id, bytes);
+        if unflushed_bytes >= COPY_BATCH_BYTES {
+            flush_chunks(fresh, last_write)?;
+            unflushed_bytes = 0;
         }
     }
 
-    flush_chunks(fresh, put)?;
+    flush_chunks(fresh, last_write)?;
     Ok(lost_chunks)
 }
 
-/// Waits until the chunks up to `put` are durable.
-fn flush_chunks<D: Disk>(log: &mut SegmentLog<D>, put: ChunkWrite) -> Result<(), SalvageError> {
-    if flush_log(log)? < put { Err(SalvageError::NoRoom) } else { Ok(()) }
+/// Waits until the chunk writes up to `last_write` are durable. Fails if the disk has no space for
+/// them.
+fn flush_chunks<D: Disk>(
+    log: &mut SegmentLog<D>,
+    last_write: ChunkWrite,
+) -> Result<(), SalvageError> {
+    let last_durable = flush_log(log)?;
+    if last_durable < last_write { Err(SalvageError::NoRoom) } else { Ok(()) }
 }
 
 /// Waits for the disk, and returns the last chunk write that is durable.
@@ -233,20 +246,22 @@ pub(super) fn force_new_cluster(
     old: &Identity,
     new_cluster: Uuid,
 ) -> Result<Salvage, SalvageError> {
-    let kept = storage.load().persistent;
-    let last = match kept.log.last() {
-        Some(entry) => Position::new(entry.term, Index(kept.base.index.0 + kept.log.len() as u64)),
-        None => kept.base,
+    let state = storage.load().persistent;
+    let last = match state.log.last() {
+        Some(entry) => {
+            Position::new(entry.term, Index(state.base.index.0 + state.log.len() as u64))
+        }
+        None => state.base,
     };
-    let snapshot = kept.snapshot.last_included;
-    if last.index == Index(0) && kept.snapshot.configuration == Configuration::default() {
+    let snapshot = state.snapshot.last_included;
+    if last.index == Index(0) && state.snapshot.configuration == Configuration::default() {
         return Err(SalvageError::Joining);
     }
 
-    let term = Term(kept.current_term.0 + 1);
+    let term = Term(state.current_term.0 + 1);
     storage.save_vote(term, None);
-    let alone = Configuration::new([old.server]);
-    let entry = Entry { term, payload: Payload::Configuration(alone.into()) };
+    let configuration = Configuration::new([old.server]);
+    let entry = Entry { term, payload: Payload::Configuration(configuration.into()) };
     storage.append(last.index.next(), vec![entry].into());
     storage.save_recovered();
     Ok(Salvage { last, snapshot, old_cluster: old.cluster, new_cluster, lost_chunks: Vec::new() })

@@ -1,6 +1,6 @@
 //! A [`ServerDisk`] is the disk of one server in a sandbox: either plain memory, or the segment log
-//! on a simulated disk. The sandbox's supervisor owns it, so it outlives crashes of the server, and
-//! injects faults through it.
+//! on a simulated disk. The sandbox's supervisor owns the disk, so that it outlives crashes of the
+//! server. The supervisor also uses it to inject disk faults.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -86,11 +86,12 @@ impl ServerDisk {
         }
     }
 
-    /// Formats the disk of a server that is to rejoin `cluster`, or to join it as a new cluster.
-    /// The server neither votes nor acknowledges anything until it has recovered from a quorum.
+    /// Erases and formats the disk, so that its server can join `cluster` with an empty log. That
+    /// may be the server's own cluster, or a new one. The server neither votes nor acknowledges
+    /// anything until it has recovered from a quorum.
     ///
     /// # Errors
-    /// If the server is running, or the disk is [usable](Self::is_usable_in) in that cluster.
+    /// If the server is `running`, or the disk is [usable](Self::is_usable_in) in that cluster.
     /// Nothing is changed then.
     pub fn reformat(&mut self, cluster: Uuid, running: bool) -> Result<(), ServerDiskError> {
         if running {
@@ -118,14 +119,17 @@ impl ServerDisk {
     }
 
     /// Turns a server whose cluster has permanently lost its majority into a cluster of its own,
-    /// with a new ID: appends a configuration with itself as the only member to its log, in the
-    /// next term. This is a last resort; the report says what may be missing.
+    /// with the ID `new_cluster`. To do so, appends a configuration entry in the next term, with
+    /// that server as the only member. This is a last resort; the returned report says what may be
+    /// missing.
     ///
     /// # Errors
     /// If the server is running, or its disk cannot be read or written. Nothing is changed then.
     pub fn salvage(&mut self, new_cluster: Uuid, running: bool) -> Result<Salvage, SalvageError> {
+        if running {
+            return Err(SalvageError::Running);
+        }
         match self {
-            _ if running => Err(SalvageError::Running),
             Self::Memory(disk, identity) => {
                 let salvage = force_new_cluster(disk, identity, new_cluster)?;
                 disk.flush();
@@ -155,8 +159,8 @@ impl ServerDisk {
         }
     }
 
-    /// Handles the end of the server. An orderly shutdown syncs everything first; otherwise, what
-    /// was not synced is lost.
+    /// Updates the disk after its server has stopped. An `orderly` shutdown syncs all writes first.
+    /// Otherwise, the server has crashed, and the writes that were not synced are lost.
     pub fn server_stopped(&mut self, orderly: bool, now: Time) {
         match self {
             Self::Memory(disk, _) if orderly => disk.flush(),
@@ -197,7 +201,7 @@ impl ServerDisk {
         }
     }
 
-    /// How long syncs take.
+    /// Returns how long syncs take.
     pub fn speed(&self) -> DiskSpeed {
         match self {
             Self::Memory(disk, _) => disk.speed(),
@@ -218,7 +222,8 @@ impl ServerDisk {
         matches!(self, Self::Simulated(simulated) if simulated.disk.is_full())
     }
 
-    /// Checks whether a fault can be injected now. Changes nothing.
+    /// Checks whether a fault can be injected now, given whether the server is `running`. Changes
+    /// nothing.
     pub fn can_inject_fault(&self, fault: DiskFault, running: bool) -> Result<(), ServerDiskError> {
         match (self, fault) {
             (Self::Memory(..), _) if fault != DiskFault::Mend => Err(ServerDiskError::Memory),
@@ -233,7 +238,7 @@ impl ServerDisk {
         }
     }
 
-    /// Injects a fault.
+    /// Injects a fault. `running` says whether the disk's server is running.
     ///
     /// # Errors
     /// If [`can_inject_fault`](Self::can_inject_fault) refuses the fault. Nothing has happened
@@ -242,7 +247,8 @@ impl ServerDisk {
         self.can_inject_fault(fault, running)?;
         let simulated = match self {
             Self::Simulated(simulated) => simulated,
-            // `Mend` is the only fault that a disk in memory accepts.
+            // A disk in memory accepts only `Mend`, which ends all faults. On such a disk, there is
+            // nothing to reset but the speed.
             Self::Memory(disk, _) => {
                 disk.set_speed(DiskSpeed::default());
                 return Ok(());
@@ -262,8 +268,8 @@ impl ServerDisk {
             }
             DiskFault::Flip | DiskFault::Rot | DiskFault::Lose | DiskFault::Misdirect => {
                 corrupt(&simulated.disk, &simulated.identity, fault);
-                // A server that is down starts from the log that was opened when it stopped, so
-                // recover that log again.
+                // If the server is down, the log for its next start was already recovered when it
+                // stopped. Recover the log again, so that the next start sees the corruption.
                 if !running {
                     simulated.reopen();
                 }
@@ -278,11 +284,13 @@ impl ServerDisk {
 }
 
 impl Simulated {
-    /// Returns what `look` finds in the log; the default if the log cannot be read.
-    fn with_log<T: Default>(&self, look: impl FnOnce(&SegmentLog<SimulatedDisk>) -> T) -> T {
-        self.log.as_ref().map(|log| look(&log.borrow())).unwrap_or_default()
+    /// Calls `inspect` on the log, and returns its result. Returns the default value if the log
+    /// could not be opened.
+    fn with_log<T: Default>(&self, inspect: impl FnOnce(&SegmentLog<SimulatedDisk>) -> T) -> T {
+        self.log.as_ref().map(|log| inspect(&log.borrow())).unwrap_or_default()
     }
 
+    /// Creates a new log on the empty disk, and opens it.
     fn format(&self) -> Opened {
         SegmentLog::format(
             &mut self.disk.clone(),
@@ -312,6 +320,7 @@ impl Simulated {
         let mut fresh = SegmentLog::open(disk.clone(), identity, Options::default())?;
         let salvage =
             copy_to_new_cluster(&old, &mut fresh, &self.identity, new_cluster, Tolerance::Chunks)?;
+
         self.disk.take_files(&disk);
         self.identity = identity;
         self.log = open(&self.disk, identity);

@@ -1,6 +1,10 @@
 //! [`SimulatedDisk`] keeps the files of a segment log in memory, and fails as real disks do: it
 //! fills up, fails fsyncs, and tears writes in a crash. All its choices come from a seeded random
 //! number generator, so a run can be repeated.
+//!
+//! The disk applies one *batch* of changes at a time, with one fsync. To *tear* a write is to keep
+//! only part of it. The *reserve* is space that is set aside for *urgent* files, which the log
+//! creates when the disk is otherwise full.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -22,8 +26,9 @@ pub(super) struct SimulatedDisk(Rc<RefCell<Medium>>);
 /// The state that the handles of a disk share.
 struct Medium {
     files: BTreeMap<FileId, File>,
-    /// A segment that was removed since the server started. The next segment of the same size
-    /// begins with its contents.
+    /// The last segment that was removed since the server started. A real disk may reuse the file
+    /// of such a segment. So the next segment of the same size starts out with these old bytes
+    /// instead of zeros.
     recycled: Option<File>,
     /// The batch in flight, and when it began.
     batch: Option<(Vec<Change>, Time)>,
@@ -81,7 +86,8 @@ impl SimulatedDisk {
         RefMut::map(self.0.borrow_mut(), |medium| &mut medium.faults)
     }
 
-    /// Leaves no space but the reserve.
+    /// Lowers the capacity so that only the reserve is free, as if another program had filled the
+    /// disk.
     pub(super) fn run_low(&self) {
         let medium = &mut *self.0.borrow_mut();
         let capacity = medium.used() + reserve_bytes();
@@ -102,14 +108,17 @@ impl SimulatedDisk {
         medium.faults.full || medium.capacity.is_some_and(|capacity| capacity < u64::MAX)
     }
 
-    /// Loses the batch in flight, or tears it if this was requested.
+    /// Simulates a crash. The batch in flight is lost or, if the fault `crash_tears` is set,
+    /// applied in part.
     pub(super) fn crash(&self) {
         let medium = &mut *self.0.borrow_mut();
         medium.recycled = None;
         let batch = medium.batch.take();
-        if std::mem::take(&mut medium.faults.crash_tears) {
-            for change in batch.into_iter().flat_map(|(changes, _)| changes) {
-                if !medium.tear(change) {
+        let should_tear = std::mem::take(&mut medium.faults.crash_tears);
+        if should_tear && let Some((changes, _)) = batch {
+            for change in changes {
+                let may_continue = medium.tear(change);
+                if !may_continue {
                     break;
                 }
             }
@@ -130,7 +139,7 @@ impl SimulatedDisk {
         Self::new(ChaCha8Rng::from_seed(seed))
     }
 
-    /// Replaces its files with those of `other`.
+    /// Replaces the files of this disk with the files of `other`, which is left empty.
     pub(super) fn take_files(&self, other: &Self) {
         self.0.borrow_mut().files = std::mem::take(&mut other.0.borrow_mut().files);
     }
@@ -184,7 +193,7 @@ impl File {
         bytes
     }
 
-    /// Writes as many of the bytes as fit.
+    /// Writes `bytes` at offset `at`. Any bytes beyond the file's fixed size are dropped.
     fn write(&mut self, at: usize, bytes: &[u8]) {
         let end = self.size.min(at + bytes.len());
         if at >= end {
@@ -245,7 +254,7 @@ impl Disk for SimulatedDisk {
     }
 }
 
-/// The size of a whole reserve: that of a segment.
+/// Returns the size of an unused reserve, which is the size of one segment.
 fn reserve_bytes() -> u64 {
     Options::default().segment_bytes
 }
@@ -260,24 +269,29 @@ impl Medium {
     /// files may use the reserve, and writes to existing files need no further space.
     fn has_space_for(&self, changes: &[Change]) -> bool {
         let Some(capacity) = self.capacity else { return true };
-        let mut created = 0;
-        let mut removed = 0;
-        let mut reserve = 0;
+        let mut created_bytes = 0;
+        let mut removed_bytes = 0;
+        let mut must_stay_free = 0;
         for change in changes {
             match change {
                 Change::Create { bytes, urgent, .. } => {
-                    created += *bytes;
+                    created_bytes += *bytes;
                     if !*urgent {
-                        reserve = reserve_bytes();
+                        must_stay_free = reserve_bytes();
                     }
                 }
                 Change::Remove { file } => {
-                    removed += self.files.get(file).map_or(0, |file| file.size as u64);
+                    removed_bytes += self.files.get(file).map_or(0, |file| file.size as u64);
                 }
                 Change::Write { .. } => {}
             }
         }
-        created == 0 || (self.used() + created + reserve).saturating_sub(removed) <= capacity
+
+        if created_bytes == 0 {
+            return true;
+        }
+        let needed = (self.used() + created_bytes + must_stay_free).saturating_sub(removed_bytes);
+        needed <= capacity
     }
 
     /// Applies the batch in flight, if there is one, and returns its outcome.
@@ -318,7 +332,8 @@ impl Medium {
         }
     }
 
-    /// Writes as much as fits: the file may have been lost or truncated.
+    /// Writes `bytes` to a file at offset `at`. The file may have been lost or truncated, so the
+    /// bytes for which it has no place are dropped.
     fn put(&mut self, file: FileId, at: usize, bytes: &[u8]) {
         if let Some(file) = self.files.get_mut(&file) {
             file.write(at, bytes);
@@ -326,8 +341,10 @@ impl Medium {
     }
 
     /// Applies none of a change, all of it, a prefix, or some of its sectors, as a crash may.
-    /// Returns whether the later changes of the batch may have begun. They cannot have if this
-    /// change creates a file that is not durable yet.
+    ///
+    /// Returns whether the later changes of the batch may have begun before the crash. A new file
+    /// becomes durable before the next change begins, so the result is `false` if the crash came
+    /// during the creation of a file.
     fn tear(&mut self, change: Change) -> bool {
         match (self.below(4), change) {
             // The change is lost.

@@ -11,7 +11,12 @@
 //!   fsynced, so the next start would detect their corruption.
 //!
 //! If no further write comes to protect the last records, the log writes a *sync mark*, a record
-//! without data. Likewise, a *link* at the end of a segment states that the next segment exists.
+//! without data. Likewise, a *link* at the end of a segment states that the next segment exists, so
+//! that the next start would detect the loss of that segment.
+//!
+//! Besides the log's records, a batch may write chunks of snapshots to pack files, and remove
+//! obsolete files. The *reserve* is disk space that is set aside so that a full disk can still take
+//! the writes that free space (`disk_full.rs`).
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -43,6 +48,7 @@ impl<D: Disk> SegmentLog<D> {
             } else if self.packs.is_releasing() {
                 self.release_some();
             } else if !self.obsolete_files.is_empty() {
+                // Reset the rate limit of removals, so that the next one is due at once.
                 self.removal_clock = RemovalClock::default();
                 self.submit_batch(now);
             } else if !self.queue.is_empty() || self.batch_requested || self.packs.is_waiting() {
@@ -55,22 +61,26 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Handles the batch that the disk has completed, and submits the next one that is due.
+    /// Does the work that is due at `now`, without blocking: drops some unreferenced chunks,
+    /// handles the batch that the disk has completed, and submits the next batch.
     pub(super) fn advance(&mut self, now: Time) {
         if self.packs.is_releasing() && self.release_at <= now {
             self.release_at = now + RELEASE_INTERVAL;
             self.release_some();
         }
+
+        let is_due = |deadline: Time| deadline <= now;
         while self.failure.is_none() {
             if self.batch.is_some() {
                 let Some(outcome) = self.disk.poll(now) else { return };
                 self.on_batch_done(outcome, now);
-            } else if self.next_batch().is_some_and(|moment| moment <= now) {
+            } else if self.next_batch().is_some_and(is_due) {
                 self.submit_batch(now);
-            } else if self.mark_at.is_some_and(|moment| moment <= now) {
+            } else if self.mark_at.is_some_and(is_due) {
                 self.protect();
-            } else if self.probe().is_some_and(|moment| moment <= now) {
-                // Even an empty batch makes the disk try to replenish its reserve.
+            } else if self.probe().is_some_and(is_due) {
+                // Part of the reserve has been used. The disk tries to replenish it after every
+                // batch, so submit one even if it is empty.
                 self.submit_batch(now);
             } else {
                 return;
@@ -78,7 +88,8 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Returns when the next batch is to be submitted, if anything waits for one.
+    /// Returns when the next batch is to be submitted, or `None` if no batch was requested and no
+    /// file is waiting to be removed. The default time means at once.
     pub(super) fn next_batch(&self) -> Option<Time> {
         if self.batch_requested {
             Some(self.retry_at.unwrap_or_default())
@@ -101,6 +112,8 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
+    /// Assembles the next batch from the waiting records, removals and chunks, and submits it to
+    /// the disk.
     fn submit_batch(&mut self, now: Time) {
         if self.full && !self.obsolete_files.is_empty() {
             return self.submit_removals(now);
@@ -118,8 +131,9 @@ impl<D: Disk> SegmentLog<D> {
             batch.purpose = std::mem::take(&mut self.purpose);
             batch.sequence = self.sequence;
             batch.durable = self.all_written();
-            // Only a new record can state how far the log was synced, so chunks and removals alone
-            // protect nothing.
+            // A batch protects the records that are already synced only if it has a new record,
+            // whose head states how far the log was synced. Chunks and removals state no such
+            // thing.
             if self.sequence > self.synced {
                 batch.protects = self.synced;
             }
@@ -146,7 +160,8 @@ impl<D: Disk> SegmentLog<D> {
         self.disk.submit(changes, now);
     }
 
-    /// Returns a batch that changes nothing when it is done.
+    /// Returns the description of a batch without records or chunks. When such a batch is done,
+    /// `synced`, `durable` and `protected` keep their current values.
     pub(super) fn empty_batch(&self) -> Batch {
         Batch {
             sequence: self.synced,
@@ -158,7 +173,7 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Returns what will be durable once the queued records are.
+    /// Returns the value that `durable` will have once the queued records are fsynced.
     fn all_written(&self) -> Durable {
         let term = self.last_append_term;
         let last = self.log.last.index;
@@ -181,8 +196,12 @@ impl<D: Disk> SegmentLog<D> {
         self.probe = Some(now + RETRY);
         match outcome {
             Outcome::Done => {
-                // A batch without the log's records does not show that there is space for them.
-                self.full &= self.chunks_alone;
+                // The disk no longer counts as full, unless this batch left out the log's records.
+                // There may still be no space for those.
+                if !self.chunks_alone {
+                    self.full = false;
+                }
+
                 self.synced = batch.sequence;
                 self.durable = batch.durable;
                 self.protected = batch.protects;
@@ -210,8 +229,9 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Releases the chunks of the `outdated` snapshots, and the chunks that were put before the
-    /// snapshot of this `generation` was saved. Those that nothing else references are then
+    /// Releases the references to chunks that a newly durable snapshot makes unnecessary: those of
+    /// the `outdated` snapshots, and those that `put_chunk` took before the new snapshot was saved.
+    /// `generation` is the number of durable snapshots. Chunks without any other reference are then
     /// dropped.
     fn on_snapshot_durable(&mut self, generation: u64, outdated: &[Snapshot]) {
         for snapshot in outdated {
@@ -233,14 +253,15 @@ impl<D: Disk> SegmentLog<D> {
     pub(super) fn reclaim_space(&mut self) {
         self.segments.set_needed(self.log.base, self.extents.first_segment(), self.sequence);
 
-        // Old segments can be removed only after the header of a new one states that the log begins
-        // later (`compaction.rs`).
-        if let Some(awaited) = self.segments.awaited_for_new_segment()
+        // Old segments can be removed only after the header of a new segment states that the log
+        // begins after them (`compaction.rs`). Begin a segment for that purpose, once the records
+        // that make the old segments unnecessary are durable.
+        if let Some(required_sequence) = self.segments.awaited_for_new_segment()
             && self.is_new_segment_worthwhile()
         {
             // The next batch frees space, so let it use the reserve even if it also has entries.
             self.purpose.makes_room = true;
-            if awaited <= self.synced {
+            if required_sequence <= self.synced {
                 self.begin_segment(0);
                 self.batch_requested = true;
             }
@@ -248,27 +269,33 @@ impl<D: Disk> SegmentLog<D> {
 
         // Remove the segments that the log no longer needs, unless they still hold chunks.
         for (segment, bytes) in self.segments.take_obsolete(self.synced) {
-            if !self.packs.adopt_segment(segment, bytes) {
+            let is_kept_for_chunks = self.packs.adopt_segment(segment, bytes);
+            if !is_kept_for_chunks {
                 self.obsolete_files.push_back(FileId::Log(segment));
             }
         }
         self.reclaim_packs();
     }
 
-    /// Removes the packs that are not needed. If little space is left, live chunks are also moved
-    /// out of wasteful packs sooner than usual.
+    /// Queues the removal of the packs that hold no referenced chunk. If little space is left, the
+    /// referenced chunks of mostly unused packs are also copied elsewhere sooner than usual, so
+    /// that those packs can be removed too.
     pub(super) fn reclaim_packs(&mut self) {
         let needs_space = match self.reserve() {
             Reserve::None => false,
             Reserve::Whole => self.full || self.is_nearly_full(),
             Reserve::Spent => true,
         };
-        let free_space = needs_space.then(|| self.space_for_rewriting());
+        let free_space = if needs_space { Some(self.space_for_rewriting()) } else { None };
         self.obsolete_files.extend(self.packs.collect_garbage(&self.disk, free_space));
         self.batch_requested |= self.packs.is_waiting();
     }
 
-    /// Adds a record to the next batch. Returns its offset in the segment.
+    /// Adds a record to the next batch, in a new segment if it does not fit into the current one.
+    /// The closure `payload` must encode exactly `length` bytes.
+    ///
+    /// Returns the record's offset in its segment. If the storage has failed, writes nothing and
+    /// returns 0.
     pub(super) fn write(
         &mut self,
         kind: RecordKind,
@@ -278,15 +305,19 @@ impl<D: Disk> SegmentLog<D> {
         if self.failure.is_some() {
             return 0;
         }
+
+        // The new record states how far the log is synced, so a scheduled sync mark is not needed.
         self.mark_at = None;
+
         let size = record::size(length) as u64;
         if self.segment.at + size + LINK_BYTES as u64 > self.segment.bytes {
             self.begin_segment(size);
         }
         let at = self.segment.at;
         self.push(kind, size as usize, payload);
-        let waiting = self.queued_bytes + self.batch.as_ref().map_or(0, |batch| batch.bytes);
-        self.check_backlog(waiting, self.options.backlog_bytes + self.snapshot_bytes);
+
+        let backlog = self.queued_bytes + self.batch.as_ref().map_or(0, |batch| batch.bytes);
+        self.check_backlog(backlog, self.options.backlog_bytes + self.snapshot_bytes);
         at
     }
 
@@ -307,7 +338,8 @@ impl<D: Disk> SegmentLog<D> {
         self.push(RecordKind::Header, HEADER_BYTES, |out, _| header.encode(out));
     }
 
-    /// Fails the storage if more than `limit` bytes are waiting for the disk.
+    /// Puts the storage into the failed state if `bytes`, the amount of data that is waiting for
+    /// the disk, exceeds `limit`.
     pub(super) fn check_backlog(&mut self, bytes: u64, limit: u64) {
         if bytes > limit && self.failure.is_none() {
             self.failure = Some(StorageError::Backlog { bytes, limit });
@@ -331,22 +363,24 @@ impl<D: Disk> SegmentLog<D> {
         let file = FileId::Log(number);
 
         // Append the record to the last queued write if possible.
-        let (from, mut bytes) = match self.queue.pop() {
-            // A large record gets a write of its own, so that it is not copied when others follow.
-            Some(Change::Write { file: last, at, bytes: Buffer::Owned(bytes) })
-                if last == file && bytes.len() + size <= MAX_MERGED_WRITE_BYTES =>
+        let (write_at, mut bytes) = match self.queue.pop() {
+            // The size limit gives a large record a write of its own. Otherwise, the record would
+            // be copied whenever the buffer has to grow for a further record.
+            Some(Change::Write { file: last_file, at: last_at, bytes: Buffer::Owned(bytes) })
+                if last_file == file && bytes.len() + size <= MAX_MERGED_WRITE_BYTES =>
             {
-                (at, bytes)
+                (last_at, bytes)
             }
-            other => {
-                self.queue.extend(other);
+            Some(unmergeable) => {
+                self.queue.push(unmergeable);
                 (at, Vec::new())
             }
+            None => (at, Vec::new()),
         };
 
         bytes.reserve(size.min(MIN_UNCOPIED));
         let gaps = record::write_with_gaps(&mut bytes, crc_seed, at, numbers, payload);
-        self.segment.at = self.queue_writes(from, bytes, gaps);
+        self.segment.at = self.queue_writes(write_at, bytes, gaps);
         self.queued_bytes += self.segment.at - at;
     }
 
@@ -362,13 +396,15 @@ impl<D: Disk> SegmentLog<D> {
             }
             at += length;
         };
+
         let mut from = 0;
         for gap in gaps {
             write(bytes[from..gap.place].to_vec().into());
             write(Buffer::Shared(gap.bytes));
             from = gap.place;
         }
-        write(if from == 0 { bytes } else { bytes[from..].to_vec() }.into());
+        let rest = if from == 0 { bytes } else { bytes[from..].to_vec() };
+        write(rest.into());
         at
     }
 }

@@ -1,8 +1,9 @@
 //! Compaction removes the segments that a snapshot has made unnecessary. [`Segments`] tracks which
 //! files the log still needs, and when the others can be removed safely.
 //!
-//! A segment is unnecessary when it holds neither an entry after the log's base nor the record of
-//! the latest snapshot. That record repeats everything else that recovery needs, such as the vote.
+//! The log's *base* is the last entry that was compacted. A segment is unnecessary when it holds
+//! neither an entry after the base nor the record of the latest snapshot. That record repeats
+//! everything else that recovery needs, such as the vote.
 //!
 //! Recovery must be able to tell a removed segment from a lost one. So each segment's header states
 //! the *beginning* of the log, which is the first segment that is needed. A removal has three
@@ -10,14 +11,18 @@
 //!
 //! 1. A later beginning is *planned*.
 //! 2. The header of the next new segment *states* that beginning, provided that the records that
-//!    justify it are durable by then.
+//!    had been written at step 1, such as the snapshot's, are durable by then.
 //! 3. When that header is durable, the segments before the beginning are removed.
 //!
-//! Whatever a crash leaves of those segments, the last readable header shows that they are not
+//! If a crash interrupts step 3, the last readable header shows that the leftover segments are not
 //! needed.
 //!
-//! A new segment is created only for step 2 if that frees two or more segments, or a corrupted one.
-//! A disk that can tell how much free space it has follows further rules (`free_space.rs`).
+//! Step 2 normally waits until the current segment is full. The log starts a new segment early only
+//! if that frees two or more segments, or a corrupted one. Further rules apply if the disk can tell
+//! how much free space it has (`free_space.rs`).
+//!
+//! Records are identified by their sequence numbers. In this file, `synced` is always the sequence
+//! number of the last durable record.
 
 use std::collections::VecDeque;
 
@@ -35,7 +40,8 @@ pub(super) struct SegmentFile {
     pub(super) bytes: u64,
     /// The sequence number of its header; `None` if the file was torn when it was created.
     pub(super) header: Option<u64>,
-    /// Whether the segment has space for a link to its successor, but no link yet.
+    /// Whether the segment has space for a link, but no link yet. A *link* is a record at the end
+    /// of a segment that names the next segment.
     pub(super) wants_link: bool,
 }
 
@@ -54,18 +60,26 @@ pub(super) struct Segments {
     files: VecDeque<SegmentFile>,
     /// The beginning according to the last header.
     stated: Beginning,
-    /// The planned beginning, and the record that must be synced before a header may state it.
+    /// The planned beginning, and the sequence number of the record that must be synced before a
+    /// header may state that beginning.
     planned: Option<(Beginning, u64)>,
     /// The sequence number of the first header that states [`stated`](Self::stated). When it is
     /// synced, the segments before that beginning may be removed.
-    header: u64,
+    stating_header: u64,
     /// The last segment in which a corrupted chunk has been found.
     corrupted: Option<u64>,
 }
 
 impl Segments {
     pub(super) fn new(files: Vec<SegmentFile>, stated: Beginning, snapshot: u64) -> Self {
-        Self { snapshot, files: files.into(), stated, planned: None, header: 0, corrupted: None }
+        Self {
+            snapshot,
+            files: files.into(),
+            stated,
+            planned: None,
+            stating_header: 0,
+            corrupted: None,
+        }
     }
 
     pub(super) fn numbers(&self) -> Vec<u64> {
@@ -80,14 +94,15 @@ impl Segments {
         self.files.iter()
     }
 
-    /// Returns the size of the segments whose files may not exist yet.
+    /// Returns the total size of the segments whose headers are not synced, so that their files may
+    /// not exist yet.
     pub(super) fn bytes_to_create(&self, synced: u64) -> u64 {
         let is_new = |file: &&SegmentFile| file.header.is_some_and(|header| header > synced);
         self.files.iter().rev().take_while(is_new).map(|file| file.bytes).sum()
     }
 
-    /// Adds a new segment, whose header is record `header`. Returns the beginning that the header
-    /// has to state.
+    /// Adds a new segment, whose header has the sequence number `header`. Returns the beginning of
+    /// the log that the header has to state.
     pub(super) fn create(
         &mut self,
         number: u64,
@@ -97,9 +112,13 @@ impl Segments {
     ) -> Beginning {
         let file = SegmentFile { number, bytes, header: Some(header), wants_link: true };
         self.files.push_back(file);
-        if let Some((beginning, _)) = self.planned.take_if(|(_, needs)| *needs <= synced) {
+
+        if let Some((beginning, required_sequence)) = self.planned
+            && required_sequence <= synced
+        {
+            self.planned = None;
             self.stated = beginning;
-            self.header = header;
+            self.stating_header = header;
         }
         self.stated
     }
@@ -120,13 +139,17 @@ impl Segments {
             let Some(header) = file.header else { continue };
             if let Some((number, next_header)) = next
                 && next_header <= synced
-                && std::mem::take(&mut file.wants_link)
+                && file.wants_link
             {
+                file.wants_link = false;
+
                 // The link occupies the last bytes of the segment.
                 let crc_seed = crc_seed_of(file.number);
                 let at = file.bytes - LINK_BYTES as u64;
                 let mut bytes = Vec::with_capacity(LINK_BYTES);
-                // The link takes the sequence number of the record before the successor's header.
+                // A link has no sequence number of its own. It repeats the number of the record
+                // before the successor's header. Like every record, it must state a lower number as
+                // synced.
                 let numbers = (RecordKind::Link, next_header - 1, next_header - 2);
                 record::write(&mut bytes, crc_seed, at, numbers, |out| {
                     out.extend(number.to_le_bytes());
@@ -151,23 +174,32 @@ impl Segments {
     }
 
     /// Plans a later beginning, given that only the snapshot and the entries after `base` are
-    /// needed. `first` is the segment that contains the first of these entries, if there is one,
-    /// and `written` is the last record written.
-    pub(super) fn set_needed(&mut self, base: Position, first: Option<u64>, written: u64) {
-        let file = first.map_or(self.snapshot, |segment| segment.min(self.snapshot));
-        let place = self.files.partition_point(|segment| segment.number < file);
+    /// needed. `first_entry_segment` contains the first of these entries, and is `None` if there
+    /// are none. `written` is the sequence number of the last record written.
+    pub(super) fn set_needed(
+        &mut self,
+        base: Position,
+        first_entry_segment: Option<u64>,
+        written: u64,
+    ) {
+        let first_needed = match first_entry_segment {
+            Some(segment) => segment.min(self.snapshot),
+            None => self.snapshot,
+        };
+        let place = self.files.partition_point(|segment| segment.number < first_needed);
         let header = self.files.get(place).and_then(|segment| segment.header);
         let Some(sequence) = header else { return };
-        let is_later = self.planned.is_none_or(|(planned, _)| planned.file < file);
-        if is_later && file > self.stated.file {
-            self.planned = Some((Beginning { file, sequence, base }, written));
+
+        let is_after_planned = self.planned.is_none_or(|(planned, _)| planned.file < first_needed);
+        if is_after_planned && first_needed > self.stated.file {
+            self.planned = Some((Beginning { file: first_needed, sequence, base }, written));
         }
     }
 
-    /// Returns the record that has to be synced before a new segment can state a later beginning of
-    /// the log, if there is one.
+    /// Returns the sequence number up to which the log has to be synced before a new segment can
+    /// state the planned beginning. Returns `None` if no later beginning is planned.
     pub(super) fn awaited_for_new_segment(&self) -> Option<u64> {
-        self.planned.map(|(_, needs)| needs)
+        self.planned.map(|(_, required_sequence)| required_sequence)
     }
 
     /// Returns whether the planned beginning of the log would free two segments or more.
@@ -175,8 +207,8 @@ impl Segments {
         self.planned.is_some_and(|(beginning, _)| beginning.file >= self.stated.file + 2)
     }
 
-    /// Records that a segment has a corrupted record. Recovery may refuse the log for as long as it
-    /// needs that segment.
+    /// Notes that a segment contains a corrupted record. Until the log begins after that segment,
+    /// the server may be unable to restart.
     pub(super) fn note_corruption(&mut self, number: u64) {
         self.corrupted = self.corrupted.max(Some(number));
     }
@@ -195,7 +227,7 @@ impl Segments {
     /// Forgets the segments before the stated beginning, once the header that states it is durable.
     /// Returns the number and the size of each, so that the caller can remove their files.
     pub(super) fn take_obsolete(&mut self, synced: u64) -> Vec<(u64, u64)> {
-        let obsolete = if self.header <= synced {
+        let obsolete = if self.stating_header <= synced {
             self.files.partition_point(|segment| segment.number < self.stated.file)
         } else {
             0

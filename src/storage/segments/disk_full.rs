@@ -1,9 +1,10 @@
 //! On a full disk, the segment log keeps its writes in memory and retries them. Where that helps to
 //! free space, it creates *short files*, which are only as large as their contents.
 //!
-//! Freeing space takes a new file: the segments before a snapshot can be removed when the header of
-//! a later segment says so, and a snapshot needs a pack for its chunks. If these were always of
-//! full size, a disk that the log has filled would stay full forever.
+//! To free space, the log must first create files. The segments before a snapshot can be removed
+//! only when the header of a new segment says so, and the snapshot needs a pack for its chunks. If
+//! these new files were always of full size, a disk that the log has filled would stay full
+//! forever.
 //!
 //! A disk may also keep a *reserve*, one segment's worth of space that only short files may use. It
 //! is meant for the writes that free space. Entries may use a part of it only when the server
@@ -19,8 +20,8 @@ use crate::{FileId, Reserve, Storage};
 /// The maximum number of files that are removed from a full disk in one batch.
 const REMOVALS_WHEN_FULL: usize = 64;
 
-/// The size of a short file is a multiple of this fraction of a segment, so that writes waiting for
-/// space do not end up in a file each.
+/// The size of a short file is rounded up to a multiple of `1 / SHORT_FILE_PART` of a segment. That
+/// leaves room for further small writes, each of which would otherwise need a file of its own.
 pub(super) const SHORT_FILE_PART: u64 = 64;
 
 /// The bytes of the reserve that chunks never use. They are left for the record that saves the
@@ -28,11 +29,11 @@ pub(super) const SHORT_FILE_PART: u64 = 64;
 /// small as in a simulation.
 const RECORDS_BYTES: u64 = 2 << 10;
 
-/// What the log's part of a batch is for, which decides whether it may use the reserve.
+/// What the log's records in a batch are for. This decides whether they may use the reserve.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Purpose {
     pub(super) has_entries: bool,
-    /// Whether other files can be removed once the batch is durable.
+    /// Whether the batch frees space: other files can be removed once it is durable.
     pub(super) makes_room: bool,
     /// Whether the batch's entries may use some of the reserve.
     may_use_reserve: bool,
@@ -48,8 +49,8 @@ impl Purpose {
         }
     }
 
-    /// Returns whether the batch may use the last space on a disk. Entries have to wait, because
-    /// they are what fills the disk.
+    /// Returns whether the batch may use the last space on a disk. A batch with entries may do so
+    /// only if it also frees space, because entries are what fills the disk.
     fn is_urgent(self) -> bool {
         self.makes_room || !self.has_entries
     }
@@ -67,18 +68,20 @@ impl<D: Disk> SegmentLog<D> {
             batch.purpose.may_use_reserve = true;
             return false;
         }
-        let is_new = !std::mem::replace(&mut self.purpose.may_use_reserve, true);
-        if is_new {
-            self.retry_at = None;
+        if self.purpose.may_use_reserve {
+            return false;
         }
-        is_new
+
+        self.purpose.may_use_reserve = true;
+        self.retry_at = None;
+        true
     }
 
     /// Submits a batch that only removes files, on a full disk. If the removals shared a batch with
     /// writes, they would wait for space along with those writes.
     pub(super) fn submit_removals(&mut self, now: Time) {
-        // This batch has no records of the log. So its success must not clear `full`, and the log
-        // goes first in the batch after it.
+        // Like a batch of only chunks, this batch leaves out the log's records. The flag keeps its
+        // success from clearing `full`, and gives the log the next turn.
         self.chunks_alone = true;
         let changes = self.removals(REMOVALS_WHEN_FULL).collect();
         self.batch = Some(self.empty_batch());
@@ -87,9 +90,12 @@ impl<D: Disk> SegmentLog<D> {
         self.disk.submit(changes, now);
     }
 
-    /// Decides whether the next batch includes the log, and whether it includes chunks. Normally it
-    /// includes both. On a full disk they alternate, because the log may be waiting for the space
-    /// that a snapshot of these very chunks will free.
+    /// Decides what the next batch contains, and returns `(includes_log, includes_chunks)`.
+    ///
+    /// Normally a batch includes both. On a full disk, the log's records and the chunks take turns.
+    /// The records may not fit until a snapshot has freed space, and that snapshot may need the
+    /// waiting chunks. In a shared batch, the chunks would fail together with the records every
+    /// time.
     pub(super) fn next_turn(&mut self) -> (bool, bool) {
         let alternates = self.full && !self.queue.is_empty();
         let has_chunks = !self.deferred_chunks.is_empty() || self.packs.is_waiting();
@@ -100,31 +106,33 @@ impl<D: Disk> SegmentLog<D> {
         (includes_log, includes_chunks)
     }
 
-    /// Returns when to try to replenish the reserve, if some of it was used.
+    /// Returns when to try to replenish the reserve, or `None` if no part of a reserve was used.
     pub(super) fn probe(&self) -> Option<Time> {
         if self.reserve() == Reserve::Spent { self.probe } else { None }
     }
 
-    /// Returns whether the waiting part of the log may be written to short files. Entries leave a
-    /// quarter of the reserve to the snapshots that will free space.
+    /// Returns whether the log's queued records may be written to short files, and so use the
+    /// reserve. Entries must leave a quarter of the reserve for the snapshots that will free space.
     fn may_shorten_log(&self) -> bool {
         let may_use_reserve =
             self.purpose.may_use_reserve && self.keeps_reserve(self.queued_bytes, 4);
         self.purpose.is_urgent() || may_use_reserve
     }
 
-    /// Returns whether these chunks may be written to short files. They leave an eighth of the
-    /// reserve to the log, which also has votes to write.
+    /// Returns whether these chunks may be written to short files, and so use the reserve. They
+    /// must leave an eighth of the reserve for the log, which must still be able to write votes.
     fn may_shorten_chunks(&self, chunks: &[Change]) -> bool {
         let Some(left) = self.disk.reserve() else { return true };
         let whole = self.options.segment_bytes;
-        // A reserve that is smaller than `RECORDS_BYTES` could otherwise never be used.
+        // Set `RECORDS_BYTES` aside, unless the whole reserve is no larger than that. Chunks could
+        // then never use the reserve at all.
         let kept = if whole > RECORDS_BYTES { RECORDS_BYTES } else { 0 };
         leaves_enough(left.saturating_sub(kept), whole, bytes_written(chunks) as u64, 8)
     }
 
-    /// Returns how many bytes of live chunks garbage collection may copy out of a pack on a full
-    /// disk. If the copies did not fit, the chunks of all later snapshots would wait behind them.
+    /// Returns how many bytes of referenced chunks garbage collection may copy out of a pack on a
+    /// full disk. If the copies did not fit, the chunks of all later snapshots would wait behind
+    /// them.
     pub(super) fn space_for_rewriting(&self) -> u64 {
         let left = self.disk.reserve().unwrap_or_default();
         // Leave a quarter of the reserve. Take only two thirds of the rest, because the short files
@@ -132,39 +140,45 @@ impl<D: Disk> SegmentLog<D> {
         left.saturating_sub(self.options.segment_bytes / 4) / 3 * 2
     }
 
-    /// Returns whether [enough is left](leaves_enough) of the reserve after this many bytes are
-    /// taken from it.
+    /// Returns whether [enough is left](leaves_enough) of the reserve after `bytes` are taken from
+    /// it. A large write must leave `1 / part` of the whole reserve.
     fn keeps_reserve(&self, bytes: u64, part: u64) -> bool {
         let left = self.disk.reserve().unwrap_or_default();
         leaves_enough(left, self.options.segment_bytes, bytes, part)
     }
 
-    /// Cancels the deferred chunk writes if any of their chunks was dropped meanwhile. The other
-    /// chunks go back into the queue of the packs.
+    /// Cancels the chunk writes that are waiting for space, if any of their chunks is no longer
+    /// referenced. The remaining chunks are queued again, and may fit without the dropped ones.
     pub(super) fn withdraw_dropped_chunks(&mut self) {
-        if !self.deferred_chunks.is_empty() && self.packs.withdraw() {
-            self.deferred_chunks.clear();
+        if !self.deferred_chunks.is_empty() {
+            let were_requeued = self.packs.withdraw();
+            if were_requeued {
+                self.deferred_chunks.clear();
+            }
         }
         self.durable.chunks = self.packs.durable;
     }
 
-    /// Requests a retry of a batch for which there was no space: at once if any of its files can be
-    /// shorter or use the reserve, or if its chunks can be written without the log, and after
-    /// [`RETRY`] otherwise.
+    /// Requests a retry of a batch for which there was no space.
+    ///
+    /// The retry happens at once if any of the batch's files can be made shorter or may use the
+    /// reserve, or if its chunks can be tried without the log's records. Otherwise, it happens
+    /// after [`RETRY`].
     pub(super) fn on_disk_full(&mut self, changes: Vec<Change>, batch: &Batch, now: Time) {
         // Put the batch's changes back into their queues, ahead of what was written meanwhile.
-        let (removals, changes): (Vec<_>, Vec<_>) =
+        let (removals, other_changes): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| matches!(change, Change::Remove { .. }));
         self.obsolete_files.extend(removals.iter().map(Change::file));
         let (mut log, mut chunks): (Vec<_>, Vec<_>) =
-            changes.into_iter().partition(|change| matches!(change.file(), FileId::Log(_)));
+            other_changes.into_iter().partition(|change| matches!(change.file(), FileId::Log(_)));
         let can_split = !log.is_empty() && !chunks.is_empty();
         log.append(&mut self.queue);
         chunks.append(&mut self.deferred_chunks);
         self.queued_bytes += batch.bytes;
         self.purpose = self.purpose.and(batch.purpose);
 
-        // Shrink the new files of both parts, as far as each part may use the reserve.
+        // Shrink the new segments if the log may use the reserve, and the new packs if the chunks
+        // may.
         let is_log_shorter = self.may_shorten_log() && self.shorten(&mut log);
         let are_chunks_shorter = self.may_shorten_chunks(&chunks) && self.shorten(&mut chunks);
         self.queue = log;
@@ -182,36 +196,38 @@ impl<D: Disk> SegmentLog<D> {
     /// Reduces the files for which there was no space to the size of their contents, and lets them
     /// use the reserve. Returns whether that has changed any of them.
     fn shorten(&mut self, changes: &mut [Change]) -> bool {
-        let part = (self.options.segment_bytes / SHORT_FILE_PART).max(1);
+        let size_unit = (self.options.segment_bytes / SHORT_FILE_PART).max(1);
         let mut has_changed = false;
         for place in 0..changes.len() {
             let Change::Create { file, bytes, urgent } = changes[place] else { continue };
 
             // The file must hold everything that is written to it and, if it is a segment, a link.
-            let ends = changes.iter().filter_map(|change| match change {
+            let write_ends = changes.iter().filter_map(|change| match change {
                 Change::Write { at, bytes, .. } if change.file() == file => {
                     Some(at + bytes.len() as u64)
                 }
                 _ => None,
             });
-            let link = if matches!(file, FileId::Log(_)) { LINK_BYTES as u64 } else { 0 };
-            let short = (ends.max().unwrap_or(0) + link).next_multiple_of(part).min(bytes);
-            if urgent && short == bytes {
+            let link_bytes = if matches!(file, FileId::Log(_)) { LINK_BYTES as u64 } else { 0 };
+            let needed_bytes = write_ends.max().unwrap_or(0) + link_bytes;
+            let short_bytes = needed_bytes.next_multiple_of(size_unit).min(bytes);
+            // An `urgent` file may already use the reserve.
+            if urgent && short_bytes == bytes {
                 continue;
             }
 
             // Update every place that records the file's size.
             has_changed = true;
-            changes[place] = Change::Create { file, bytes: short, urgent: true };
+            changes[place] = Change::Create { file, bytes: short_bytes, urgent: true };
             match file {
                 FileId::Log(number) => {
-                    rewrite_header(changes, number, short);
-                    self.segments.shorten(number, short);
+                    rewrite_header(changes, number, short_bytes);
+                    self.segments.shorten(number, short_bytes);
                     if self.segment.number == number {
-                        self.segment.bytes = short;
+                        self.segment.bytes = short_bytes;
                     }
                 }
-                FileId::Pack(_) => self.packs.shorten(file, short),
+                FileId::Pack(_) => self.packs.shorten(file, short_bytes),
             }
         }
         has_changed
@@ -221,9 +237,10 @@ impl<D: Disk> SegmentLog<D> {
 /// Returns whether a write of `bytes` would leave enough of a reserve that has `left` bytes now,
 /// and `whole` bytes when it is complete.
 ///
-/// A large write must leave `1 / part` of the whole reserve, and a small write may leave less.
-/// Otherwise, chunks could take so much that not even a small deletion could be written any more,
-/// and nothing would ever free space.
+/// A large write must leave `1 / part` of the whole reserve. A small write only has to leave four
+/// times its own size, plus 1/32 of the reserve. Without that exception, chunks could take so much
+/// of the reserve that not even a small entry that deletes a file could be written, and nothing
+/// would ever free space.
 fn leaves_enough(left: u64, whole: u64, bytes: u64, part: u64) -> bool {
     let after_large_write = whole / part;
     let after_small_write = 4 * bytes + whole / 32;
@@ -241,11 +258,13 @@ fn rewrite_header(changes: &mut [Change], number: u64, bytes: u64) {
     });
     let Some(written) = written else { return };
     let ParsedHeader::Header(header, record) = Header::of(number, written) else { return };
-    let mut again = Vec::with_capacity(record.end);
+
+    // Encode the whole record again, because its checksum changes too.
+    let mut new_record = Vec::with_capacity(record.end);
     let numbers = (RecordKind::Header, record.sequence, record.synced);
     let header = Header { bytes, ..header };
-    record::write(&mut again, CrcSeed::HEADER, 0, numbers, |out| header.encode(out));
-    written[..again.len()].copy_from_slice(&again);
+    record::write(&mut new_record, CrcSeed::HEADER, 0, numbers, |out| header.encode(out));
+    written[..new_record.len()].copy_from_slice(&new_record);
 }
 
 #[cfg(test)]

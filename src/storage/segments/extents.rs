@@ -4,7 +4,8 @@
 //! An *extent* is a byte range of a segment that is read as a whole and contains consecutive
 //! entries. When a leader's entries replace earlier ones, a new extent begins, and the replaced
 //! entries stay on the disk. So an entry in an extent is valid only if its index is below the first
-//! index of the next extent.
+//! index of the next extent. For example, if one extent holds the entries 10 to 20 and the next one
+//! begins at 15, only the entries 10 to 14 are read from the first.
 
 use std::collections::VecDeque;
 
@@ -48,16 +49,22 @@ impl Extents {
     /// are in the record at `record`, which ends at offset `end`.
     pub(super) fn append(&mut self, first: Index, count: usize, record: LogLocation, end: u64) {
         let LogLocation { segment, at, sequence } = record;
-        let mut follows = first == self.next;
+
+        // Drop the extents whose entries are all replaced.
+        let mut continues_last_extent = first == self.next;
         self.next = Index(first.0 + count as u64);
         while self.extents.back().is_some_and(|extent| extent.first >= first) {
             self.extents.pop_back();
-            follows = false;
+            continues_last_extent = false;
         }
 
         // Extend the last extent if the entries continue it and it has room.
         match self.extents.back_mut() {
-            Some(last) if follows && last.segment == segment && end - last.at <= EXTENT_BYTES => {
+            Some(last)
+                if continues_last_extent
+                    && last.segment == segment
+                    && end - last.at <= EXTENT_BYTES =>
+            {
                 last.end = end;
                 last.sequence = sequence;
             }
@@ -67,7 +74,8 @@ impl Extents {
 
     /// Drops the extents that contain only entries up to `to`.
     pub(super) fn compact(&mut self, to: Index) {
-        // The first extent can go if the second begins no later than the first entry that stays.
+        // The first extent ends where the second one begins. It can be dropped if that is no later
+        // than `to.next()`, the first entry that stays in the log.
         while !self.extents.is_empty() && self.first_of(1) <= to.next() {
             self.extents.pop_front();
         }
@@ -85,8 +93,9 @@ impl Extents {
         self.extents.get(place).map_or(self.next, |extent| extent.first)
     }
 
-    /// Returns the last entry that can be read if the log is synced up to this record. This may be
-    /// slightly too low, because an extent counts as a whole.
+    /// Returns the index of the last entry that can be read from the disk if the records up to
+    /// `sequence` are synced. The result may be slightly too low, because an extent counts only
+    /// when all of its records are synced.
     pub(super) fn synced(&self, sequence: u64) -> Index {
         let synced = self.extents.partition_point(|extent| extent.sequence <= sequence);
         self.first_of(synced).previous()
@@ -106,44 +115,50 @@ impl Extents {
         max_bytes: u64,
     ) -> Result<MemoryLog, StorageError> {
         let mut found = MemoryLog::starting_after(Position::new(Term(0), after));
-        let later = self.extents.partition_point(|extent| extent.first <= after.next());
-        let place = later.saturating_sub(1);
+        // Start at the extent that contains the first requested entry.
+        let begun_extents = self.extents.partition_point(|extent| extent.first <= after.next());
+        let place = begun_extents.saturating_sub(1);
 
-        // These variables hold the last read from the disk: its segment, its offset and its bytes.
-        let mut segment = 0;
-        let mut start = 0;
-        let mut part = Bytes::new();
-        for (extent, following) in self.extents.range(place..).zip(place + 1..) {
+        // The result of the last read from the disk, which may cover several extents.
+        let mut buffer_segment = 0;
+        let mut buffer_start = 0;
+        let mut buffer = Bytes::new();
+        for (extent, next_place) in self.extents.range(place..).zip(place + 1..) {
             if found.last.index >= last || found.bytes() > max_bytes {
                 break;
             }
 
             let file = FileId::Log(extent.segment);
-            if extent.segment != segment || extent.end > start + part.len() as u64 {
+            let is_buffered = extent.segment == buffer_segment
+                && extent.end <= buffer_start + buffer.len() as u64;
+            if !is_buffered {
                 // Also read the extents that follow, because a slow disk takes about as long for a
                 // small read as for a large one.
-                segment = extent.segment;
-                start = extent.at;
-                let fits = |it: &&Extent| {
-                    it.segment == segment && it.first <= last && it.end - start <= READ_BYTES
+                buffer_segment = extent.segment;
+                buffer_start = extent.at;
+                let fits = |later: &&Extent| {
+                    later.segment == buffer_segment
+                        && later.first <= last
+                        && later.end - buffer_start <= READ_BYTES
                 };
-                let more = self.extents.range(following..).take_while(fits).last();
-                let end = more.map_or(extent.end, |it| it.end);
-                part = disk.read_range(file, start, (end - start) as usize)?;
+                let last_fitting = self.extents.range(next_place..).take_while(fits).last();
+                let buffer_end = last_fitting.unwrap_or(extent).end;
+                buffer =
+                    disk.read_range(file, buffer_start, (buffer_end - buffer_start) as usize)?;
             }
 
-            // Decode the extent's records. Entries from the first of the next extent on were
-            // replaced, and are left out.
-            let end = self.first_of(following).min(last.next());
-            let crc_seed = crc_seed_of(segment).at_offset(start);
-            let mut at = (extent.at - start) as usize;
+            // Decode the extent's records. Stop at the index at which the next extent begins: any
+            // further entries in this extent have been replaced.
+            let end = self.first_of(next_place).min(last.next());
+            let crc_seed = crc_seed_of(buffer_segment).at_offset(buffer_start);
+            let mut at = (extent.at - buffer_start) as usize;
             while found.last.index.next() < end {
                 let next = found.last.index.next();
-                let unreadable = || StorageError::Unreadable { file, at: start + at as u64 };
-                let record = Record::read(&part, at, crc_seed).ok_or_else(unreadable)?;
+                let unreadable = || StorageError::Unreadable { file, at: buffer_start + at as u64 };
+                let record = Record::read(&buffer, at, crc_seed).ok_or_else(unreadable)?;
                 if record.kind == RecordKind::Entries {
                     let entries =
-                        decode_entries(&record, &part).filter(|(first, _)| *first <= next);
+                        decode_entries(&record, &buffer).filter(|(first, _)| *first <= next);
                     let (first, entries) = entries.ok_or_else(unreadable)?;
                     found.append(
                         next,

@@ -8,11 +8,13 @@
 //! - The last segment that fits is as large as the space that is left, and a pack is as large as
 //!   the chunks that wait for it.
 //! - A file is rewritten when a quarter of it is dead (`packs/garbage.rs`).
-//! - An idle server abandons the segments of its log if they hold much dead data. It starts a short
-//!   segment, and saves a snapshot there. Then the log needs no earlier segment.
+//! - An idle server abandons the segments of its log if they hold much dead data. It starts a
+//!   *short* segment, which is much smaller than usual, and saves a snapshot there. Then the log
+//!   needs no earlier segment.
 //!
-//! Large writes are refused while small ones still fit. So the disk may stay nearly full
-//! permanently, without ever triggering the cleanup for full disks (`disk_full.rs`).
+//! The cleanup for full disks (`disk_full.rs`) cannot replace these measures. The server refuses
+//! large writes while small ones still fit, so the disk may stay nearly full permanently, without
+//! ever triggering that cleanup.
 
 use super::SegmentLog;
 use super::compaction::SegmentFile;
@@ -20,41 +22,43 @@ use super::disk_full::SHORT_FILE_PART;
 use crate::disk::Disk;
 use crate::{Reserve, Storage};
 
-/// Large entries leave `1 / HEADROOM_PART` of a disk to small ones, but at least a sixteenth of a
-/// segment, and at most two segments.
+/// The headroom, which only small entries may use, is `1 / HEADROOM_PART` of the disk. It is at
+/// least a sixteenth of a segment, and at most two segments.
 const HEADROOM_PART: u64 = 64;
-/// In addition to the headroom, the log leaves `1 / SLACK_PART` of a segment's size unused. It is
-/// for packs, for other files on the disk, and for the entries in flight to a server that then
-/// catches up by a snapshot.
+/// In addition to the headroom, the log leaves `1 / SLACK_PART` of a segment's size unused. This
+/// slack is for packs, for other files on the disk, and for the entries in flight to a server that
+/// then catches up by a snapshot.
 const SLACK_PART: u64 = 2;
-/// With free space for fewer segments than this, the log takes the measures in the module's
-/// documentation.
+/// When the free space is less than this many segments, the log saves space: it creates smaller
+/// files, and gets rid of dead data sooner.
 const LITTLE_SPACE: u64 = 16;
 /// The log abandons its segments only if that gains at least `1 / GAIN_PART` of the free space,
 /// and at least `1 / GAIN_PART` of a segment.
 const GAIN_PART: u64 = 16;
 
 impl<D: Disk> SegmentLog<D> {
-    /// Measures and returns how many bytes of large entries fit, if the disk can tell. If that is
-    /// little, also starts to reclaim space.
+    /// Measures and returns how many bytes of large entries fit, or `None` if the disk cannot tell.
+    /// If space is short, also starts to reclaim some.
     pub(super) fn update_free_space(&mut self) -> Option<u64> {
-        let (free, size) = self.disk.space()?;
-        let whole = self.options.segment_bytes;
-        let headroom = (size / HEADROOM_PART).clamp(whole / 16, 2 * whole);
+        let (disk_free, disk_size) = self.disk.space()?;
+        let segment_bytes = self.options.segment_bytes;
+        let headroom = (disk_size / HEADROOM_PART).clamp(segment_bytes / 16, 2 * segment_bytes);
+        let slack = segment_bytes / SLACK_PART;
 
         // Count the space on the disk and in the current segment, less the slack and the headroom.
-        let free = free.saturating_sub(self.segments.bytes_to_create(self.synced));
-        let (free, rest) = if self.is_out_of_space() { (0, 0) } else { (free, self.rest()) };
+        let unallocated = disk_free.saturating_sub(self.segments.bytes_to_create(self.synced));
+        let (on_disk, in_segment) =
+            if self.is_out_of_space() { (0, 0) } else { (unallocated, self.rest()) };
         let free_space =
-            free.saturating_sub(whole / SLACK_PART).saturating_add(rest).saturating_sub(headroom);
+            on_disk.saturating_sub(slack).saturating_add(in_segment).saturating_sub(headroom);
         self.free_space = Some(free_space);
 
         if self.little_space().is_none() {
             self.packs.set_little_space(None);
-            // The next snapshot may begin a whole pack.
+            // Leave room for a full-size pack, which the next snapshot may create.
             return Some(free_space.saturating_sub(self.options.pack_bytes));
         }
-        self.packs.set_little_space(Some(free.saturating_sub(headroom)));
+        self.packs.set_little_space(Some(on_disk.saturating_sub(headroom)));
         self.reclaim_space();
         Some(free_space)
     }
@@ -67,43 +71,51 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Returns the size of the next segment, of which `needed` bytes are about to be used.
     pub(super) fn next_segment_bytes(&self, needed: u64) -> u64 {
-        let whole = self.options.segment_bytes;
-        let part = (whole / SHORT_FILE_PART).max(1);
-        let slack = whole / SLACK_PART;
-        // Small entries may take some of the slack.
-        let least = if needed <= part { part } else { needed + slack };
+        let full_size = self.options.segment_bytes;
+        // The size of a shorter segment is a multiple of this unit.
+        let unit = (full_size / SHORT_FILE_PART).max(1);
+        let slack = full_size / SLACK_PART;
+
+        // A record that fits into one unit may use the slack. A larger record must leave it free.
+        let min_free = if needed <= unit { unit } else { needed + slack };
         let bytes = match self.disk.space() {
-            Some((free, _)) if free >= least => {
+            Some((free, _)) if free >= min_free => {
                 let taken = self.segments.bytes_to_create(self.synced) + slack;
                 let left = free.saturating_sub(taken);
-                if left < whole { (left - left % part).max(part) } else { whole }
+                if left < full_size { (left - left % unit).max(unit) } else { full_size }
             }
-            // If not even a short segment fits, the log waits until a whole one does.
-            _ => whole,
+            // The free space is unknown, or not even a short segment fits. In the latter case, the
+            // log waits until a full-size segment fits.
+            _ => full_size,
         };
         bytes.max(needed)
     }
 
-    /// Returns whether to begin a segment only so that its header can state a later beginning of
-    /// the log (`compaction.rs`). That wastes the rest of the current segment, so it has to free
-    /// more than that.
+    /// Returns whether to begin a new segment before the current one is full. The header of a new
+    /// segment allows the unneeded old segments to be removed (`compaction.rs`). But the rest of
+    /// the current segment is wasted, so the removal has to be worth it.
     pub(super) fn is_new_segment_worthwhile(&self) -> bool {
+        // Getting rid of a corrupted segment is always worth it, if there is space.
         if let Some(corrupted) = self.segments.corrupted()
             && !self.is_out_of_space()
-            && self.segments.unneeded().any(|it| it.number == corrupted)
+            && self.segments.unneeded().any(|segment| segment.number == corrupted)
         {
             return true;
         }
         if self.free_space.is_none() || self.is_out_of_space() {
             return self.segments.frees_several();
         }
-        let is_short = self.segment.bytes < self.options.segment_bytes;
-        (self.segments.frees_several() || self.is_nearly_full() || is_short)
-            && self.gain_from(self.segments.unneeded()) > self.rest()
+
+        // If space is short, freeing even one segment is a reason. In any case, the space that is
+        // freed must exceed the space that is wasted.
+        let is_current_short = self.segment.bytes < self.options.segment_bytes;
+        let has_reason = self.segments.frees_several() || self.is_nearly_full() || is_current_short;
+        has_reason && self.gain_from(self.segments.unneeded()) > self.rest()
     }
 
     /// Starts a short segment if there is little free space and the log's segments hold much dead
-    /// data. `unsaved` is the size of the entries that no snapshot covers, which may all be live.
+    /// data. `unsaved` is the size of the entries that no snapshot covers. Their data may still be
+    /// needed, so it does not count as a gain.
     ///
     /// Returns whether the server should now save a snapshot and compact its whole log.
     pub(super) fn leave_wasteful_segments(&mut self, unsaved: u64) -> bool {
@@ -111,21 +123,22 @@ impl<D: Disk> SegmentLog<D> {
         if self.is_out_of_space() {
             return false;
         }
-        let whole = self.options.segment_bytes;
+
+        let full_size = self.options.segment_bytes;
         let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
-        let short = self.short_segment_bytes();
-        // Without space for the short segment, a pack and the next segment, writes would have to
-        // wait.
-        let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short);
-        let min_gain = free_space.max(whole) / GAIN_PART + 2 * short;
+        let short_size = self.short_segment_bytes();
+        // Three short files must fit: this segment, a pack and the next segment. Otherwise, writes
+        // would have to wait for space.
+        let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short_size);
+        let min_gain = free_space.max(full_size) / GAIN_PART + 2 * short_size;
         if !fits || gain < min_gain {
             return false;
         }
 
         // Skip the new segment if an earlier attempt has left the log in a short one that is still
         // at least half empty.
-        if self.segment.bytes > short || self.rest() < short / 2 {
-            self.begin_segment_of(short);
+        if self.segment.bytes > short_size || self.rest() < short_size / 2 {
+            self.begin_segment_of(short_size);
             self.batch_requested = true;
         }
         true
@@ -134,17 +147,22 @@ impl<D: Disk> SegmentLog<D> {
     /// Returns whether the log still needs a corrupted segment, so that the server should save a
     /// snapshot to get rid of it. If that is the current segment, also starts a new one.
     pub(super) fn leave_corrupted_segment(&mut self) -> bool {
-        let corrupted = self.segments.corrupted().filter(|_| !self.is_out_of_space());
-        if corrupted == Some(self.segment.number) {
+        let Some(corrupted) = self.segments.corrupted() else { return false };
+        if self.is_out_of_space() {
+            return false;
+        }
+
+        if corrupted == self.segment.number {
             self.begin_segment_of(self.short_segment_bytes());
             self.batch_requested = true;
         }
-        corrupted.is_some()
+        true
     }
 
     /// Returns the size of a short segment that can hold the record of the next snapshot.
     fn short_segment_bytes(&self) -> u64 {
-        // The snapshot's record may have grown since the last one.
+        // Allow for twice the size of the last snapshot's record, because the next one may be
+        // larger. Records are aligned to 8 bytes.
         (self.options.segment_bytes / SHORT_FILE_PART + 2 * self.snapshot_bytes).next_multiple_of(8)
     }
 
@@ -163,6 +181,8 @@ impl<D: Disk> SegmentLog<D> {
         self.segment.bytes.saturating_sub(self.segment.at)
     }
 
+    /// Returns whether a write is waiting for space, or the disk has had to use its emergency
+    /// reserve.
     fn is_out_of_space(&self) -> bool {
         self.is_full() || self.reserve() == Reserve::Spent
     }

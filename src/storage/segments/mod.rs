@@ -14,26 +14,29 @@
 //! - `batches.rs`: what is submitted to the disk, and when; `disk_full.rs`: what happens to that
 //!   when there is no space; `free_space.rs`: how much space there is.
 //!
-//! **Detecting corruption.** Every record states how far the log was known to be fsynced when the
-//! record was written. Record `n` is therefore protected once a record written after its fsync is
-//! durable itself: any corruption of it is then found at the next start. To keep the unprotected
-//! end short, a small record, the sync mark, is written and fsynced when nothing else has been
-//! written for [`MARK_DELAY`]. Corruption of the unprotected end looks like a write torn by a
-//! crash, and is cut off as such. Within the same delay, a *link* to each new segment is written at
-//! the end of the segment before it, so that the loss of the new segment is noticed even if nothing
-//! of it is left.
+//! **Detecting corruption.** Every record has a sequence number, and states how far the log was
+//! known to be fsynced when the record was written. A record is *protected* once a later durable
+//! record states that it was fsynced. If a protected record is invalid at the next start, recovery
+//! knows that it is corrupted. An invalid unprotected record looks like a write torn by a crash,
+//! and is cut off as such.
 //!
-//! **Backlog.** Whatever is written while a batch is in flight makes up the next one, which
-//! includes at most 1 MiB of chunks. While the disk is full or stalled, all of it stays in memory:
-//! the server carries on, but acknowledges nothing. The server stops if more than
-//! [`Options::backlog_bytes`] of the log or of chunks are waiting, or if an fsync fails. A failed
-//! fsync is never retried.
+//! To keep the unprotected end short, a small record without data, the *sync mark*, is written and
+//! fsynced when nothing else has been written for [`MARK_DELAY`]. Within the same delay, a *link*
+//! to each new segment is written at the end of the segment before it, so that the loss of the new
+//! segment is noticed even if nothing of it is left.
+//!
+//! **Backlog.** The disk applies one *batch* of writes at a time, with one fsync. Whatever is
+//! written while a batch is in flight makes up the next one, which includes at most 1 MiB of
+//! chunks. While the disk is full or stalled, all writes stay in memory: the server carries on, but
+//! acknowledges nothing. The server stops if more than [`Options::backlog_bytes`] of the log or of
+//! chunks are waiting, or if an fsync fails. A failed fsync is never retried.
 //!
 //! **Space.** The log's *base* is the last entry that was compacted. Memory holds the latest
 //! entries, the locations of the other entries after the base (`extents.rs`), and the ID and
 //! location of each chunk. On the disk, the log takes up the entries after the base, and a few more
 //! segments. The chunks are in packs and in segments that the log no longer needs. They take up at
-//! most twice their size, plus a pack or two, plus the chunks of a snapshot that is being made.
+//! most twice their size, plus a pack or two, plus the chunks of a snapshot that is being made. A
+//! disk may also keep a *reserve*: space that is set aside for freeing space on a full disk.
 
 mod batches;
 mod compaction;
@@ -97,13 +100,14 @@ use crate::identity::Identity;
 
 /// How long the log has to be idle before the sync mark is written.
 const MARK_DELAY: Duration = Duration::from_millis(50);
-/// The pause between two steps of releasing chunks. Without a pause, the runtime would run dozens
-/// of steps before it looks at its timers.
+/// The pause between two steps of dropping unreferenced chunks. Without a pause, the async runtime
+/// would run dozens of steps in a row, and the server's timers would fire late.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait before a full disk is tried again.
 const RETRY: Duration = Duration::from_millis(100);
-/// A record of entries that is larger than this is split if it does not fit into the current
-/// segment. So at most this many bytes, or the size of one entry, stay unused at a segment's end.
+/// If a record of entries is larger than this and does not fit into the current segment, it is
+/// split into several records. So at most this many bytes, or the size of one entry, stay unused at
+/// a segment's end.
 const MAX_UNUSED_BYTES: usize = 256 << 10;
 
 /// The sizes and limits of a segment log.
@@ -116,14 +120,14 @@ pub(crate) struct Options {
     pub(crate) backlog_bytes: u64,
     /// The size of a pack; a chunk that does not fit gets a pack of its own.
     pub(crate) pack_bytes: u64,
-    /// The maximum number of bytes in chunks that a starting server keeps although no snapshot
-    /// references them.
+    /// The maximum total size of the chunks that a starting server keeps although no snapshot
+    /// references them. They allow an interrupted snapshot transfer to resume.
     pub(crate) unreferenced_bytes: u64,
-    /// The maximum number of bytes in entries that are kept in memory although they are committed
+    /// The maximum total size of the entries that are cached in memory although they are committed
     /// and on the disk.
     pub(crate) cached_bytes: u64,
-    /// Whether snapshots may refer to large payloads in the log, as those of the file store do. Such
-    /// payloads stay in memory until the log is compacted.
+    /// Whether a snapshot may refer to large payloads in the log instead of copying them, as the
+    /// file store's snapshots do. Such payloads stay in memory until the log is compacted.
     pub(crate) shares_payloads: bool,
     /// How many IDs a list of chunks should have on average.
     pub(crate) list_length: usize,
@@ -140,7 +144,7 @@ pub(crate) struct SegmentLog<D> {
     pub(crate) label: Option<Rc<dyn Label>>,
     options: Options,
     vote: Vote,
-    /// `current_term` when the log last changed.
+    /// The server's term when entries were last appended, or replaced by a snapshot.
     last_append_term: Term,
     /// The latest entries, in memory.
     log: MemoryLog,
@@ -151,20 +155,20 @@ pub(crate) struct SegmentLog<D> {
     snapshots: Snapshots,
     segments: Segments,
     packs: Packs,
-    /// The torn tail that was cut off when the log was opened.
+    /// The incomplete last write, left by a crash, that was cut off when the log was opened.
     torn: Option<TornTail>,
     /// The file and offset of each byte that was corrected when the log was opened.
     pub(crate) corrected: Vec<(FileId, u64)>,
     segment: Segment,
-    /// The number of the last record written.
+    /// The sequence number of the last record written, which may still be queued in memory.
     sequence: u64,
-    /// The last record that carries data.
+    /// The sequence number of the last record that carries data: a vote, entries or a snapshot.
     written: WriteId,
     /// Every record up to this one is durable.
     synced: u64,
     durable: Durable,
-    /// A durable record states that every record up to this one was synced. If that is less than
-    /// what was written, a sync mark has to follow.
+    /// The last record that a later durable record states to be synced, so that recovery would
+    /// detect its corruption. While this is less than `written`, a sync mark has to follow.
     protected: u64,
     /// The changes to segments that are waiting for the next batch.
     queue: Vec<Change>,
@@ -172,7 +176,8 @@ pub(crate) struct SegmentLog<D> {
     links: Vec<Change>,
     /// Chunk writes for which there was no space.
     deferred_chunks: Vec<Change>,
-    /// Whether the last batch left out the log's records, because there is no space for them.
+    /// Whether the last batch had only chunks or only removals, and left out the log's records
+    /// because there was no space for them.
     chunks_alone: bool,
     /// The size of the records in `queue`.
     queued_bytes: u64,
@@ -183,14 +188,14 @@ pub(crate) struct SegmentLog<D> {
     /// The files that are waiting to be removed.
     obsolete_files: VecDeque<FileId>,
     removal_clock: RemovalClock,
-    /// Old segments that are kept because a list of chunks is lost, and may have referred to them.
-    /// They become obsolete once another snapshot is durable.
+    /// Old segments that would be obsolete, except that a list of chunks is lost. That list may
+    /// have referred to chunks in them, so they are kept until another snapshot is durable.
     doubtful_files: Vec<FileId>,
     /// The batch in flight.
     batch: Option<Batch>,
     /// Whether to submit a batch as soon as the disk is ready for one.
     batch_requested: bool,
-    /// When more chunks may be released.
+    /// When the next step of dropping unreferenced chunks may run.
     release_at: Time,
     /// When to try a full disk again.
     retry_at: Option<Time>,
@@ -198,15 +203,15 @@ pub(crate) struct SegmentLog<D> {
     full: bool,
     /// How many bytes of large entries fitted when the disk was last measured.
     free_space: Option<u64>,
-    /// What the queued changes are for.
+    /// What the queued changes are for, which decides whether they may use the disk's reserve.
     purpose: Purpose,
-    /// When the sync mark is due, if it is.
+    /// When to write a sync mark; `None` if no mark is scheduled.
     mark_at: Option<Time>,
-    /// When to check whether the reserve can be replenished, if it is incomplete.
+    /// When to try to replenish the disk's reserve. This applies only if part of it has been used.
     probe: Option<Time>,
     /// The error that has stopped the storage. Nothing is written after it.
     failure: Option<StorageError>,
-    /// Set when entries could not be read.
+    /// The error of a failed read of entries. `read` cannot return it, so `durable` does.
     unreadable: RefCell<Option<StorageError>>,
 }
 
@@ -219,12 +224,13 @@ struct Segment {
     bytes: u64,
 }
 
-/// What a batch makes durable.
+/// The description of a batch in flight, which says what will be durable when the batch is done.
 struct Batch {
     /// The last record in the batch.
     sequence: u64,
     durable: Durable,
-    /// The last record that was synced when the batch began.
+    /// The value of `SegmentLog::protected` once the batch is durable. If the batch has records,
+    /// this is the last record that was synced when the batch began.
     protects: u64,
     /// The size of the log's records in the batch.
     bytes: u64,
@@ -272,10 +278,13 @@ impl<D: Disk> SegmentLog<D> {
         let snapshot = Snapshot { meta: founding.snapshot.clone(), ..Snapshot::default() };
         let base = snapshot.meta.last_included;
         let vote = Vote { term, voted_for, recovering };
-        let saved = SnapshotRecord { vote, keep_log: false, snapshot, in_log: Vec::new() }.encode();
-        let needed = (HEADER_BYTES + record::size(saved.len()) + LINK_BYTES) as u64;
+        let snapshot_payload =
+            SnapshotRecord { vote, keep_log: false, snapshot, in_log: Vec::new() }.encode();
+        let needed = (HEADER_BYTES + record::size(snapshot_payload.len()) + LINK_BYTES) as u64;
         let bytes = options.segment_bytes.max(needed);
 
+        // Encode segment 1. Its records have the sequence numbers 1 and 2, and both state that
+        // nothing (0) was synced before them.
         let (segment, create) = Segment::create(identity, options.salt, 1, bytes);
         let mut written = Vec::new();
         let header =
@@ -285,7 +294,7 @@ impl<D: Disk> SegmentLog<D> {
         });
         let at = written.len() as u64;
         record::write(&mut written, segment.crc_seed, at, (RecordKind::Snapshot, 2, 0), |out| {
-            out.extend(saved);
+            out.extend(snapshot_payload);
         });
 
         let write = Change::Write { file: FileId::Log(1), at: 0, bytes: written.into() };
@@ -329,9 +338,9 @@ impl<D: Disk> SegmentLog<D> {
         mut found: RecoveredLog,
         packs: Packs,
     ) -> Self {
-        // Entries covered by the snapshot are not applied again. `load` reads them from the disk
-        // once more, which costs less than the heap fragmentation that copies of them would leave
-        // behind.
+        // Evict the entries that the snapshot covers before `pack` copies the rest. They will not
+        // be applied again, so their copies would soon be freed and leave the heap fragmented. It
+        // costs less to let `load` read them from the disk once more.
         let covered = found.snapshot.meta.last_included.index;
         found.log.evict_entries(covered, options.cached_bytes);
         found.log.pack();
@@ -346,9 +355,10 @@ impl<D: Disk> SegmentLog<D> {
         let (doubtful_files, obsolete_files): (Vec<_>, Vec<_>) =
             obsolete_files.partition(|file| lacks_list && *file < first_needed);
 
-        // The log last changed in the term of its last entry or later, so assume the former. With a
-        // later term, such as that of a vote written since, the server could take entries that
-        // replace these in that term for durable.
+        // The disk does not record in which term the last entries were appended. It was the term of
+        // the last entry or a later one, and the earliest possibility is the safe one. Suppose that
+        // we took the later term of the vote, and the leader of that term then replaced these
+        // entries. The server would regard the replacements as durable before they are.
         let Position { term: last_append_term, index: last } = found.log.last;
         let sequence = found.end.next - 1;
         let number = found.last_segment;
@@ -409,12 +419,15 @@ impl<D: Disk> SegmentLog<D> {
 
         // Catch up on what a crash may have interrupted: links, the sync mark and removals.
         log.link();
-        log.mark_at = (!log.is_protected()).then_some(Time::default());
+        if !log.is_protected() {
+            log.mark_at = Some(Time::default());
+        }
         log.reclaim_space();
         log
     }
 
-    /// Returns the torn tail that was cut off when the log was opened.
+    /// Returns the incomplete last write, left by a crash, that was cut off when the log was
+    /// opened.
     pub(crate) fn torn(&self) -> Option<TornTail> {
         self.torn
     }
@@ -462,7 +475,8 @@ impl<D: Disk> SegmentLog<D> {
         self.written
     }
 
-    /// Sets the chunks of the snapshot that is being received.
+    /// Adds a reference to each chunk of the snapshot that is being received from a leader, and
+    /// releases the references of the previous such snapshot.
     fn set_incoming(&mut self, chunks: BTreeSet<ChunkId>) {
         self.packs.retain(chunks.iter().copied());
         self.packs.release(self.snapshots.set_incoming(chunks));
@@ -550,12 +564,15 @@ impl<D: Disk> Storage for SegmentLog<D> {
             payload::encode_entries(out, gaps, first, &entries);
         });
         self.purpose.has_entries = true;
+
         self.log.truncate(first);
         let location = LogLocation { segment: self.segment.number, at, sequence: self.sequence };
-        // Check the label too, because a new directory records its state machine only after it was
-        // opened.
-        if self.options.shares_payloads && self.label.as_ref().is_none_or(|it| it.shares_payloads())
-        {
+        // Index the large payloads if the state machine's snapshots may refer to them. The options
+        // are not enough to decide that: they are fixed when the log is opened, and a new data
+        // directory records its state machine in the label only later.
+        let shares_payloads = self.options.shares_payloads
+            && self.label.as_ref().is_none_or(|label| label.shares_payloads());
+        if shares_payloads {
             self.payloads.append(first, &entries, location);
         }
         self.extents.append(first, entries.len(), location, self.segment.at);
@@ -565,19 +582,20 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries {
-        let first = self.log.first();
-        if after < self.log.base.index || after.next() >= first {
+        let first_in_memory = self.log.first();
+        let starts_with_evicted = after >= self.log.base.index && after.next() < first_in_memory;
+        if !starts_with_evicted {
             return self.log.read(after, last, max_bytes);
         }
 
         // The first entries were evicted. Read them from the disk, and continue from memory.
-        let on_disk = last.min(first.previous());
+        let last_evicted = last.min(first_in_memory.previous());
         let crc_seed_of =
             |segment| CrcSeed::for_segment(&self.identity, self.options.salt, segment);
-        match self.extents.read(&self.disk, crc_seed_of, after, on_disk, max_bytes) {
+        match self.extents.read(&self.disk, crc_seed_of, after, last_evicted, max_bytes) {
             Ok(mut found) => {
-                if found.last.index.next() == first {
-                    found.append(first, self.log.read(found.last.index, last, max_bytes));
+                if found.last.index.next() == first_in_memory {
+                    found.append(first_in_memory, self.log.read(found.last.index, last, max_bytes));
                 }
                 found.read(after, last, max_bytes)
             }
@@ -630,7 +648,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
         if let Some(segment) = self.packs.segment_of(&id) {
             self.segments.note_corruption(segment);
         }
-        // This writes an empty placeholder, unless the disk has something in the chunk's place.
+        // If a copy of the chunk is stored, even a corrupted one, `put` keeps that copy. Otherwise,
+        // it writes the empty bytes as a placeholder.
         Some(self.packs.put(id, Bytes::new(), self.snapshots.generation(), None))
     }
 
@@ -726,12 +745,15 @@ impl<D: Disk> Storage for SegmentLog<D> {
             durable.chunks = self.packs.last_put();
         }
         let failure = self.failure.clone().or_else(|| self.unreadable.borrow().clone());
-        failure.map_or(Ok(durable), Err)
+        match failure {
+            Some(error) => Err(error),
+            None => Ok(durable),
+        }
     }
 
     fn is_full(&self) -> bool {
-        // Only waiting data records count. Chunks, removals and sync marks may wait too, but that
-        // only delays the next snapshot.
+        // Report a full disk only if a vote, entries or a snapshot are waiting for space. Chunks,
+        // removals and sync marks may have to wait too, but that only delays the next snapshot.
         self.full && self.durable.write < self.written
     }
 
@@ -760,8 +782,9 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn deadline(&self) -> Option<Time> {
-        let release = self.packs.is_releasing().then_some(self.release_at);
-        let other = if self.unreadable.borrow().is_some() {
+        let next_release = self.packs.is_releasing().then_some(self.release_at);
+        let next_disk_event = if self.unreadable.borrow().is_some() {
+            // A read has failed. Make the server call `durable` at once, which returns the error.
             Some(Time::default())
         } else if self.batch.is_some() {
             self.disk.deadline()
@@ -770,6 +793,6 @@ impl<D: Disk> Storage for SegmentLog<D> {
         } else {
             [self.mark_at, self.probe(), self.next_removal()].into_iter().flatten().min()
         };
-        release.into_iter().chain(other).min()
+        [next_release, next_disk_event].into_iter().flatten().min()
     }
 }

@@ -13,6 +13,9 @@
 //! | list | its ID (32), the IDs in it (32 each), where each of these is in the log |
 //! | where in the log | segment (8), offset (4), length (4); zeros if it is not there |
 //!
+//! A chunk is *in the log* if its bytes are part of an entry in a segment, so that it needs no
+//! record in a pack. A *snapshot on the log* is a snapshot that names such chunks.
+//!
 //! Configurations and the metadata of snapshots are in the wire format of postcard.
 //!
 //! The [second checksum](second_checksum) of entries serves only to confirm a
@@ -36,7 +39,7 @@ const ENTRIES_HEAD: usize = 16;
 /// The bytes before the payload of an entry: its term, length and kind.
 const ENTRY_HEAD: usize = 16;
 /// A payload of at least this size is written without being copied into its record's buffer: a
-/// write of its own costs less than a copy. Lower in tests, whose segments are small.
+/// write of its own costs less than a copy. The limit is lower in tests, whose segments are small.
 pub(super) const MIN_UNCOPIED: usize = if cfg!(test) { 16 << 10 } else { 64 << 10 };
 // The kinds of entries.
 const NO_OP: u32 = 0;
@@ -97,7 +100,7 @@ pub(super) struct SnapshotRecord {
 /// Where a chunk of a snapshot is in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ChunkInLog {
-    /// Its position in the snapshot's list of chunks, counted from 0.
+    /// The chunk's position in the snapshot's list of chunks, counted from 0.
     pub(super) chunk: u64,
     pub(super) segment: u64,
     pub(super) at: u64,
@@ -113,16 +116,21 @@ impl SnapshotRecord {
     /// is not known beforehand.
     pub(super) fn encode(&self) -> Vec<u8> {
         let meta = postcard(&self.snapshot.meta);
-        let chunks = self.snapshot.chunks.len() * CHUNK_NAME + self.in_log.len() * 32;
-        let mut out = Vec::with_capacity(VOTE_LENGTH + 16 + meta.len() + chunks);
+        // A location in the log takes 32 bytes. The number of locations, `keep_log` and the length
+        // of the metadata take 16 together.
+        let chunks_length = self.snapshot.chunks.len() * CHUNK_NAME + self.in_log.len() * 32;
+        let mut out = Vec::with_capacity(VOTE_LENGTH + 16 + meta.len() + chunks_length);
+
         if !self.in_log.is_empty() {
             out.extend((self.in_log.len() as u64).to_le_bytes());
             for ChunkInLog { chunk, segment, at, length } in &self.in_log {
-                out.extend(
-                    [chunk, segment, at, length].into_iter().flat_map(|it| it.to_le_bytes()),
-                );
+                out.extend(chunk.to_le_bytes());
+                out.extend(segment.to_le_bytes());
+                out.extend(at.to_le_bytes());
+                out.extend(length.to_le_bytes());
             }
         }
+
         self.vote.encode(&mut out);
         out.extend(u32::from(self.keep_log).to_le_bytes());
         out.extend((meta.len() as u32).to_le_bytes());
@@ -133,6 +141,7 @@ impl SnapshotRecord {
         out
     }
 
+    /// Decodes the payload of a snapshot record in `file`. Returns `None` if it is malformed.
     pub(super) fn of(record: &Record, file: &[u8]) -> Option<Self> {
         Self::decode(record.kind, record.payload(file))
     }
@@ -152,23 +161,28 @@ impl SnapshotRecord {
 
         let vote = Vote::decode(&mut payload)?;
         let keep_log = u32::from_le_bytes(payload.take()?) != 0;
-        let length = u32::from_le_bytes(payload.take()?) as usize;
-        let (meta, chunks) = payload.0.split_at_checked(length)?;
-        let meta: SnapshotMeta = postcard::from_bytes(meta).ok()?;
-        let (chunks, rest) = chunks.as_chunks();
-        let chunks: Arc<[ChunkId]> = chunks.iter().map(|name| ChunkId(*name)).collect();
-        let is_valid = rest.is_empty() && in_log.iter().all(|it| it.chunk < chunks.len() as u64);
+        let meta_length = u32::from_le_bytes(payload.take()?) as usize;
+        let (meta_bytes, id_bytes) = payload.0.split_at_checked(meta_length)?;
+        let meta: SnapshotMeta = postcard::from_bytes(meta_bytes).ok()?;
+        let (ids, leftover) = id_bytes.as_chunks();
+        let chunks: Arc<[ChunkId]> = ids.iter().map(|id| ChunkId(*id)).collect();
+
+        let is_valid = leftover.is_empty()
+            && in_log.iter().all(|location| location.chunk < chunks.len() as u64);
         is_valid.then_some(Self { vote, keep_log, snapshot: Snapshot { meta, chunks }, in_log })
     }
 }
 
-/// Reads the entries in a record, and the index of the first. They share the memory of `file`.
+/// Decodes a record of entries. Returns the index of the first entry and the entries, or `None` if
+/// the payload is malformed. The commands in the entries are slices of `file`, not copies.
 pub(super) fn decode_entries(record: &Record, file: &Bytes) -> Option<(Index, Entries)> {
     let mut payload = PayloadReader(record.payload(file));
     let first = Index(payload.read_u64()?);
     let count = u32::from_le_bytes(payload.take()?) as usize;
     // Skip the second checksum.
     payload.take::<4>()?;
+
+    // A malformed count could be huge, so allocate for no more entries than the payload can hold.
     let mut entries = Vec::with_capacity(count.min(payload.0.len() / ENTRY_HEAD));
     for _ in 0..count {
         let term = Term(payload.read_u64()?);
@@ -176,7 +190,7 @@ pub(super) fn decode_entries(record: &Record, file: &Bytes) -> Option<(Index, En
         let kind = u32::from_le_bytes(payload.take()?);
         let (bytes, rest) = payload.0.split_at_checked(length)?;
         payload.0 = rest;
-        let payload = match (kind, length) {
+        let entry_payload = match (kind, length) {
             (NO_OP, 0) => Payload::NoOp,
             (COMMAND, _) => Payload::Command(file.slice_ref(bytes)),
             (CONFIGURATION, _) => {
@@ -184,7 +198,7 @@ pub(super) fn decode_entries(record: &Record, file: &Bytes) -> Option<(Index, En
             }
             _ => return None,
         };
-        entries.push(Entry { term, payload });
+        entries.push(Entry { term, payload: entry_payload });
     }
     payload.0.is_empty().then(|| (first, entries.into()))
 }
@@ -251,7 +265,8 @@ pub(super) fn encode_entries(
     }
 }
 
-/// Returns a checksum of entries that is independent of their record's CRC, and is never 0.
+/// Returns a checksum of entries that is independent of their record's CRC. It is never 0, because
+/// a stored 0 means that the record has no second checksum.
 fn second_checksum(first: Index, entries: &Entries) -> u32 {
     let mut hash = first.0;
     for entry in entries.iter() {
@@ -262,9 +277,11 @@ fn second_checksum(first: Index, entries: &Entries) -> u32 {
     (hash as u32).max(1)
 }
 
-/// Returns whether a record of entries matches its second checksum; `None` if it has none.
+/// Returns whether a record of entries matches its second checksum. Returns `None` if an old
+/// release wrote the record without one.
 pub(super) fn matches_second_checksum(record: &Record, file: &Bytes) -> Option<bool> {
     let Some((first, entries)) = decode_entries(record, file) else { return Some(false) };
+    // The checksum is the last field before the entries.
     let mut field = PayloadReader(&record.payload(file)[ENTRIES_HEAD - size_of::<u32>()..]);
     let stored = field.take().map(u32::from_le_bytes).filter(|stored| *stored != 0)?;
     Some(stored == second_checksum(first, &entries))
@@ -311,7 +328,8 @@ pub(super) fn encode_list(
     }
 }
 
-/// Returns the bytes of the list with this ID, and those of its chunks that are in the log.
+/// Decodes the payload of a list's record. Returns the bytes of the list, and the ID and location
+/// of each of its chunks that is in the log. Returns `None` if the list does not match `id`.
 pub(super) fn decode_list<'a>(
     id: &ChunkId,
     payload: &'a [u8],
@@ -321,6 +339,7 @@ pub(super) fn decode_list<'a>(
     let (list, places) = rest.split_at(rest.len() / (CHUNK_NAME + LISTED_PLACE) * CHUNK_NAME);
     let places = listed(list).zip(places.chunks(LISTED_PLACE)).filter_map(|(id, place)| {
         let mut place = PayloadReader(place);
+        // Segment 0 means that the chunk is not in the log.
         let segment = place.read_u64().filter(|segment| *segment > 0)?;
         let at = u32::from_le_bytes(place.take()?);
         let length = u32::from_le_bytes(place.take()?);
@@ -333,13 +352,13 @@ pub(super) fn decode_chunk_id(record: &Record, pack: &[u8]) -> Option<ChunkId> {
     PayloadReader(record.payload(pack)).take().map(ChunkId)
 }
 
-/// Returns the ID and the length of the chunk whose record begins with these bytes. Nothing is
-/// checked but the kind.
+/// Returns the ID and the length of the chunk or list whose record begins with these bytes, or
+/// `None` if the record is of another kind. The checksum is not verified.
 pub(super) fn decode_chunk_header(header: &[u8]) -> Option<(ChunkId, usize)> {
     let (length, kind) = unverified_length(header)?;
-    let name = PayloadReader(header.get(HEAD..)?).take().map(ChunkId)?;
+    let id = PayloadReader(header.get(HEAD..)?).take().map(ChunkId)?;
     if !kind.is_in_packs() {
         return None;
     }
-    Some((name, length.checked_sub(CHUNK_NAME)?))
+    Some((id, length.checked_sub(CHUNK_NAME)?))
 }

@@ -3,8 +3,8 @@
 //!
 //! The state machine keeps the content of files as slices of the log's own buffers. When such a
 //! slice becomes a chunk of a snapshot, its bytes are on the disk already and need not be written
-//! again, provided that their location is known. Every payload in the index stays in memory, so its
-//! address cannot belong to other bytes.
+//! again, provided that their location is known. The index keeps every payload in it alive, so the
+//! allocator cannot reuse an indexed address for other bytes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -31,7 +31,7 @@ pub(super) struct PayloadIndex {
 struct Indexed {
     index: Index,
     address: usize,
-    /// What `uncopied` was before this entry.
+    /// The value of the running total `PayloadIndex::uncopied` before this entry was added.
     uncopied_before: u64,
 }
 
@@ -54,22 +54,25 @@ pub(super) struct LogLocation {
 }
 
 impl PayloadIndex {
-    /// Adds entries that are in the record at `record`, in place of all entries from `first` on.
+    /// Indexes the large payloads of `entries`, which replace all entries from `first` on. `record`
+    /// is the location of the log record that contains them.
     pub(super) fn append(&mut self, first: Index, entries: &Entries, record: LogLocation) {
         // Forget the entries that are replaced.
-        while let Some(last) = self.order.back().copied().filter(|it| it.index >= first) {
+        while let Some(last) = self.order.back().copied()
+            && last.index >= first
+        {
             self.order.pop_back();
             self.uncopied = last.uncopied_before;
             self.forget(last);
         }
 
-        for ((index, entry), place) in (first.0..).zip(entries.iter()).zip(payload_offsets(entries))
-        {
+        let numbered_entries = (first.0..).zip(entries.iter());
+        for ((index, entry), offset) in numbered_entries.zip(payload_offsets(entries)) {
             let Payload::Command(bytes) = &entry.payload else { continue };
             if bytes.len() >= LARGE_PAYLOAD_BYTES {
                 let index = Index(index);
                 let address = bytes.as_ptr() as usize;
-                let location = LogLocation { at: record.at + place as u64, ..record };
+                let location = LogLocation { at: record.at + offset as u64, ..record };
                 let stored = StoredPayload { index, payload: bytes.clone(), location };
                 self.by_address.insert(address, stored);
                 self.order.push_back(Indexed { index, address, uncopied_before: self.uncopied });
@@ -82,27 +85,31 @@ impl PayloadIndex {
 
     /// Forgets the payloads of the entries up to `to`.
     pub(super) fn compact(&mut self, to: Index) {
-        while let Some(first) = self.order.front().copied().filter(|it| it.index <= to) {
+        while let Some(first) = self.order.front().copied()
+            && first.index <= to
+        {
             self.order.pop_front();
             self.forget(first);
         }
     }
 
-    /// Returns the size of the payloads from this entry on that have at least [`MIN_UNCOPIED`]
-    /// bytes.
+    /// Returns the total size of the payloads of at least [`MIN_UNCOPIED`] bytes, in the entries
+    /// from `first` on.
     pub(super) fn uncopied_bytes_from(&self, first: Index) -> u64 {
-        let place = self.order.partition_point(|it| it.index < first);
-        self.order.get(place).map_or(0, |it| self.uncopied - it.uncopied_before)
+        let place = self.order.partition_point(|entry| entry.index < first);
+        self.order.get(place).map_or(0, |entry| self.uncopied - entry.uncopied_before)
     }
 
     /// Returns the location of these bytes, if they are large and part of an indexed payload.
     pub(super) fn find(&self, bytes: &Bytes) -> Option<LogLocation> {
         let address = bytes.as_ptr() as usize;
+        // Look at the payload that begins closest to this address, at or before it.
         let (start, stored) = self.by_address.range(..=address).next_back()?;
-        let from = address - start;
-        let within =
-            bytes.len() >= LARGE_PAYLOAD_BYTES && from + bytes.len() <= stored.payload.len();
-        within.then(|| LogLocation { at: stored.location.at + from as u64, ..stored.location })
+        let offset = address - start;
+        if bytes.len() < LARGE_PAYLOAD_BYTES || offset + bytes.len() > stored.payload.len() {
+            return None;
+        }
+        Some(LogLocation { at: stored.location.at + offset as u64, ..stored.location })
     }
 
     /// Removes the payload of an entry, unless a later entry has a payload at the same address.

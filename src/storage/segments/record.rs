@@ -6,16 +6,20 @@
 //! | 4 | CRC-32 of the record's place, and of everything below, including the padding |
 //! | 4 | length of the payload |
 //! | 8 | sequence number: 1, 2, 3 ... through all files of the log |
-//! | 4 | lag: how many records before this one is the last that was known to be fsynced |
+//! | 4 | lag: this sequence number minus that of the last record known to be fsynced |
 //! | 4 | kind |
 //! | length | payload |
 //! | 0 to 7 | zeros |
 //!
-//! The place consists of the cluster, the server, the file and the offset, so a record that was
-//! written to the wrong place is not valid there. In segments, it also includes the log's salt,
-//! which is stored only in their headers: clients may know everything else, but cannot forge a
-//! record without it. The checksum of a header includes only the offset, because the header itself
-//! states its owner. Chunks in packs have neither a header nor a sequence: each is record 1.
+//! A record's *place* consists of the cluster, the server, the file and the offset. The checksum
+//! covers it, so a record that was written to the wrong place is not valid there.
+//!
+//! In segments, the checksum also covers the log's *salt*, a random number that is stored only in
+//! the segments' headers. Clients may know everything else, but without the salt they cannot store
+//! content that looks like a valid record. For a header, the place is only the offset, because the
+//! header itself states its owner.
+//!
+//! Packs have no header, and their records are not numbered: each has the sequence number 1.
 //!
 //! The last [`LINK_BYTES`] of a segment are reserved for its *link*, a record that names the next
 //! segment. The link is outside the sequence of the other records.
@@ -65,9 +69,9 @@ pub(crate) enum RecordKind {
     Header = 1,
     /// `current_term`, `voted_for`, and whether the server is recovering.
     Vote = 2,
-    /// Entries that replace all others from the index of the first on.
+    /// Log entries. They replace any earlier entries whose index is at least that of the first one.
     Entries = 3,
-    /// No data: only records how far the log is synced.
+    /// A record without a payload. It is written only to state how far the log is synced.
     SyncMark = 4,
     /// A snapshot, with everything that a [`Vote`](Self::Vote) contains.
     Snapshot = 5,
@@ -75,8 +79,9 @@ pub(crate) enum RecordKind {
     Chunk = 6,
     /// A snapshot of which some chunks are in the log, with their locations.
     SnapshotOnLog = 7,
-    /// At the end of a file, the number of the next one, whose header is durable. The link has the
-    /// sequence number of the record before that header.
+    /// The number of the next segment. It is written at the end of a segment once the next
+    /// segment's header is durable. The link repeats the sequence number of the record before that
+    /// header.
     Link = 8,
     /// A list of chunks, in a pack, with the locations of those that are in the log.
     List = 9,
@@ -116,8 +121,8 @@ pub(super) struct Gap {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     pub(super) identity: Identity,
-    /// A random number that only readers of the headers know. It is the same in all segments of a
-    /// log, so that it survives corruption of one header.
+    /// A random input to the records' checksums, which keeps clients from forging records. It is
+    /// the same in all segments of a log, so that it survives corruption of one header.
     pub(super) salt: u32,
     /// The number of the segment.
     pub(super) file: u64,
@@ -140,9 +145,9 @@ pub(super) struct Beginning {
 /// What the beginning of a segment turned out to contain.
 pub(super) enum ParsedHeader {
     Header(Header, Record),
-    /// A header of this other format.
+    /// A header with this unsupported format version.
     Format(u32),
-    /// No header, or that of another file.
+    /// No valid header, or the header of a segment with another number.
     Nothing,
 }
 
@@ -167,7 +172,7 @@ impl CrcSeed {
         Self { crc: crc_seed.crc ^ salt, ..crc_seed }
     }
 
-    /// Returns the seed for a salt that differs in these bits.
+    /// Returns the seed that results if these bits of the salt are flipped.
     pub(super) fn with_salt_error(self, bits: u32) -> Self {
         Self { crc: self.crc ^ bits, ..self }
     }
@@ -199,15 +204,16 @@ impl RecordKind {
         use RecordKind::{
             Chunk, Entries, Header, Link, List, Snapshot, SnapshotOnLog, SyncMark, Vote,
         };
-        let from_1 = [Header, Vote, Entries, SyncMark, Snapshot, Chunk, SnapshotOnLog, Link, List];
-        from_1.get((number as usize).wrapping_sub(1)).copied()
+        // The kinds are numbered from 1, in this order.
+        let kinds = [Header, Vote, Entries, SyncMark, Snapshot, Chunk, SnapshotOnLog, Link, List];
+        kinds.get((number as usize).wrapping_sub(1)).copied()
     }
 
     pub(super) fn is_in_packs(self) -> bool {
         matches!(self, Self::Chunk | Self::List)
     }
 
-    /// Returns whether such a record carries data that a server wrote.
+    /// Returns whether such a record holds Raft's persistent state: a vote, entries or a snapshot.
     pub(crate) fn is_data(self) -> bool {
         matches!(self, Self::Vote | Self::Entries | Self::Snapshot | Self::SnapshotOnLog)
     }
@@ -241,7 +247,8 @@ pub(crate) fn write(
     write_with_gaps(out, crc_seed, at, numbers, |out, _| payload(out));
 }
 
-/// Like [`write()`], but `payload` may leave gaps in `out`, which are returned in ascending order.
+/// Appends a record like [`write()`], but the closure `payload` may leave large byte strings out of
+/// `out`, and add a `Gap` for each instead. Returns those gaps in ascending order.
 pub(super) fn write_with_gaps(
     out: &mut Vec<u8>,
     crc_seed: CrcSeed,
@@ -279,14 +286,14 @@ fn seal(
     // The checksum covers the bytes in the order in which they will be on the disk, gaps included.
     let crc_seed = if kind == RecordKind::Header { CrcSeed::HEADER } else { crc_seed };
     let mut crc = crc_seed.hasher(at);
-    let mut from = start + 4;
+    let mut from = start + CRC_BYTES;
     for gap in gaps {
         crc.update(&out[from..gap.place]);
         crc.update(&gap.bytes);
         from = gap.place;
     }
     crc.update(&out[from..]);
-    out[start..][..4].copy_from_slice(&crc.finalize().to_le_bytes());
+    out[start..][..CRC_BYTES].copy_from_slice(&crc.finalize().to_le_bytes());
 }
 
 impl Header {
@@ -304,11 +311,12 @@ impl Header {
         out.extend(self.beginning.base.index.0.to_le_bytes());
     }
 
-    /// Parses the header of the segment with this number. Magic and format are at the same offset
-    /// in every format.
+    /// Parses the header of segment number `file`, which begins with `bytes`. The magic bytes and
+    /// the format version are at the same offset in every format, so an unsupported one is
+    /// recognized.
     pub(super) fn of(file: u64, bytes: &[u8]) -> ParsedHeader {
-        let first =
-            Record::read(bytes, 0, CrcSeed::HEADER).filter(|it| it.kind == RecordKind::Header);
+        let first = Record::read(bytes, 0, CrcSeed::HEADER)
+            .filter(|record| record.kind == RecordKind::Header);
         let Some(record) = first else { return ParsedHeader::Nothing };
         let mut payload = PayloadReader(record.payload(bytes));
         match (payload.take(), payload.take().map(u32::from_le_bytes)) {
@@ -347,14 +355,15 @@ impl Record {
         if is_on(Bug::ChecksNoSums) {
             return Some(record);
         }
-        let is_valid = crc_seed.crc(at as u64, &file[at + 4..record.end]) == crc;
+        let is_valid = crc_seed.crc(at as u64, &file[at + CRC_BYTES..record.end]) == crc;
         is_valid.then_some(record)
     }
 
-    /// Parses the bytes at `at` as a record. Returns it with the checksum that it has to have.
+    /// Parses the bytes at `at` as a record. Returns it with its stored checksum, which the caller
+    /// has to verify.
     fn parse_unverified(file: &[u8], at: usize) -> Option<(Self, u32)> {
-        // Check the kind first, because that rejects most other bytes, and whole files are searched
-        // for records.
+        // Check the kind, at offset 20, first. A search calls this for every aligned offset of a
+        // file, and the kind quickly rules out most of them.
         let kind = RecordKind::of(u32::from_le_bytes(PayloadReader(file.get(at + 20..)?).take()?))?;
         let mut head = PayloadReader(&file[at..]);
         let crc = u32::from_le_bytes(head.take()?);
@@ -362,7 +371,7 @@ impl Record {
         let sequence = head.read_u64()?;
         let lag = u64::from(u32::from_le_bytes(head.take()?));
         let end = at.checked_add(size(length)).filter(|end| *end <= file.len())?;
-        // No record can state that it was synced itself.
+        // A lag of 0 is invalid: the record would have been synced before it was written.
         if lag == 0 {
             return None;
         }
@@ -371,15 +380,15 @@ impl Record {
     }
 
     /// Finds every valid record of `file` from offset `at` on whose sequence number is at least
-    /// `least`. Tries every aligned offset, and so finds records after corrupted bytes.
+    /// `min_sequence`. Tries every aligned offset, and so finds records after corrupted bytes.
     pub(super) fn search(
         file: &[u8],
         at: usize,
         crc_seed: CrcSeed,
-        least: u64,
+        min_sequence: u64,
     ) -> impl Iterator<Item = Self> + use<'_> {
         let mut prefix_crcs = None;
-        Self::search_unverified(file, at, least).filter_map(move |(record, crc)| {
+        Self::search_unverified(file, at, min_sequence).filter_map(move |(record, crc)| {
             let prefix_crcs = prefix_crcs.get_or_insert_with(|| PrefixCrcs::of(file));
             if is_on(Bug::ChecksNoSums) {
                 return Some(record);
@@ -389,16 +398,17 @@ impl Record {
         })
     }
 
-    /// Finds whatever looks like the head of a record, whole or not, from `at` on and with a
-    /// sequence number of at least `least`. Also returns the checksum that the record has to have.
+    /// Finds everything from offset `at` on that looks like the head of a record with a sequence
+    /// number of at least `min_sequence`, even if the rest of the record is torn or corrupted.
+    /// Returns each such record with its stored checksum.
     pub(super) fn search_unverified(
         file: &[u8],
         at: usize,
-        least: u64,
+        min_sequence: u64,
     ) -> impl Iterator<Item = (Self, u32)> + use<'_> {
         let places = (at.next_multiple_of(ALIGNMENT)..file.len()).step_by(ALIGNMENT);
         let records = places.filter_map(move |at| Self::parse_unverified(file, at));
-        records.filter(move |(record, _)| record.sequence >= least)
+        records.filter(move |(record, _)| record.sequence >= min_sequence)
     }
 
     pub(super) fn payload<'a>(&self, file: &'a [u8]) -> &'a [u8] {
@@ -437,18 +447,22 @@ impl PrefixCrcs {
     fn of_record(&self, file: &[u8], record: &Record, crc_seed: CrcSeed) -> u32 {
         let at = record.at + ALIGNMENT;
         let end = record.end;
-        let begins = crc_seed.crc(record.at as u64, &file[record.at + 4..at]);
-        let mut crc = Hasher::new_with_initial(begins ^ self.before(file, at));
-        let whole = self.before(file, end);
-        crc.combine(&Hasher::new_with_initial_len(whole, (end - at) as u64));
+        // Hash the record's place and its length field, which ends at `at`, directly.
+        let start_crc = crc_seed.crc(record.at as u64, &file[record.at + CRC_BYTES..at]);
+
+        // Derive the contribution of the bytes `at..end` from the prefixes that end at those
+        // offsets.
+        let mut crc = Hasher::new_with_initial(start_crc ^ self.before(file, at));
+        let crc_up_to_end = self.before(file, end);
+        crc.combine(&Hasher::new_with_initial_len(crc_up_to_end, (end - at) as u64));
         crc.finalize()
     }
 }
 
 /// Returns the salt in the header at the beginning of a segment, without verifying its checksum.
 pub(super) fn unverified_salt(file: &[u8]) -> u32 {
-    const BEFORE: usize = HEAD + MAGIC.len() + size_of::<u32>();
-    let salt = file.get(BEFORE..).and_then(|rest| PayloadReader(rest).take());
+    const SALT_OFFSET: usize = HEAD + MAGIC.len() + size_of::<u32>();
+    let salt = file.get(SALT_OFFSET..).and_then(|rest| PayloadReader(rest).take());
     salt.map_or(0, u32::from_le_bytes)
 }
 

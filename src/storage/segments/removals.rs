@@ -13,7 +13,8 @@ use crate::disk::{Change, Disk};
 
 /// The maximum rate of removals, unless segments are created faster than this.
 const BYTES_PER_MILLISECOND: u64 = 160 << 10;
-/// The log counts as idle if it was not written for this many pauses, which is usually a second.
+/// The log counts as idle if it was not written for this many times the pause between two removals.
+/// With the usual size of a segment, that is about a second.
 const IDLE_PAUSES: u32 = 10;
 
 /// The times from which the next removal is scheduled. The default allows a removal at once.
@@ -28,37 +29,43 @@ pub(super) struct RemovalClock {
 }
 
 impl<D: Disk> SegmentLog<D> {
-    /// Returns when the next obsolete file is to be removed, if there is one.
+    /// Returns when the next obsolete file is to be removed, or `None` if there is no such file.
+    /// The default time means at once.
     pub(super) fn next_removal(&self) -> Option<Time> {
         self.obsolete_files.front()?;
         let RemovalClock { removed_at, written_at, .. } = self.removal_clock;
         Some(match (removed_at, written_at, self.removal_pause()) {
-            (Some(removed), Some(written), Some(pause)) => {
+            (Some(removed_at), Some(written_at), Some(pause)) => {
                 // Wait for the pause to end, or for the log to become idle.
-                (removed + pause).min(written + pause * IDLE_PAUSES)
+                (removed_at + pause).min(written_at + pause * IDLE_PAUSES)
             }
             _ => Time::default(),
         })
     }
 
-    /// Returns the pause between two removals, or `None` if there is to be none.
+    /// Returns the pause between two removals. Returns `None` if the disk is short of space, or if
+    /// segments are so small that the pause would be less than a millisecond.
     fn removal_pause(&self) -> Option<Duration> {
         let millis = self.options.segment_bytes / BYTES_PER_MILLISECOND;
         let has_space = !self.full && self.little_space().is_none();
         (millis > 0 && has_space).then(|| Duration::from_millis(millis))
     }
 
-    /// Adds the removals that are due to the log's changes of the next batch.
+    /// Appends the removals that are due to `changes`, which are the log's part of the next batch.
     pub(super) fn add_removals(&mut self, changes: &mut Vec<Change>, now: Time) {
-        let mut count = changes.iter().filter(|it| matches!(it, Change::Create { .. })).count();
-        // A batch removes as many files as it creates, so that removals keep up. But such a batch
-        // is slow already, so it removes one less if segments are created more slowly than the
-        // limit.
-        if count > 0
-            && let Some(previous) = self.removal_clock.created_at.replace(now)
-            && self.removal_pause().is_some_and(|pause| now.since(previous) > pause)
-        {
-            count -= 1;
+        // Remove as many files as the batch creates, so that removals keep up with a busy log.
+        let mut count =
+            changes.iter().filter(|change| matches!(change, Change::Create { .. })).count();
+
+        // But a batch that creates a file is slow already. If the previous segment was created more
+        // than one pause ago, the scheduled removals can keep up, so remove one file less.
+        if count > 0 {
+            let previous_creation = self.removal_clock.created_at.replace(now);
+            if let Some(created_at) = previous_creation
+                && self.removal_pause().is_some_and(|pause| now.since(created_at) > pause)
+            {
+                count -= 1;
+            }
         }
 
         // Add one more removal if the pause since the last one is over.
@@ -66,15 +73,17 @@ impl<D: Disk> SegmentLog<D> {
             self.removal_clock.removed_at = Some(now);
             count += 1;
         }
-        if self.sequence > self.synced {
+
+        let has_new_records = self.sequence > self.synced;
+        if has_new_records {
             self.removal_clock.written_at = Some(now);
         }
         changes.extend(self.removals(count));
     }
 
-    /// Takes up to `most` obsolete files, and returns the changes that remove them.
-    pub(super) fn removals(&mut self, most: usize) -> impl Iterator<Item = Change> + use<'_, D> {
-        let removed = self.obsolete_files.len().min(most);
-        self.obsolete_files.drain(..removed).map(|file| Change::Remove { file })
+    /// Takes up to `limit` obsolete files, and returns the changes that remove them.
+    pub(super) fn removals(&mut self, limit: usize) -> impl Iterator<Item = Change> + use<'_, D> {
+        let count = self.obsolete_files.len().min(limit);
+        self.obsolete_files.drain(..count).map(|file| Change::Remove { file })
     }
 }

@@ -19,17 +19,17 @@ use crate::{FileId, Snapshot, StorageError, TornTail};
 /// A line of a dump: a record of a log, or an entry in one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogDumpLine {
-    /// The file.
+    /// The segment that contains the record.
     pub file: FileId,
     /// The offset of the record in the file, in bytes.
     pub at: u64,
     /// The sequence number of the record.
     pub sequence: u64,
-    /// The position of the entry, if it is one.
+    /// The term and index of the entry, if the line describes an entry.
     pub entry: Option<Position>,
     /// What kind of record or entry it is.
     pub kind: &'static str,
-    /// The bytes of the record, or of the entry's payload.
+    /// The size of the record, or of the entry's payload, in bytes.
     pub bytes: u64,
     /// Further details.
     pub text: String,
@@ -40,20 +40,21 @@ pub struct LogDumpLine {
 pub struct LogSummary {
     vote: Option<Vote>,
     snapshot: Option<Snapshot>,
-    /// The entries that can be read, ascending.
+    /// The index ranges of the entries that can be read, ascending.
     entries: Vec<RangeInclusive<u64>>,
     last_entry: Option<Position>,
     /// The index and the members of the last configuration entry.
     members: Option<(Index, Vec<ServerId>)>,
     records: u64,
-    /// The runs of lost records that later records follow.
+    /// The runs of corrupted records in the middle of the log, which valid records follow.
     holes: Vec<Hole>,
-    /// Each file of the log, its size, and the next one if there is a link to it.
+    /// Each segment of the log, its size, and its successor if the segment has a record that names
+    /// it.
     segments: Vec<(FileId, u64, Option<FileId>)>,
     /// The segments that the log no longer needs, but that hold chunks of the snapshot.
     kept: Vec<u64>,
     packs: usize,
-    /// The end of the log that is cut off when a server starts.
+    /// The incomplete last write, left by a crash, which is cut off when a server starts.
     pub torn: Option<TornTail>,
 }
 
@@ -66,21 +67,21 @@ pub(crate) fn summarize(
     mut on_line: impl FnMut(&LogDumpLine),
 ) -> (LogSummary, Option<StorageError>) {
     let mut summary = LogSummary::default();
-    let mut reported = 0;
-    let read = summary.read(disk, identity, options, &mut |line| {
-        reported = line.sequence;
+    let mut last_reported = 0;
+    let first_pass = summary.read(disk, identity, options, &mut |line| {
+        last_reported = line.sequence;
         on_line(line);
     });
-    let corruption = read.err();
+    let corruption = first_pass.err();
 
-    // The first pass stops at corruption. Summarize the log again past its holes, but do not
-    // repeat the lines that were already reported.
+    // The first pass stops at the first corrupted record. Summarize the log again, skipping such
+    // records, but do not repeat the lines that were already reported.
     if corruption.as_ref().is_some_and(StorageError::is_corrupted_log)
         && let Ok(log) = CorruptedLog::read(disk, identity)
     {
         summary = LogSummary { packs: summary.packs, ..LogSummary::default() };
         summary.read_corrupted(&log, options, &mut |line| {
-            if line.sequence > reported {
+            if line.sequence > last_reported {
                 on_line(line);
             }
         });
@@ -91,14 +92,14 @@ pub(crate) fn summarize(
 impl LogSummary {
     /// Returns the position of the last readable entry, which may be part of the snapshot.
     pub fn last_entry(&self) -> Option<Position> {
-        let in_snapshot = self.snapshot.as_ref().map(|it| it.meta.last_included);
-        self.last_entry.into_iter().chain(in_snapshot).max_by_key(|it| it.index)
+        let in_snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.meta.last_included);
+        [self.last_entry, in_snapshot].into_iter().flatten().max_by_key(|position| position.index)
     }
 
     /// Returns the members of the latest readable configuration, which may be uncommitted.
     pub fn members(&self) -> Vec<ServerId> {
-        let meta = self.snapshot.as_ref().map(|it| &it.meta);
-        let in_snapshot = meta.map(|it| (it.last_included.index, it.configuration.members()));
+        let meta = self.snapshot.as_ref().map(|snapshot| &snapshot.meta);
+        let in_snapshot = meta.map(|meta| (meta.last_included.index, meta.configuration.members()));
         // Of the two configurations, the one with the higher index is the latest.
         let (_, members) = self.members.clone().max(in_snapshot).unwrap_or_default();
         members
@@ -142,17 +143,20 @@ impl LogSummary {
             self.visit(file, bytes, record, on_line).is_some()
         })?;
 
-        // Recovery reads the files again. Keeping these would take twice the memory that a server
-        // needs.
+        // Free the contents of the files, because `recover` reads them again. With both copies, an
+        // inspection would take twice the memory that a server needs.
         drop(files);
         let found = recover(disk, identity, &Options::default())?;
         self.torn = found.torn;
-        let Position { index: base, .. } = found.log.base;
+
+        // List only the entries that a starting server would have.
+        let base = found.log.base.index;
         let last = found.log.last.index;
         self.entries.clear();
         if last > base {
             self.entries.push(base.0 + 1..=last.0);
         }
+
         let packs = Packs::find(disk, identity, options, &found)?;
         self.kept = packs.kept_segments().collect();
         packs.verify(disk, &found.snapshot)
@@ -229,10 +233,15 @@ impl LogSummary {
             last += 1;
             line.entry = Some(Position::new(entry.term, Index(last)));
             self.last_entry = line.entry;
-            (line.kind, line.bytes) = match &entry.payload {
-                Payload::NoOp => ("no-op", 0),
-                Payload::Command(command) => ("command", command.len() as u64),
-                Payload::Configuration(_) => ("members", 0),
+
+            line.kind = match &entry.payload {
+                Payload::NoOp => "no-op",
+                Payload::Command(_) => "command",
+                Payload::Configuration(_) => "members",
+            };
+            line.bytes = match &entry.payload {
+                Payload::Command(command) => command.len() as u64,
+                Payload::NoOp | Payload::Configuration(_) => 0,
             };
             line.text = match &entry.payload {
                 Payload::Configuration(members) => {
@@ -247,16 +256,20 @@ impl LogSummary {
         // The record's entries replace all others from `first` on. Merge their range with the
         // ranges that it touches or overlaps.
         let mut start = first.0;
-        while let Some(before) = self.entries.pop_if(|it| it.end().saturating_add(1) >= first.0) {
-            start = start.min(*before.start());
+        while let Some(merged) =
+            self.entries.pop_if(|range| range.end().saturating_add(1) >= first.0)
+        {
+            start = start.min(*merged.start());
         }
         self.entries.push(start..=last);
     }
 }
 
+/// Returns a line of text about a snapshot: its last entry, its number of chunks and its members.
 fn describe(snapshot: &Snapshot) -> String {
     let Snapshot { meta, chunks } = snapshot;
-    let chunks = match (chunks.len(), chunks.iter().filter(|id| is_list(id)).count()) {
+    let list_count = chunks.iter().filter(|id| is_list(id)).count();
+    let chunks = match (chunks.len(), list_count) {
         (1, 0) => "1 chunk".to_owned(),
         (1, _) => "1 list of chunks".to_owned(),
         (all, 0) => format!("{all} chunks"),
@@ -264,7 +277,9 @@ fn describe(snapshot: &Snapshot) -> String {
         (all, lists) => format!("{all} chunks, {lists} of them lists of more"),
     };
     match meta.last_included.index {
-        // A server that joins learns the members from the others.
+        // A snapshot at index 0 is the one that the log was formatted with, and holds only the
+        // initial members. It has none on a server that joins, which learns them from the other
+        // servers.
         Index(0) if meta.configuration.voters().is_empty() => "none".to_owned(),
         Index(0) => format!("none; founded with {}", meta.configuration),
         _ => format!("up to {}, {chunks}, {}", meta.last_included, meta.configuration),

@@ -1,8 +1,10 @@
 //! These functions run a CRC backwards, to locate the error in a corrupted record.
 //!
-//! A CRC is linear: the difference between the stored and the computed checksum depends only on the
-//! error, and on its distance from the end. So undoing the CRC's steps, starting from that
-//! difference, arrives at the error.
+//! Here, the *difference* is the XOR of the stored and the computed checksum, and the *error* is
+//! the set of bits that have flipped. A CRC is linear, so the difference does not depend on the
+//! data. It depends only on the error, and on how many bytes follow the error. Starting from the
+//! difference and undoing the CRC's steps for that many bytes, and for the wrong byte itself,
+//! yields the error.
 
 /// The polynomial of CRC-32 (IEEE), with its bits in reverse order.
 const POLYNOMIAL: u32 = 0xedb8_8320;
@@ -21,8 +23,8 @@ pub(super) fn single_byte_errors(
     })
 }
 
-/// Returns the change of the initial value that makes the CRC of `length` bytes differ by
-/// `difference`.
+/// Returns the bits that must be flipped in the initial value of a CRC, so that its result for
+/// `length` bytes changes by `difference`.
 pub(in crate::segments) fn initial_difference(length: usize, difference: u32) -> u32 {
     (0..length).fold(difference, |difference, _| undo_byte(difference))
 }

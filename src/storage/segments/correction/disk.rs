@@ -2,8 +2,9 @@
 //! right values to its readers. A starting server then writes those values to the disk, whereas a
 //! salvage leaves the disk as it is.
 //!
-//! A *hole* is a run of records in the log that are invalid, although they are known to have been
-//! durable (`recovery/holes.rs`).
+//! A record can be corrected if only one of its bytes is wrong (`mod.rs`). In packs, every invalid
+//! record is tried. In the log, only headers and the records in holes are tried. A *hole* is a run
+//! of records that are invalid, although they are known to have been durable (`recovery/holes.rs`).
 
 use std::collections::BTreeMap;
 
@@ -18,10 +19,10 @@ use crate::segments::record::{CrcSeed, HEADER_BYTES, Record};
 use crate::segments::recovery::{CorruptedLog, Hole, Step, recover};
 use crate::{DiskError, DiskFiles, FileId, StorageError};
 
-/// The most bytes that are corrected. A disk with more errors needs to be replaced.
+/// The maximum number of bytes that are corrected. A disk with more errors needs to be replaced.
 const MAX_CORRECTIONS: usize = 4096;
 
-/// The right values of bytes, by their files and offsets.
+/// The correct value of each corrupted byte, by its file and offset.
 type Corrections = BTreeMap<(FileId, u64), u8>;
 
 /// A disk whose reads return corrected bytes.
@@ -35,8 +36,9 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         Self { disk, corrections: Corrections::new() }
     }
 
-    /// Corrects the records of the log that are known to have been durable. Any other invalid
-    /// record may be a torn write, and a later record may have reused its sequence number.
+    /// Corrects the invalid records of the log that are known to have been durable. Other invalid
+    /// records must stay invalid: such a record may be a torn write that an earlier recovery has
+    /// cut off, and a later record may have reused its sequence number.
     pub(crate) fn correct_log(&mut self, identity: &Identity, options: &Options) {
         // Repeat until the log can be recovered or nothing new is corrected. A hole may continue in
         // the next segment, and that shows only once its first part is corrected.
@@ -45,7 +47,8 @@ impl<D: DiskFiles> CorrectedDisk<D> {
             && let Ok(log) = CorruptedLog::read(self, identity)
         {
             let mut found = self.correct_headers(&log);
-            // An error at the end of the log does not affect the holes before it.
+            // Ignore the result of the walk. It fails if the end of the log is corrupted, but has
+            // visited the earlier holes by then.
             _ = log.walk(options.segment_bytes, |step| {
                 if let Step::Hole(hole) = step {
                     correct_hole(&log, hole, &mut found);
@@ -53,9 +56,9 @@ impl<D: DiskFiles> CorrectedDisk<D> {
                 true
             });
 
-            let before = self.corrections.len();
+            let count_before = self.corrections.len();
             self.corrections.append(&mut found);
-            if self.corrections.len() == before {
+            if self.corrections.len() == count_before {
                 return;
             }
         }
@@ -67,9 +70,9 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         let mut found = Corrections::new();
         for (file, bytes, _) in log.segments() {
             let stored = self.read_range(file, 0, HEADER_BYTES).unwrap_or_default();
-            for (at, (stored, right)) in (0..).zip(stored.iter().zip(bytes)) {
-                if stored != right {
-                    found.insert((file, at), *right);
+            for (at, (stored_byte, correct_byte)) in (0..).zip(stored.iter().zip(bytes)) {
+                if stored_byte != correct_byte {
+                    found.insert((file, at), *correct_byte);
                 }
             }
         }
@@ -116,8 +119,8 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         }
 
         let mut bytes = Vec::from(bytes);
-        for ((_, at), right) in corrections {
-            bytes[(at - start) as usize] = *right;
+        for ((_, at), correct_byte) in corrections {
+            bytes[(at - start) as usize] = *correct_byte;
         }
         bytes.into()
     }
@@ -134,18 +137,19 @@ impl<D: Disk> CorrectedDisk<D> {
             return Ok((disk, Vec::new()));
         }
 
-        let write = |(&(file, at), &right)| Change::Write { file, at, bytes: vec![right].into() };
+        let write = |(&(file, at), &byte)| Change::Write { file, at, bytes: vec![byte].into() };
         disk.submit(corrections.iter().map(write).collect(), Time::default());
         match disk.wait() {
             Outcome::Done => Ok((disk, corrections.into_keys().collect())),
-            // A file system that copies on write needs space even for this.
+            // A copy-on-write file system needs free space even to overwrite existing bytes.
             Outcome::Full(_) => Err(StorageError::NoRoom { bytes: corrections.len() as u64 }),
             Outcome::Failed(error) => Err(error.into()),
         }
     }
 }
 
-/// Corrects the records of a hole, from its first one on, as far as that is possible.
+/// Adds the corrections for the records of a hole to `found`. Stops at the first record that cannot
+/// be corrected, because the offset of the next record is then unknown.
 fn correct_hole(log: &CorruptedLog, hole: Hole, found: &mut Corrections) {
     let segment = log.segments().find(|(file, ..)| *file == hole.file);
     let Some((file, bytes, crc_seed)) = segment else { return };

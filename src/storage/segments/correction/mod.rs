@@ -2,12 +2,13 @@
 //! of one server, which may have no other copy of a record that it needs to start.
 //!
 //! The record's CRC locates the error (`crc.rs`). But a larger error can have the same CRC as a
-//! small one, so something else must confirm the result:
+//! single wrong byte, and the "corrected" record would then be wrong. So something other than the
+//! CRC must confirm the result:
 //!
 //! | record | what confirms a correction |
 //! |---|---|
 //! | a chunk or a list | its ID, which is its hash |
-//! | entries | their second checksum, unless an earlier release has written them |
+//! | entries | a second checksum in the payload, which releases up to 0.1.2 did not write |
 //! | any other | nothing; only a single bit of a short record is corrected |
 //!
 //! `disk.rs` finds the records of a disk that need a correction.
@@ -23,9 +24,9 @@ use crate::lists::matches_id;
 pub(super) use crc::initial_difference;
 pub(crate) use disk::CorrectedDisk;
 
-/// The size of the largest record in which a flipped bit is corrected without confirmation. A
-/// random error is then mistaken for a flipped bit at most once in 65,536 times, and an error of
-/// two bits never is.
+/// The size of the largest record in which a flipped bit is corrected without confirmation. Such a
+/// record has 2^16 bits, and there are 2^32 checksums. So a random error is mistaken for a flipped
+/// bit at most once in 65,536 times. An error of two bits is never mistaken for one.
 const MAX_UNCONFIRMED_BYTES: usize = 8 << 10;
 
 /// A record in which one byte was corrected.
@@ -42,16 +43,18 @@ pub(super) struct Correction {
 struct Suspect {
     offset: usize,
     flipped_bits: u8,
-    /// The size of the record without that change.
+    /// The size that the record has once the change is undone.
     record_size: usize,
 }
 
-/// Corrects the record at the beginning of `stored`, if only one of its bytes is wrong.
+/// Corrects the record at the beginning of `stored`. Returns `None` unless changing a single byte
+/// makes the record valid, and that correction can be trusted.
 pub(super) fn correct(stored: &[u8], crc_seed: CrcSeed) -> Option<Correction> {
     let length = record::stated_length(stored)?;
     let with_stated_length = stored.get(..record::size(length as usize)).unwrap_or_default();
     let mut suspects = suspects_by_crc(with_stated_length, crc_seed).chain(wrong_lengths(length));
 
+    // Undo each suspected change in a copy of the record, and check the result.
     suspects.find_map(|Suspect { offset, flipped_bits, record_size }| {
         let mut bytes = stored.get(..record_size)?.to_vec();
         bytes[offset] ^= flipped_bits;
@@ -69,12 +72,13 @@ fn suspects_by_crc(record: &[u8], crc_seed: CrcSeed) -> impl Iterator<Item = Sus
     let difference = record::checksum_difference(record, crc_seed).unwrap_or(0);
 
     // The stored CRC itself may be wrong, if the difference is confined to one of its bytes.
-    let in_crc = difference.to_le_bytes().into_iter().enumerate();
-    let in_crc =
-        in_crc.filter(move |(offset, bits)| u32::from(*bits) << (8 * offset) == difference);
+    let difference_bytes = difference.to_le_bytes().into_iter().enumerate();
+    let in_crc = difference_bytes
+        .filter(move |(offset, bits)| u32::from(*bits) << (8 * offset) == difference);
+
     // Or one of the bytes that the CRC covers may be wrong.
-    let in_rest = crc::single_byte_errors(record_size.saturating_sub(CRC_BYTES), difference);
-    let in_rest = in_rest.map(|(offset, bits)| (CRC_BYTES + offset, bits));
+    let in_rest = crc::single_byte_errors(record_size.saturating_sub(CRC_BYTES), difference)
+        .map(|(offset, bits)| (CRC_BYTES + offset, bits));
 
     let errors = in_crc.chain(in_rest).filter(|(_, bits)| *bits != 0);
     errors.map(move |(offset, flipped_bits)| Suspect { offset, flipped_bits, record_size })
@@ -91,7 +95,7 @@ fn wrong_lengths(length: u32) -> impl Iterator<Item = Suspect> {
 }
 
 impl Correction {
-    /// Returns the bytes of the chunk, if the record is that of a chunk.
+    /// Returns the chunk in the corrected record, or `None` if the record is of another kind.
     pub(super) fn chunk(&self) -> Option<Bytes> {
         let payload = self.record.payload(&self.bytes);
         if self.record.kind != RecordKind::Chunk {
@@ -101,11 +105,14 @@ impl Correction {
         Some(self.bytes.slice_ref(chunk))
     }
 
-    /// Returns whether the correction can be trusted, by the table in the module's documentation.
+    /// Returns whether the correction can be trusted. A chunk or a list must match its hash, and
+    /// entries must match their second checksum. A record that has neither is trusted only if it is
+    /// short and a single bit was flipped.
     fn is_confirmed(&self, flipped_bits: u8) -> bool {
         let Self { record, bytes, .. } = self;
         let id = decode_chunk_id(record, bytes);
-        let is_likely = flipped_bits.count_ones() == 1 && bytes.len() <= MAX_UNCONFIRMED_BYTES;
+        let is_one_bit_of_short_record =
+            flipped_bits.count_ones() == 1 && bytes.len() <= MAX_UNCONFIRMED_BYTES;
 
         match record.kind {
             RecordKind::Chunk => match (id, self.chunk()) {
@@ -115,8 +122,10 @@ impl Correction {
             RecordKind::List => {
                 id.is_some_and(|id| decode_list(&id, record.payload(bytes)).is_some())
             }
-            RecordKind::Entries => matches_second_checksum(record, bytes).unwrap_or(is_likely),
-            _ => is_likely,
+            RecordKind::Entries => {
+                matches_second_checksum(record, bytes).unwrap_or(is_one_bit_of_short_record)
+            }
+            _ => is_one_bit_of_short_record,
         }
     }
 }

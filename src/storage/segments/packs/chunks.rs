@@ -39,31 +39,35 @@ impl Chunks {
         self.get(id)?.place
     }
 
-    /// Returns the next chunk of an endless cycle through all chunks. The lowest byte of the cursor
-    /// is the number of a shard, and the other bytes say how many of that shard's chunks are left
-    /// to visit.
+    /// Returns the next chunk of an endless cycle through all chunks, and advances `cursor`.
+    /// Returns `None` if the index is empty. The lowest byte of the cursor is the number of a
+    /// shard, and the other bytes say how many of that shard's chunks are left to visit.
     ///
     /// Each shard is visited from its end, because a removal moves the shard's last chunk into the
-    /// gap. A chunk may therefore come twice in a cycle, but no chunk is missed that exists
-    /// throughout it.
+    /// gap. A walk from the front would miss the moved chunk. This way, a chunk may be returned
+    /// twice in a cycle, but no chunk that exists throughout the cycle is missed.
     pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
-        let mut number = *cursor as u8;
-        let mut left = *cursor >> u8::BITS;
+        let mut shard_number = *cursor as u8;
+        let mut unvisited = *cursor >> u8::BITS;
         for _ in 0..=self.shards.len() {
-            let shard = self.shards.get(usize::from(number))?;
-            if let Some(place) = left.min(shard.len() as u64).checked_sub(1) {
-                *cursor = place << u8::BITS | u64::from(number);
-                return shard.get_index(place as usize).map(|(id, _)| *id);
+            let shard = self.shards.get(usize::from(shard_number))?;
+            unvisited = unvisited.min(shard.len() as u64);
+            if unvisited > 0 {
+                let position = unvisited - 1;
+                *cursor = position << u8::BITS | u64::from(shard_number);
+                return shard.get_index(position as usize).map(|(id, _)| *id);
             }
-            number = number.wrapping_add(1);
-            left = u64::MAX;
+
+            // This shard is done. Continue with the whole of the next one.
+            shard_number = shard_number.wrapping_add(1);
+            unvisited = u64::MAX;
         }
         None
     }
 
     /// Returns the chunks that are not on the disk. This scans the whole index.
     pub(super) fn without_place(&self) -> impl Iterator<Item = &ChunkId> {
-        self.shards.iter().flatten().filter(|(_, it)| it.place.is_none()).map(|(id, _)| id)
+        self.shards.iter().flatten().filter(|(_, chunk)| chunk.place.is_none()).map(|(id, _)| id)
     }
 
     /// Returns the index entry of a chunk, and adds an empty one if the chunk is not known.
@@ -72,15 +76,16 @@ impl Chunks {
         self.shards[usize::from(id.0[0])].entry(id).or_default()
     }
 
-    /// Removes a reference to a chunk. If it was the last, removes and returns the chunk.
+    /// Removes one reference to a chunk. If no reference is left, removes the chunk from the index
+    /// and returns its entry.
     pub(super) fn release(&mut self, id: &ChunkId) -> Option<Chunk> {
         let shard = &mut self.shards[usize::from(id.0[0])];
-        let (number, _, chunk) = shard.get_full_mut(id).expect("invariant: it is referenced");
+        let (position, _, chunk) = shard.get_full_mut(id).expect("invariant: it is referenced");
         chunk.references -= 1;
         if chunk.references > 0 {
             return None;
         }
-        shard.swap_remove_index(number).map(|(_, chunk)| chunk)
+        shard.swap_remove_index(position).map(|(_, chunk)| chunk)
     }
 }
 

@@ -1,5 +1,8 @@
 //! [`Files`] tracks the files that contain chunks, and how many bytes of each are *live* (still
-//! needed) or *dead*. A TiB takes 65,536 files, so the totals that garbage collection needs are
+//! needed) or *dead*. Such a file is a pack, or a segment of the log whose entries hold the content
+//! of chunks.
+//!
+//! A TiB of chunks takes 65,536 files, so the totals that garbage collection needs are
 //! updated with each change, and never computed from scratch.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,25 +20,31 @@ pub(super) struct Pack {
     pub(super) used: u64,
     /// The size of the records whose chunks are needed.
     pub(super) live: u64,
-    /// Whether the log still needs the file.
+    /// Whether the file is a segment that the log still needs. Garbage collection ignores such a
+    /// file.
     pub(super) in_log: bool,
-    /// The chunks in it, in order, and some that have been dropped or moved since.
+    /// The chunks that were written to the file, in order. Some may have been dropped or moved
+    /// since.
     pub(super) chunks: Vec<ChunkId>,
 }
 
 impl Pack {
-    /// A file of this size to which nothing is added any more, so that its unused space is dead.
+    /// Returns the entry for a file of this size to which no more chunks are added. All of its
+    /// space counts as used, so whatever is not live is dead.
     pub(super) fn closed(bytes: u64) -> Self {
         Self { bytes, used: bytes, ..Self::default() }
     }
 
-    /// A segment that the log still needs. Its size is counted as part of the log.
+    /// Returns the entry for a segment that the log still needs. The entry has a size of 0, because
+    /// the segment is counted as part of the log.
     pub(super) fn of_log() -> Self {
         Self { in_log: true, ..Self::default() }
     }
 
-    /// Returns the number of bytes that live chunks do not need. A chunk in a segment takes
-    /// slightly less than its record in a pack would, so `live` may exceed `used`.
+    /// Returns the number of used bytes that live chunks do not need.
+    ///
+    /// `live` counts every chunk with the size of a record in a pack. In a segment, a chunk takes
+    /// slightly less than that, so `live` may exceed `used`.
     pub(super) fn dead(&self) -> u64 {
         self.used.saturating_sub(self.live)
     }
@@ -48,7 +57,7 @@ pub(super) struct Files {
     packs: BTreeMap<FileId, Pack>,
     /// The files without live chunks.
     empty: BTreeSet<FileId>,
-    /// The files, each after its number of dead bytes, so that they sort by that number.
+    /// The pair `(dead bytes, file)` for each file, which sorts the files by their dead bytes.
     by_dead_bytes: BTreeSet<(u64, FileId)>,
     /// The total size of the files.
     pub(super) bytes: u64,
@@ -88,7 +97,8 @@ impl Files {
         self.packs.remove(&file);
     }
 
-    /// Changes the entry of a file, if it is known, and keeps the totals up to date.
+    /// Applies `change` to the entry of a file, and keeps the totals up to date. Returns the result
+    /// of `change`, or `None` if the file is not known.
     pub(super) fn update<T>(
         &mut self,
         file: FileId,

@@ -2,17 +2,23 @@
 //! space.
 //!
 //! A chunk is referenced by each retained snapshot, each stored list, and each set of incoming or
-//! pinned chunks that names it. Each `put` also *holds* a reference until a later snapshot is
-//! durable. The *generation* of a `put` is the number of snapshots that were saved before it.
-//! References are added at once, but removed a few at a time, because deleting one file may release
-//! millions.
+//! pinned chunks that names it. *Incoming* chunks belong to a snapshot that is being received, and
+//! *pinned* chunks are still being read.
+//!
+//! A chunk is stored with `put` before the snapshot that names it is saved. So each `put` also
+//! *holds* a reference until a later snapshot is durable. The *generation* of a `put` is the number
+//! of snapshots that were saved before it.
+//!
+//! References are added at once. But a *released* reference is only queued, and the queue is worked
+//! off in small steps, because deleting one file may release millions.
 //!
 //! The bytes of a file are *live* if they belong to a referenced chunk, and *dead* otherwise. The
-//! *open* pack is the one that is being written, and the *worst* pack has the most dead bytes.
+//! *open* pack is the one that is being written, and all others are *closed*. The *worst* pack is
+//! the one with the most dead bytes.
 //!
 //! A pack is removed when none of its chunks is needed. When the closed packs together contain more
 //! dead than live bytes, the live chunks of the worst one are rewritten elsewhere, a batch at a
-//! time. When the copies are durable, the old pack is removed, and the next one follows.
+//! time. When the copies are durable, the old pack is removed, and the rule is applied again.
 //!
 //! On a disk with little space, a file is rewritten as soon as more than a quarter of it is dead,
 //! if its chunks fit. The files then take at most 4/3 of what is live, besides the unused ends of
@@ -41,7 +47,9 @@ impl Packs {
         self.has_garbage |= bytes.is_some();
     }
 
-    /// Returns how many bytes become free when the log no longer needs a segment of this size.
+    /// Returns how many bytes become free when the log no longer needs this segment, whose size is
+    /// `bytes`. The result is 0 if the segment holds so many live chunks that it is not worth
+    /// rewriting.
     pub(in crate::segments) fn gain_from(&self, segment: u64, bytes: u64) -> u64 {
         let live = self.files.get(FileId::Log(segment)).map_or(0, |pack| pack.live);
         let dead = bytes.saturating_sub(live);
@@ -51,7 +59,9 @@ impl Packs {
     /// Returns whether a file is worth rewriting because the disk has little space: more than a
     /// quarter of the file is dead, and its live chunks fit on the disk.
     fn is_rewritten_early(&self, dead: u64, live: u64) -> bool {
-        self.little_space.is_some_and(|space| 3 * dead > live && live <= space)
+        let Some(available) = self.little_space else { return false };
+        let is_over_a_quarter_dead = 3 * dead > live;
+        is_over_a_quarter_dead && live <= available
     }
 
     /// Adds a reference to each of these chunks, stored or not.
@@ -69,28 +79,36 @@ impl Packs {
         }
     }
 
-    /// Keeps a chunk that was put, until those of its generation are released.
+    /// Adds a reference to a chunk that was just put, so that it is kept although no snapshot names
+    /// it yet. `release_older` releases the reference, along with all others of this `generation`.
     pub(super) fn hold(&mut self, id: ChunkId, generation: u64) {
         self.retain([id]);
         match self.held.back_mut() {
-            Some((last, ids)) if *last == generation && ids.len() < RELEASE_STEP => ids.push(id),
+            Some((last_generation, ids))
+                if *last_generation == generation && ids.len() < RELEASE_STEP =>
+            {
+                ids.push(id);
+            }
             _ => self.held.push_back((generation, vec![id])),
         }
     }
 
-    /// Releases the chunks that were put in a lower generation than this.
+    /// Releases the references that `hold` added for the generations below `generation`.
     pub(in crate::segments) fn release_older(&mut self, generation: u64) {
         let older = self.held.partition_point(|(held, _)| *held < generation);
         self.released.extend(self.held.drain(..older).map(|(_, ids)| ids));
     }
 
+    /// Returns whether released references are waiting for `release_some` to remove them.
     pub(in crate::segments) fn is_releasing(&self) -> bool {
         !self.released.is_empty()
     }
 
     /// Removes up to [`RELEASE_STEP`] of the released references, and drops the chunks that have
-    /// none left. That includes chunks that are not on the disk yet: there may be no space for
-    /// them, and then they would keep the next snapshot from being written.
+    /// none left.
+    ///
+    /// If such a chunk is not on the disk yet, its write is cancelled. On a full disk, that write
+    /// could otherwise block the chunks of the next snapshot, which are queued behind it.
     pub(in crate::segments) fn release_some(&mut self) {
         for _ in 0..RELEASE_STEP {
             let Some(ids) = self.released.last_mut() else { break };
@@ -116,45 +134,50 @@ impl Packs {
     /// Forgets the files without live chunks, and returns them for removal. Also starts to rewrite
     /// the worst pack, if the packs together have more dead than live bytes.
     ///
-    /// `free_space` is `Some` if the disk needs space now, and says how many bytes may be
+    /// `rewrite_budget` is `Some` if the disk needs space now, and says how many bytes may be
     /// rewritten. Any single file with more dead than live bytes is then rewritten, if its live
     /// chunks fit.
     pub(in crate::segments) fn collect_garbage(
         &mut self,
         disk: &impl DiskFiles,
-        free_space: Option<u64>,
+        rewrite_budget: Option<u64>,
     ) -> Vec<FileId> {
-        if !self.has_garbage && free_space.is_none() {
+        let needs_space = rewrite_budget.is_some();
+        if !self.has_garbage && !needs_space {
             return Vec::new();
         }
         // If space is needed, look again next time, because chunks that do not fit now may fit
         // later.
-        self.has_garbage = free_space.is_some();
+        self.has_garbage = needs_space;
 
-        // Do not wait for chunks in flight, which may need the very space that these files free.
-        // Only keep the packs that they are written to.
-        let awaited: BTreeSet<_> = self.in_flight.iter().map(|(_, place)| place.pack).collect();
-        let dead: Vec<_> = self.files.empty().filter(|file| !awaited.contains(file)).collect();
-        for file in &dead {
+        // Remove the files without live chunks, except for the packs that chunks are being written
+        // to. Do not wait for those writes to finish, because they may need the space that the
+        // removals free.
+        let being_written: BTreeSet<_> =
+            self.in_flight.iter().map(|(_, place)| place.pack).collect();
+        let removable: Vec<_> =
+            self.files.empty().filter(|file| !being_written.contains(file)).collect();
+        for file in &removable {
             self.files.remove(*file);
         }
-
-        if self.open.is_some_and(|open| dead.contains(&open)) {
+        if self.open.is_some_and(|open| removable.contains(&open)) {
             self.open = None;
         }
+
         if self.waiting.is_empty() && !self.is_releasing() {
-            self.rewrite_worst(disk, free_space);
+            self.rewrite_worst(disk, rewrite_budget);
         } else {
-            // Try again later.
+            // Chunks are still being written or released. Leave the rewriting to a later call.
             self.has_garbage = true;
         }
-        dead
+        removable
     }
 
-    /// Rewrites chunks of the worst pack that is worth it. Passes over a pack whose next chunks are
-    /// all unreadable, because that pack would otherwise block all others until its chunks are
-    /// repaired.
-    fn rewrite_worst(&mut self, disk: &impl DiskFiles, free_space: Option<u64>) {
+    /// Queues one batch of live chunks from the worst pack that is worth rewriting.
+    ///
+    /// If none of those chunks can be read, tries the next worst pack. The unreadable pack would
+    /// otherwise be chosen every time, and block all others until its chunks are repaired.
+    fn rewrite_worst(&mut self, disk: &impl DiskFiles, rewrite_budget: Option<u64>) {
         // The open pack is never rewritten, so close it if it wastes too much of a small disk.
         if let Some(open) = self.open.and_then(|open| self.files.get(open))
             && let waste = open.bytes.saturating_sub(open.live)
@@ -165,24 +188,27 @@ impl Packs {
         }
 
         let mut except: BTreeSet<_> = self.open.into_iter().collect();
-        while let Some(worst) = self.worst_pack(&except, free_space)
-            && !self.rewrite(disk, worst)
-        {
+        while let Some(worst) = self.worst_pack(&except, rewrite_budget) {
+            let has_queued_chunks = self.rewrite(disk, worst);
+            if has_queued_chunks {
+                break;
+            }
             except.insert(worst);
         }
     }
 
     /// Returns the pack with the most dead bytes that is worth rewriting, and is not in `except`.
-    fn worst_pack(&self, except: &BTreeSet<FileId>, free_space: Option<u64>) -> Option<FileId> {
+    /// `rewrite_budget` is `Some` if the disk needs space now, and limits the bytes to be copied.
+    fn worst_pack(&self, except: &BTreeSet<FileId>, rewrite_budget: Option<u64>) -> Option<FileId> {
         let candidates = || self.files.worst_first().filter(|(file, _)| !except.contains(file));
         let mut packs = candidates();
-        let worst = if let Some(free_space) = free_space {
+        let worst = if let Some(budget) = rewrite_budget {
             // Space is needed: take a pack that is mostly dead, and whose live chunks fit into the
-            // free space and the rest of the open pack.
+            // budget and the rest of the open pack.
             let open = self.open.and_then(|open| self.files.get(open));
-            let free_space = free_space + open.map_or(0, |pack| pack.bytes - pack.used);
+            let available = budget + open.map_or(0, |pack| pack.bytes - pack.used);
             let mut packs = packs.take_while(|(_, pack)| pack.dead() > 0);
-            packs.find(|(_, pack)| pack.dead() > pack.live && pack.live <= free_space)
+            packs.find(|(_, pack)| pack.dead() > pack.live && pack.live <= available)
         } else {
             // Otherwise, take the worst pack only if all candidates together are mostly dead.
             let mut dead = self.files.dead;
@@ -197,7 +223,8 @@ impl Packs {
             return Some(file);
         }
 
-        // Only a disk with little space has a lower threshold.
+        // No pack qualifies by the rules above. Give up, unless the disk has little space. On such
+        // a disk, it is enough that more than a quarter of a pack is dead.
         self.little_space?;
         let mut packs = candidates().take_while(|(_, pack)| pack.dead() > 0);
         let early = packs.find(|(_, pack)| self.is_rewritten_early(pack.dead(), pack.live));
@@ -205,32 +232,36 @@ impl Packs {
     }
 
     /// Queues the next live chunks of a pack to be written elsewhere. Takes at most one batch of
-    /// them, because reading them blocks the server. The others follow when these are durable.
-    /// Returns whether any of the chunks could be read.
+    /// them, because reading them blocks the server. A later call takes the next batch, once this
+    /// one is durable. Returns whether any of the chunks could be read.
     fn rewrite(&mut self, disk: &impl DiskFiles, pack: FileId) -> bool {
-        let chunks = &self.chunks;
-        let mut size = 0;
-        let mut next = Vec::new();
-        let place = |id: &ChunkId| chunks.place(id).filter(|place| place.pack == pack);
-        for id in self.files.get(pack).into_iter().flat_map(|pack| &pack.chunks) {
-            let Some(place) = place(id) else { continue };
-            if size > 0 && size + place.record_bytes() > BATCH_BYTES {
+        let Some(file) = self.files.get(pack) else { return false };
+
+        // Choose the batch. Skip the chunks that have been dropped, or moved to another pack.
+        let mut batch_bytes = 0;
+        let mut batch = Vec::new();
+        for id in &file.chunks {
+            let Some(place) = self.chunks.place(id) else { continue };
+            if place.pack != pack {
+                continue;
+            }
+            if batch_bytes > 0 && batch_bytes + place.record_bytes() > BATCH_BYTES {
                 break;
             }
-            size += place.record_bytes();
-            next.push(*id);
+            batch_bytes += place.record_bytes();
+            batch.push(*id);
         }
 
-        let mut found = false;
-        for id in next {
+        let mut has_read_any = false;
+        for id in batch {
             match self.read(disk, &id) {
                 Some(bytes) => {
-                    found = true;
+                    has_read_any = true;
                     self.enqueue(id, bytes);
                 }
                 None => _ = self.lost_chunks.insert(id),
             }
         }
-        found
+        has_read_any
     }
 }

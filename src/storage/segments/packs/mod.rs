@@ -2,17 +2,21 @@
 //! chunk in each record. [`Packs`] writes and reads them.
 //!
 //! A pack is written from front to back. Chunks are added to the batches of the log, at most
-//! [`BATCH_BYTES`] to each, so that the log never waits for more than that. Packs need no sync
-//! marks, because the snapshots that reference a chunk show that it has to be there. If a
-//! referenced chunk cannot be found, it is lost; anything else that cannot be read was torn.
+//! [`BATCH_BYTES`] to each, so that the log never waits for more than that.
+//!
+//! Unlike the log, a pack does not record how far it was fsynced. A snapshot is saved only after
+//! its chunks are durable, so a referenced chunk that cannot be found is lost. Any other unreadable
+//! record counts as a write that was torn by a crash.
 //!
 //! **Chunks in the log are not written again.** The content of files arrives in the log, and a
 //! chunk that is a slice of a payload stays where it is: the record of each snapshot, and that of
 //! each [list](crate::lists), states where its chunks in the log are. A segment that the log no
 //! longer needs is kept like a pack while it contains such chunks.
 //!
-//! A chunk that is put is first *waiting* in memory, then *in flight* in a batch, and finally has a
-//! [`Place`] on the disk. New records go to the *open* pack.
+//! A chunk that is stored with `put` is first *waiting* in memory, then *in flight* in a batch, and
+//! finally has a [`Place`] on the disk. New records go to the *open* pack. Chunks are
+//! reference-counted, and *dropped* when the last reference is gone. The bytes of a file are *live*
+//! if they belong to a referenced chunk, and *dead* otherwise.
 //!
 //! `chunks.rs` indexes the chunks and `files.rs` the files, `garbage.rs` frees space, and `scan.rs`
 //! rebuilds both indexes when a server starts. No other code iterates over all chunks or all files.
@@ -57,39 +61,42 @@ pub(super) struct Packs {
     chunks: Chunks,
     /// The bytes of every list that is stored, whether it is on the disk yet or not.
     lists: BTreeMap<ChunkId, Bytes>,
-    /// The chunks that are referenced because they were put, grouped by generation, which is the
-    /// number of snapshots that were saved before the put.
+    /// The references that `put` has added, so that a chunk is kept until a snapshot names it. They
+    /// are grouped by *generation*: the number of snapshots that were saved before the `put`.
     held: VecDeque<(u64, Vec<ChunkId>)>,
-    /// The references that are yet to be removed.
+    /// The references that are no longer needed. `release_some` removes them in small steps.
     released: Vec<Vec<ChunkId>>,
-    /// The chunks that are not on the disk, and those that are being moved to another pack.
+    /// The bytes of the chunks whose write to a pack is queued or in flight. These are new chunks,
+    /// and chunks that are being moved to another pack.
     waiting: BTreeMap<ChunkId, Bytes>,
     /// The order in which the waiting chunks are written.
     queue: VecDeque<(ChunkId, ChunkWrite)>,
     waiting_bytes: u64,
-    /// The chunks in the log whose record is not durable yet, with the number of that record.
+    /// The chunks that are part of a log record that is not durable yet. Each has its bytes, and
+    /// the sequence number of that record.
     unsynced: BTreeMap<ChunkId, (Bytes, u64)>,
-    /// The chunks of the batch in flight; `None` for one that was dropped meanwhile.
+    /// The chunks of the batch in flight, and where they are written. The ID is `None` if the chunk
+    /// was dropped after the batch was submitted.
     in_flight: Vec<(Option<ChunkId>, Place)>,
     /// The pack that is being written.
     open: Option<FileId>,
     /// The number of the next pack file.
     next_pack: u64,
-    /// The last chunk write.
+    /// The number of the last chunk write that was requested.
     put: ChunkWrite,
     /// Every chunk write up to this one is durable.
     pub(super) durable: ChunkWrite,
     /// Whether chunks were dropped or moved since the last
     /// [`collect_garbage`](Self::collect_garbage).
     has_garbage: bool,
-    /// How many bytes of new files fit on the disk, if space is short.
+    /// How many bytes of new files fit on the disk; `None` unless space is short.
     little_space: Option<u64>,
-    /// The first file and offset at which the scan found no valid chunk, although one may have been
-    /// there.
+    /// The first file and offset at which the scan at startup found no valid chunk, although one
+    /// may have been there. Errors report this as the location of a chunk that was not found.
     unreadable: Option<(FileId, u64)>,
     /// The last chunk that the operating system failed to read, and its error.
     refused: RefCell<Option<(ChunkId, DiskError)>>,
-    /// The chunks that could not be read at the start, or when they were to be moved.
+    /// The chunks that could not be read at startup, or when garbage collection tried to move them.
     lost_chunks: BTreeSet<ChunkId>,
 }
 
@@ -105,6 +112,7 @@ struct Place {
 }
 
 impl Place {
+    /// Returns the size that the chunk's record has, or would have, in a pack.
     fn record_bytes(&self) -> u64 {
         record_bytes(self.length)
     }
@@ -128,8 +136,8 @@ impl Place {
 }
 
 /// Returns the size of the record for a chunk of this length.
-fn record_bytes(chunk: usize) -> u64 {
-    record::size(CHUNK_NAME + chunk) as u64
+fn record_bytes(chunk_length: usize) -> u64 {
+    record::size(CHUNK_NAME + chunk_length) as u64
 }
 
 impl Packs {
@@ -243,9 +251,10 @@ impl Packs {
         }
     }
 
-    /// Returns the bytes of a chunk whose record in a pack has one wrong byte.
+    /// Returns the corrected bytes of a corrupted chunk. Returns `None` unless the chunk is in a
+    /// pack, and its record has exactly one wrong byte.
     pub(super) fn reconstruct(&self, disk: &impl DiskFiles, id: &ChunkId) -> Option<Bytes> {
-        let place = self.chunks.place(id).filter(|it| matches!(it.pack, FileId::Pack(_)))?;
+        let place = self.chunks.place(id).filter(|place| matches!(place.pack, FileId::Pack(_)))?;
         let at = place.record_at();
         // Read enough for the longest chunk, because the wrong byte may be in the record's length,
         // from which `place.length` was taken.
@@ -271,7 +280,10 @@ impl Packs {
         disk: &impl DiskFiles,
         snapshot: &Snapshot,
     ) -> Result<(), StorageError> {
-        self.unreadable_chunks(disk, snapshot).next().map_or(Ok(()), |id| Err(self.lost(id)))
+        match self.unreadable_chunks(disk, snapshot).next() {
+            Some(id) => Err(self.lost(id)),
+            None => Ok(()),
+        }
     }
 
     /// Reads the chunks of a snapshot, each once, and returns those that are missing or corrupted.
@@ -280,28 +292,35 @@ impl Packs {
         disk: &impl DiskFiles,
         snapshot: &Snapshot,
     ) -> impl Iterator<Item = ChunkId> {
-        let named = scan::reachable(snapshot, &self.lists);
-        named.into_iter().filter(|id| self.read(disk, id).is_none())
+        let referenced = scan::reachable(snapshot, &self.lists);
+        referenced.into_iter().filter(|id| self.read(disk, id).is_none())
     }
 
     /// Returns the error for a chunk that cannot be read, with the chunk's location. If the
     /// operating system failed the read, returns that error instead, because the chunk may well be
     /// intact.
     pub(super) fn lost(&self, chunk: ChunkId) -> StorageError {
-        if let Some((_, error)) = self.refused.take().filter(|(refused, _)| *refused == chunk) {
+        let last_read_error = self.refused.take();
+        if let Some((failed_chunk, error)) = last_read_error
+            && failed_chunk == chunk
+        {
             return error.into();
         }
         let place = self.chunks.place(&chunk).map(|place| (place.pack, place.record_at()));
         StorageError::ChunkLost { chunk, unreadable: place.or(self.unreadable) }
     }
 
-    /// Returns the segment that holds a chunk, unless a pack does.
+    /// Returns the number of the segment that holds a chunk, or `None` if the chunk is in a pack or
+    /// not on the disk.
     pub(super) fn segment_of(&self, chunk: &ChunkId) -> Option<u64> {
         let FileId::Log(segment) = self.chunks.place(chunk)?.pack else { return None };
         Some(segment)
     }
 
-    /// Stores a chunk. If its bytes are in the log at `location`, they are not written again. The
+    /// Stores a chunk, and returns the chunk write that must be durable before a snapshot may name
+    /// it. `generation` is the number of snapshots that have been saved so far.
+    ///
+    /// If the chunk's bytes are in the log at `location`, they are not written again. The
     /// record of the next snapshot comes later in the log, so the chunk is durable when the
     /// snapshot is.
     pub(super) fn put(
@@ -311,8 +330,9 @@ impl Packs {
         generation: u64,
         location: Option<LogLocation>,
     ) -> ChunkWrite {
-        // Only a new chunk can stay in the log. One that is referenced already goes to a pack,
-        // because an existing list that names it does not state its place in the log.
+        // Use the bytes in the log only if the chunk is not known yet. If it is already referenced,
+        // a list that names it may be on the disk. That list's record lacks this location, so the
+        // next start would find the chunk only in a pack.
         if let Some(LogLocation { segment, at, sequence }) = location
             && self.chunks.get(&id).is_none()
             && !is_list(&id)
@@ -338,7 +358,9 @@ impl Packs {
             // Copy the bytes, so that they do not keep a larger message in memory.
             self.add_list(id, Bytes::copy_from_slice(&bytes));
         }
-        // A placeholder for a lost chunk that is still waiting gives way to the new bytes.
+
+        // If the empty placeholder of a lost chunk is waiting to be written, cancel that write, so
+        // that the new bytes are queued instead.
         if self.waiting.get(&id).is_some_and(|waiting| is_placeholder(&id, waiting)) {
             self.stop_writing(&id);
             self.queue.retain(|(queued, _)| *queued != id);
@@ -358,8 +380,11 @@ impl Packs {
         }
     }
 
-    /// Forgets the bytes of a chunk that is not on the disk yet. If the chunk is put again, it is
-    /// written again, because the record of a list may have to state other locations by then.
+    /// Forgets the bytes of a chunk that is not on the disk yet, and disregards any write of it
+    /// that is in flight.
+    ///
+    /// If the chunk is put again, it gets a new record. The record in flight is not reused, because
+    /// the record of a list states where its chunks are, and they may have moved by then.
     fn stop_writing(&mut self, id: &ChunkId) {
         let Some(bytes) = self.waiting.remove(id) else { return };
         self.waiting_bytes -= bytes.len() as u64;
@@ -381,14 +406,14 @@ impl Packs {
         self.lost_chunks.extend(lost);
     }
 
-    /// Returns a chunk that could not be read at the start, or when it was to be rewritten. Each
-    /// such loss is reported once.
+    /// Returns a chunk that could not be read at startup, or when garbage collection tried to move
+    /// it. Each such loss is reported once.
     pub(super) fn take_lost_chunk(&mut self) -> Option<ChunkId> {
         self.lost_chunks.pop_first()
     }
 
-    /// Returns those chunks of a snapshot that are in the log. All of its chunks must have been
-    /// put.
+    /// Returns the locations of those chunks of a snapshot that are in a segment and not in a pack.
+    /// All chunks of the snapshot must have been stored with `put`.
     pub(super) fn in_log(&self, snapshot: &Snapshot) -> Vec<ChunkInLog> {
         let mut in_log = Vec::new();
         for (chunk, id) in (0..).zip(snapshot.chunks.iter()) {
@@ -402,21 +427,22 @@ impl Packs {
         in_log
     }
 
-    /// Records that the log is durable up to this record.
+    /// Notes that the log is durable up to record `sequence`. The chunks in those records can be
+    /// read from the disk, so their bytes are no longer kept in memory.
     pub(super) fn log_synced(&mut self, sequence: u64) {
         if !self.unsynced.is_empty() {
             self.unsynced.retain(|_, (_, record)| *record > sequence);
         }
     }
 
-    /// Returns whether no chunk is in memory because its record is not durable yet.
+    /// Returns whether the records of all chunks in the log are durable.
     #[cfg(test)]
     pub(super) fn is_on_disk(&self) -> bool {
         self.unsynced.is_empty()
     }
 
-    /// Takes over a segment that the log no longer needs. Returns whether it is kept for its
-    /// chunks.
+    /// Takes over a segment that the log no longer needs. Returns `true` if the segment holds live
+    /// chunks, and is kept like a pack. Otherwise, the caller must remove its file.
     pub(super) fn adopt_segment(&mut self, segment: u64, bytes: u64) -> bool {
         let file = FileId::Log(segment);
         let adopt = |pack: &mut Pack| {
@@ -425,12 +451,12 @@ impl Packs {
             pack.in_log = false;
             pack.live > 0
         };
-        let Some(kept) = self.files.update(file, adopt) else { return false };
+        let Some(has_live_chunks) = self.files.update(file, adopt) else { return false };
         self.has_garbage = true;
-        if !kept {
+        if !has_live_chunks {
             self.files.remove(file);
         }
-        kept
+        has_live_chunks
     }
 
     /// Queues a chunk for writing, unless it is queued already.
@@ -442,14 +468,14 @@ impl Packs {
         }
     }
 
-    /// Adds waiting chunks to a batch. Adds none while the chunks of an earlier batch are not on
-    /// the disk, because that batch is retried.
+    /// Adds the writes of waiting chunks to a batch. Adds none while the chunks of an earlier batch
+    /// are still in flight, which happens if the disk was full. Those writes are retried first.
     pub(super) fn fill(&mut self, batch: &mut Vec<Change>) {
         if !self.in_flight.is_empty() {
             return;
         }
 
-        let mut bytes = 0;
+        let mut batch_bytes = 0;
         // Take chunks from the queue while they fit. The first chunk of a batch always does.
         while let Some((id, _)) = self.queue.front().copied() {
             let chunk = self.waiting[&id].clone();
@@ -459,7 +485,7 @@ impl Packs {
                 (RecordKind::Chunk, chunk.len())
             };
             let size = record_bytes(length);
-            if bytes > 0 && bytes + size > BATCH_BYTES {
+            if batch_bytes > 0 && batch_bytes + size > BATCH_BYTES {
                 break;
             }
 
@@ -494,12 +520,12 @@ impl Packs {
                     batch.push(Change::Write { file, at, bytes: bytes.into() });
                 }
             }
-            bytes += size;
+            batch_bytes += size;
         }
     }
 
-    /// Allocates space for a record of this size, in a new pack if it does not fit into the open
-    /// one.
+    /// Allocates space for a record of this size, and returns the pack and the offset. If the
+    /// record does not fit into the open pack, adds the creation of a new pack to `batch`.
     fn allocate(&mut self, size: u64, batch: &mut Vec<Change>) -> (FileId, u64) {
         if let Some(file) = self.open
             && let Some(&Pack { bytes, used, .. }) = self.files.get(file)
@@ -509,8 +535,9 @@ impl Packs {
             return (file, used);
         }
 
-        // The previous pack is not closed, so its unused end does not count as dead. Otherwise, two
-        // chunks that do not fit into one pack would be rewritten in turn, without end.
+        // Do not call `close_open_pack` here, which would count the unused end of the previous pack
+        // as dead. If two chunks do not fit into one pack, each of their packs could then look
+        // mostly dead, and garbage collection would rewrite the two in turn, without end.
         //
         // On a disk with little space, the new pack is only as large as the waiting chunks.
         let mut bytes = self.pack_bytes;
@@ -527,7 +554,7 @@ impl Packs {
         (file, 0)
     }
 
-    /// Adds nothing more to the pack that is being written, so that its unused space is dead.
+    /// Stops adding records to the open pack, and counts its unused space as dead.
     fn close_open_pack(&mut self) {
         if let Some(open) = self.open.take() {
             self.files.update(open, |pack| pack.used = pack.bytes);
@@ -553,9 +580,10 @@ impl Packs {
         self.update_durable();
     }
 
-    /// Moves the chunks in flight, for which there was no space, back to the queue if any of them
-    /// was dropped meanwhile, because the others may fit without it. Returns whether they were
-    /// moved.
+    /// Takes back the chunks in flight, after the disk had no space for them.
+    ///
+    /// If any of them has been dropped since, the others may fit without it, so they are moved back
+    /// to the queue and `true` is returned. Otherwise, nothing changes and `false` is returned.
     pub(super) fn withdraw(&mut self) -> bool {
         if self.in_flight.iter().all(|(id, _)| id.is_some()) {
             return false;
@@ -566,14 +594,16 @@ impl Packs {
                 self.queue.push_front((id, write));
             }
         }
-        // Nothing may be written after the gap that these chunks leave in the pack.
+        // The space that was allocated for these chunks stays unwritten. Close the pack, because no
+        // record may follow such a gap.
         self.close_open_pack();
         self.has_garbage = true;
         self.update_durable();
         true
     }
 
-    /// Updates which chunk writes are durable: all before the first one that is waiting.
+    /// Advances `durable` to just before the first queued chunk write, or to the last write if the
+    /// queue is empty. Does nothing while chunks are in flight.
     fn update_durable(&mut self) {
         if self.in_flight.is_empty() {
             let next = self.queue.front().map_or(self.put.0 + 1, |(_, write)| write.0);
@@ -587,8 +617,9 @@ impl Packs {
             pack.live += place.record_bytes();
             pack.chunks.push(id);
         });
-        if let Some(before) = self.chunks.entry(id).place.replace(place) {
-            self.release_place(before);
+        let previous_place = self.chunks.entry(id).place.replace(place);
+        if let Some(previous_place) = previous_place {
+            self.release_place(previous_place);
         }
     }
 

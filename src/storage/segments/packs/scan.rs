@@ -1,9 +1,17 @@
 //! When a server starts, it scans its packs to rebuild the index of its chunks.
 //!
-//! Chunks are not read here, but [verified](Packs::read) whenever they are read later. The header
-//! of each record in a pack says where the next one begins, and the records of the snapshot and of
-//! its lists say where their chunks in the log are. Packs are read completely only if one of the
-//! snapshot's chunks is not found like this.
+//! The scan has four steps:
+//!
+//! 1. `scan_packs` lists the records of all packs. It reads only the header of each record, which
+//!    says where the next one begins.
+//! 2. `find_lists` reads the snapshot's tree of lists, which shows which chunks are referenced.
+//! 3. `find_in_log` adds the chunks that are stored in segments of the log. The records of the
+//!    snapshot and of its lists say where those chunks are.
+//! 4. `find_in_packs` adds the chunks that step 1 has found.
+//!
+//! So the content of most chunks is not read here, but [verified](Packs::read) whenever it is read
+//! later. Only if one of the snapshot's chunks is not found, the scan is repeated and reads the
+//! packs completely.
 //!
 //! If a list has several intact records, the last one is used, because the list's chunks may have
 //! moved since the others were written. For the same reason, a list that the snapshot does not
@@ -37,6 +45,7 @@ enum ScanDepth {
     Records,
 }
 
+/// The result of reading a whole pack.
 struct PackContents {
     chunks: Vec<(ChunkId, Record)>,
     /// The first offset at which there is something other than a chunk.
@@ -44,7 +53,8 @@ struct PackContents {
 }
 
 impl Packs {
-    /// Finds the chunks on a disk with this log. Some of the snapshot's chunks may be missing.
+    /// Builds the index of the chunks on a disk, whose log has been recovered as `log`. It is not
+    /// an error if some of the snapshot's chunks are missing.
     ///
     /// # Errors
     /// If the disk cannot be read.
@@ -54,7 +64,7 @@ impl Packs {
         options: &Options,
         log: &RecoveredLog,
     ) -> Result<Self, DiskError> {
-        let find = |depth| {
+        let scan = |depth| {
             let mut packs = Self::new(*identity, options.pack_bytes);
             let found = packs.scan_packs(disk, depth)?;
             let in_log = packs.find_lists(disk, log, &found);
@@ -68,12 +78,12 @@ impl Packs {
             Ok::<_, DiskError>(packs)
         };
 
-        let packs = find(ScanDepth::Headers)?;
+        let packs = scan(ScanDepth::Headers)?;
         if !packs.lacks_chunk() {
             return Ok(packs);
         }
         drop(packs);
-        find(ScanDepth::Records)
+        scan(ScanDepth::Records)
     }
 
     /// Returns whether a chunk or a list of the snapshot was not found.
@@ -81,7 +91,8 @@ impl Packs {
         self.chunks.without_place().next().is_some()
     }
 
-    /// Returns whether a list of the snapshot is lost. Then it is not known which files it needs.
+    /// Returns whether a list of the snapshot is lost. In that case, it is not known which chunks
+    /// the snapshot references, nor which files hold them.
     pub(in crate::segments) fn lacks_list(&self) -> bool {
         self.chunks.without_place().any(is_list)
     }
@@ -97,8 +108,8 @@ impl Packs {
             let FileId::Pack(number) = file else { continue };
             let bytes = match depth {
                 ScanDepth::Headers => {
-                    // This empty read syncs what an earlier process left unsynced, and drops it
-                    // from the page cache.
+                    // Read zero bytes, for the side effect: `read_prefix` syncs what an earlier
+                    // process left unsynced in the file, and drops it from the page cache.
                     disk.read_prefix(file, 0)?;
                     let bytes = disk.size(file)?;
                     read_headers(disk, file, bytes, &mut found)?;
@@ -127,13 +138,17 @@ impl Packs {
         RecoveredLog { snapshot, in_log, .. }: &RecoveredLog,
         found: &[(ChunkId, Place)],
     ) -> Vec<(ChunkId, Place)> {
-        let place = |segment, at, length| Place { pack: FileId::Log(segment), at, length };
-        let mut in_log: Vec<_> = (in_log.iter())
-            .map(|it| {
-                (snapshot.chunks[it.chunk as usize], place(it.segment, it.at, it.length as _))
+        // Begin with the locations that the snapshot's own record states.
+        let log_place = |segment, at, length| Place { pack: FileId::Log(segment), at, length };
+        let mut in_log: Vec<_> = in_log
+            .iter()
+            .map(|location| {
+                let id = snapshot.chunks[location.chunk as usize];
+                (id, log_place(location.segment, location.at, location.length as usize))
             })
             .collect();
 
+        // The packs may hold several records of the same list.
         let mut copies = BTreeMap::<ChunkId, Vec<Place>>::new();
         for (id, place) in found.iter().filter(|(id, _)| is_list(id)) {
             copies.entry(*id).or_default().push(*place);
@@ -141,13 +156,15 @@ impl Packs {
 
         // Walk the tree of lists, and use the last intact record of each.
         self.retain(snapshot.chunks.iter().copied());
-        let mut wanted: Vec<_> = snapshot.chunks.iter().copied().filter(is_list).collect();
-        while let Some(id) = wanted.pop() {
+        let mut unread_lists: Vec<_> = snapshot.chunks.iter().copied().filter(is_list).collect();
+        while let Some(id) = unread_lists.pop() {
             for copy in copies.remove(&id).into_iter().flatten().rev() {
                 let Some(record) = copy.read_record(disk, &self.identity) else { continue };
                 let Some((list, places)) = decode_list(&id, &record) else { continue };
-                wanted.extend(listed(list).filter(is_list));
-                in_log.extend(places.map(|(id, (log, at, length))| (id, place(log, at, length))));
+                unread_lists.extend(listed(list).filter(is_list));
+                for (chunk, (segment, at, length)) in places {
+                    in_log.push((chunk, log_place(segment, at, length)));
+                }
                 self.add_list(id, Bytes::copy_from_slice(list));
                 self.add_place(id, copy);
                 break;
@@ -158,19 +175,22 @@ impl Packs {
         in_log
     }
 
-    /// Adds the chunks that are in the log. Returns those whose segment has been removed or
-    /// truncated instead of adding them; they may have been rewritten to a pack.
+    /// Adds the chunks in `in_log` to the index. A chunk whose segment has been removed or
+    /// truncated is not added, but returned. It need not be lost, because garbage collection may
+    /// have copied it to a pack.
     fn find_in_log(
         &mut self,
         disk: &impl DiskFiles,
         log: &RecoveredLog,
         in_log: Vec<(ChunkId, Place)>,
     ) -> Result<Vec<(ChunkId, Place)>, DiskError> {
-        // The size of each existing file is looked up, and the file registered, on first use.
-        let mut sizes: BTreeMap<_, _> = disk.files()?.into_iter().map(|it| (it, None)).collect();
+        // `sizes` has a key for each existing file. Its value is `None` until the first chunk in
+        // that file comes up. Then the size is looked up, and the file is registered.
+        let mut sizes: BTreeMap<_, _> =
+            disk.files()?.into_iter().map(|file| (file, None)).collect();
         let mut gone = Vec::new();
         for (id, place @ Place { pack: file, at, length }) in in_log {
-            let bytes = match sizes.get_mut(&file) {
+            let file_size = match sizes.get_mut(&file) {
                 None => 0,
                 Some(Some(bytes)) => *bytes,
                 Some(unknown) => {
@@ -181,7 +201,9 @@ impl Packs {
                     bytes
                 }
             };
-            if at.checked_add(length as u64).is_none_or(|end| end > bytes) {
+
+            let is_past_end = at.checked_add(length as u64).is_none_or(|end| end > file_size);
+            if is_past_end {
                 gone.push((id, place));
             } else if self.chunks.place(&id).is_none() {
                 self.add_place(id, place);
@@ -190,30 +212,36 @@ impl Packs {
         Ok(gone)
     }
 
-    /// Adds the chunks in the packs. Chunks that the snapshot does not reference are kept up to a
-    /// total of `spare` bytes. If a list is lost, all are kept, because any of them may be
-    /// referenced.
+    /// Adds the chunks in the packs to the index. Chunks that the snapshot does not reference are
+    /// kept up to a total of `max_unreferenced` bytes. If a list is lost, all chunks are kept,
+    /// because the list may have named any of them.
     fn find_in_packs(
         &mut self,
         disk: &impl DiskFiles,
         found: Vec<(ChunkId, Place)>,
-        spare: u64,
+        max_unreferenced: u64,
         depth: ScanDepth,
     ) {
-        let mut spare = if self.lacks_list() { u64::MAX } else { spare };
+        let mut budget = if self.lacks_list() { u64::MAX } else { max_unreferenced };
         for (id, place) in found.into_iter().filter(|(id, _)| !is_list(id)) {
             let known = self.chunks.get(&id);
-            if known.is_none() && spare < place.record_bytes() {
+            let is_unreferenced = known.is_none();
+            if is_unreferenced && budget < place.record_bytes() {
                 continue;
             }
+
             // The first copy of a referenced chunk was durable before the snapshot. A further copy,
-            // or an unreferenced chunk, may have been torn by a crash, so verify its hash.
+            // or an unreferenced chunk, may have been torn by a crash, so verify its hash. That is
+            // not necessary after a full scan, which has checked the CRC of every record.
             let was_durable = known.is_some_and(|chunk| chunk.place.is_none());
-            if depth == ScanDepth::Headers && !was_durable && !place.holds_intact(disk, &id) {
+            let may_be_torn = depth == ScanDepth::Headers && !was_durable;
+            if may_be_torn && !place.holds_intact(disk, &id) {
                 continue;
             }
-            if known.is_none() {
-                spare -= place.record_bytes();
+
+            if is_unreferenced {
+                budget -= place.record_bytes();
+                // Keep the chunk until the next snapshot is durable, as if it had just been put.
                 self.hold(id, 0);
             }
             self.add_place(id, place);
@@ -228,10 +256,11 @@ pub(super) fn reachable(
     lists: &BTreeMap<ChunkId, Bytes>,
 ) -> BTreeSet<ChunkId> {
     let mut found = BTreeSet::new();
-    let mut next = snapshot.chunks.to_vec();
-    while let Some(id) = next.pop() {
-        if found.insert(id) {
-            next.extend(lists.get(&id).into_iter().flat_map(|list| listed(list)));
+    let mut unvisited = snapshot.chunks.to_vec();
+    while let Some(id) = unvisited.pop() {
+        let is_new = found.insert(id);
+        if is_new && let Some(list) = lists.get(&id) {
+            unvisited.extend(listed(list));
         }
     }
     found
@@ -255,8 +284,8 @@ impl PackContents {
     }
 }
 
-/// Adds the chunks of a pack of this size, up to the first record whose header is not that of a
-/// chunk.
+/// Adds the chunks and lists of a pack to `found`, reading only the headers of their records. Stops
+/// at `size`, the end of the pack, or at the first bytes that are not such a header.
 fn read_headers(
     disk: &impl DiskFiles,
     pack: FileId,
@@ -264,19 +293,21 @@ fn read_headers(
     found: &mut Vec<(ChunkId, Place)>,
 ) -> Result<(), DiskError> {
     let mut at = 0;
-    let mut read = Bytes::new();
-    let mut wanted = CHUNK_HEAD as u64;
+    // The bytes from offset `at` on that have been read already.
+    let mut buffer = Bytes::new();
+    let mut read_size = CHUNK_HEAD as u64;
     while at + CHUNK_HEAD as u64 <= size {
-        if read.len() < CHUNK_HEAD {
-            read = disk.read_range(pack, at, wanted.min(size - at) as usize)?;
+        if buffer.len() < CHUNK_HEAD {
+            buffer = disk.read_range(pack, at, read_size.min(size - at) as usize)?;
         }
-        let Some((id, length)) = decode_chunk_header(&read) else { break };
+        let Some((id, length)) = decode_chunk_header(&buffer) else { break };
+
         let place = Place { pack, at: at + CHUNK_HEAD as u64, length };
-        let bytes = place.record_bytes();
-        at += bytes;
-        read = read.slice(read.len().min(bytes as usize)..);
+        let record_bytes = place.record_bytes();
+        at += record_bytes;
+        buffer = buffer.slice(buffer.len().min(record_bytes as usize)..);
         // After a short record, more short ones are likely, so read several headers at once.
-        wanted = if bytes < READ_AHEAD / 2 { READ_AHEAD } else { CHUNK_HEAD as u64 };
+        read_size = if record_bytes < READ_AHEAD / 2 { READ_AHEAD } else { CHUNK_HEAD as u64 };
         if at <= size {
             found.push((id, place));
         }
@@ -290,13 +321,13 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
     let mut contents = PackContents { chunks: Vec::new(), unreadable: None };
     let mut at = 0;
     loop {
-        let next = Record::read(bytes, at, crc_seed);
-        let next = next.or_else(|| {
+        let next = Record::read(bytes, at, crc_seed).or_else(|| {
             // Most packs end in zeros. Anything else is corruption, so search for the next record.
             let rest = &bytes[at..];
-            let place = at + rest.iter().position(|byte| *byte != 0)?;
+            let first_nonzero = at + rest.iter().position(|byte| *byte != 0)?;
             contents.unreadable.get_or_insert(at as u64);
-            Record::search(bytes, place / 8 * 8, crc_seed, 1).next()
+            // Round down, because records begin at multiples of 8 bytes.
+            Record::search(bytes, first_nonzero / 8 * 8, crc_seed, 1).next()
         });
         let Some(record) = next else { return contents };
         if let Some(id) = decode_chunk_id(&record, bytes)
@@ -309,7 +340,7 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
 }
 
 /// Returns the records of the snapshot's chunks and lists that have exactly one copy in the packs.
-/// The simulation corrupts these.
+/// The simulation picks the chunks that it corrupts from these records.
 ///
 /// # Errors
 /// If the disk is corrupted already.
@@ -319,7 +350,8 @@ pub(crate) fn single_copy_chunks(
 ) -> Result<Vec<(FileId, Record)>, StorageError> {
     let log = recover(disk, identity, &Options::default())?;
     let packs = Packs::find(disk, identity, &Options::default(), &log)?;
-    let named = reachable(&log.snapshot, &packs.lists);
+    let referenced = reachable(&log.snapshot, &packs.lists);
+
     let mut records = BTreeMap::<ChunkId, Vec<(FileId, Record)>>::new();
     for file in disk.files()? {
         if matches!(file, FileId::Pack(_)) {
@@ -328,6 +360,6 @@ pub(crate) fn single_copy_chunks(
             }
         }
     }
-    records.retain(|id, copies| copies.len() == 1 && named.contains(id));
+    records.retain(|id, copies| copies.len() == 1 && referenced.contains(id));
     Ok(records.into_values().flatten().collect())
 }

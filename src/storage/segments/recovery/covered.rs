@@ -8,10 +8,12 @@
 //! the entries up to the snapshot, as compaction would. It refuses the log unless each hole is
 //! known to have held nothing that is still needed:
 //!
-//! - A hole that is not one record of entries may have held a vote or a snapshot. So a snapshot
-//!   must follow it, which repeats the vote.
-//! - The entries that follow the last hole must begin no later than right after the snapshot. If
-//!   none follow, the length fields in the hole must show that the snapshot covers its entries.
+//! - Unless a hole is recognizably one record of entries, it may have held a vote or a snapshot. A
+//!   later snapshot record must then make up for it, because that record also repeats the vote.
+//! - No entry may be missing between the snapshot and the entries that follow the last hole. For
+//!   example, if the snapshot ends at index 100, those entries must begin at 101 or earlier.
+//! - If no entries follow the last hole, the length fields in the hole must show that the snapshot
+//!   covers all entries that were in it.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +40,7 @@ pub(super) type Skips = BTreeMap<(u64, usize), Skip>;
 #[derive(Clone, Copy)]
 pub(super) struct Skip {
     hole: Hole,
-    /// The offset of the next valid record, unless that is in another segment.
+    /// The offset of the next valid record; `None` if that record is in another segment.
     next_record: Option<usize>,
 }
 
@@ -83,6 +85,8 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         self.recover_log(identity, options).is_ok()
     }
 
+    /// Recovers the log. If it is corrupted, corrects what can be corrected, and tries again
+    /// without the corrupted entries that the snapshot covers.
     fn recover_log(
         &mut self,
         identity: &Identity,
@@ -127,6 +131,7 @@ fn find_holes(
         match step {
             Step::Hole(hole) => last_hole = Some(hole),
             Step::Record(file, _, record) => {
+                // If a hole directly precedes this record, recovery is to continue here.
                 if let Some(hole @ Hole { file: FileId::Log(segment), .. }) = last_hole.take() {
                     let next_record = (file == hole.file).then_some(record.at);
                     skips.insert((segment, hole.at as usize), Skip { hole, next_record });
@@ -139,8 +144,9 @@ fn find_holes(
 }
 
 impl LogFiles {
-    /// Skips the hole after `end`, if there is one. Returns a placeholder record that spans the
-    /// hole, and the end of the log after it.
+    /// Skips the hole that begins at `end`, which is how far the log has been read. Returns a
+    /// placeholder record that spans the hole, and the position after it. Returns `None` if no
+    /// skippable hole begins there.
     pub(super) fn pass_hole(&self, end: LogEnd) -> Option<(Record, LogEnd)> {
         let file = &self.files[end.place];
         let Skip { hole, next_record } = *self.skips.get(&(file.number, end.at))?;
@@ -170,14 +176,15 @@ impl LogFiles {
 impl Replay {
     /// Skips a hole, and keeps track of what it may have changed.
     pub(super) fn skip(&mut self, segment: u64, record: &Record, hole: Hole) {
-        let before = self.last_written.unwrap_or(self.log.last.index);
-        // Compute an upper bound for the last index. The first index in the hole may be corrupted,
-        // but the hole's entries can only continue or replace earlier ones.
+        // Compute an upper bound for the last index of the log. The first index that the hole
+        // states may be corrupted, so it is not used. But the hole's entries can only continue or
+        // replace earlier ones, so the log has grown by at most their count.
+        let last_before_hole = self.last_written.unwrap_or(self.log.last.index);
         let count = match hole.content {
             Content::Entries(_, count) => count,
             _ => u64::MAX,
         };
-        self.last_written = Some(Index(before.0.saturating_add(count)));
+        self.last_written = Some(Index(last_before_hole.0.saturating_add(count)));
         self.is_after_skipped = true;
         self.may_lack_snapshot |= !matches!(hole.content, Content::Entries(..));
 
@@ -194,8 +201,9 @@ impl Replay {
         self.is_after_skipped = false;
     }
 
-    /// Drops the entries that the snapshot covers, if a record was skipped. Returns whether all
-    /// later entries are known.
+    /// Drops the entries that the snapshot covers, if a hole was skipped. Returns `false` if a hole
+    /// may have held something that is still needed: the latest vote, the latest snapshot, or an
+    /// entry after that snapshot.
     pub(super) fn drop_covered_entries(&mut self) -> bool {
         let Some((snapshot, _)) = &self.snapshot else { return true };
         let covered = snapshot.meta.last_included;
@@ -214,14 +222,15 @@ impl Replay {
             return are_all_covered;
         }
 
-        // Otherwise, the entries after the last hole must reach back to the snapshot.
+        // Otherwise, `self.log` holds the entries after the last hole. They must overlap the end of
+        // the snapshot, or begin right after it.
         if !(self.log.base.index..=self.log.last.index).contains(&covered.index) {
             return false;
         }
 
-        let later = self.log.read(covered.index, Index(u64::MAX), u64::MAX);
+        let after_snapshot = self.log.read(covered.index, Index(u64::MAX), u64::MAX);
         self.log = MemoryLog::starting_after(covered);
-        self.log.append(covered.index.next(), later);
+        self.log.append(covered.index.next(), after_snapshot);
         self.extents.compact(covered.index);
         true
     }

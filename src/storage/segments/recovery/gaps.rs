@@ -3,8 +3,9 @@
 //! files.
 //!
 //! Recovery takes the latest snapshot that it can read, and puts a no-op in the place of each later
-//! entry that it cannot. The result is a state that the cluster may never have had. So no server
-//! starts from it by itself, and the salvage reports the loss.
+//! entry that it cannot read. The result is a state that the cluster may never have had. So a
+//! normal start never uses this module. An operator has to request the salvage, which reports the
+//! loss.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ use crate::memory_log::MemoryLog;
 use crate::segments::payload::{SnapshotRecord, Vote, decode_entries};
 use crate::segments::record::{Record, RecordKind};
 
-/// The most entries that are replaced by no-ops. A few bad sectors cannot explain a longer gap.
+/// The maximum number of entries that are replaced by no-ops. A few bad sectors cannot explain a
+/// longer gap.
 const MAX_LOST_ENTRIES: u64 = 1 << 20;
 
 /// Which losses a salvage accepts.
@@ -28,17 +30,17 @@ const MAX_LOST_ENTRIES: u64 = 1 << 20;
 pub enum Tolerance {
     /// Only chunks of the snapshot may be lost. The salvage's report names each of them.
     Chunks,
-    /// Lists of chunks and records of the log may be lost too. Only the file store can report the
-    /// effects of that.
+    /// Lists of chunks and records of the log may be lost too. This is meant for the file store,
+    /// the only state machine that can report how such a loss affects its data.
     Structure,
 }
 
-/// The entries after its snapshot that a salvaged log lacks.
+/// Which entries after the snapshot are missing from a salvaged log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LostEntries {
-    /// The index of the first one, if any is or may be lost.
+    /// The index of the first entry that is or may be lost; `None` if there is no such entry.
     pub first: Option<Index>,
-    /// How many are lost. A loss of unknown size at the end of the log counts as one entry.
+    /// How many entries are lost. A loss of unknown size at the end of the log counts as one entry.
     pub count: u64,
 }
 
@@ -85,8 +87,9 @@ impl Replay {
     }
 }
 
-/// Recovers what is left of a corrupted log. Returns `None` if no snapshot or not the end of the
-/// log is left, or if too many entries are lost.
+/// Recovers what is left of a corrupted log, and also returns which entries are lost. Returns
+/// `None` if no snapshot can be read, if the end of the log is lost, or if too many entries are
+/// lost.
 pub(super) fn recover_with_gaps(
     disk: &impl DiskFiles,
     identity: &Identity,
@@ -110,13 +113,14 @@ pub(super) fn recover_with_gaps(
     let mut lost = LostEntries::default();
     for (index, entry) in state.entries.split_off(&covered.index.next()) {
         let next = log.last.index.next();
-        lost.add(next, index - next);
+        let missing_count = index - next;
+        lost.add(next, missing_count);
         if lost.count > MAX_LOST_ENTRIES {
             return None;
         }
 
         let no_op = Entry { term: log.last.term, payload: Payload::NoOp };
-        let mut entries = vec![no_op; (index - next) as usize];
+        let mut entries = vec![no_op; missing_count as usize];
         entries.push(entry);
         log.append(next, entries.into());
     }
@@ -124,7 +128,9 @@ pub(super) fn recover_with_gaps(
         lost.add(log.last.index.next(), 1);
     }
 
-    // The latest vote may be lost, and the new cluster's term must be above those of all entries.
+    // If the latest vote is lost, the last readable one may have a lower term than the entries.
+    // Raise it, because the new cluster begins in the next term, which must be above those of all
+    // entries.
     let mut vote = state.vote?;
     vote.term = vote.term.max(log.last.term);
     let remains = Remains { vote, snapshot, in_log, log, end, torn };

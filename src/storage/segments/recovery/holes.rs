@@ -3,10 +3,18 @@
 //!
 //! A *hole* is a run of sequence numbers without a valid record, although a later record states
 //! that the first of them was fsynced. After a hole, the walk continues with the next valid record.
-//! The exception is a *doubtful* record: one that may be left over from a torn tail, so that a
-//! later file may have reused its sequence number.
+//!
+//! The exception is a *doubtful* record, which may be left over from a *torn tail*: the unsynced
+//! writes that a crash interrupted. Recovery cuts such a tail off without erasing it, and the
+//! server reuses its sequence numbers in the next segment. So the walk never resumes at a doubtful
+//! record.
 //!
 //! The *salt* is a random input to every record's checksum, and is stored in the segments' headers.
+//! A *link* is a record at the end of a segment that names the next segment, whose header was
+//! durable by then. A *sync mark* is a record without a payload.
+//!
+//! Throughout the file, a `LogEnd` named `end` is how far the walk has come: `end.at` is the offset
+//! after the last valid record, and `end.next` is the sequence number that should follow.
 
 use bytes::Bytes;
 use jangada_raft::Index;
@@ -42,7 +50,7 @@ pub(in crate::segments) struct Hole {
     /// Where the first lost record began.
     pub(in crate::segments) file: FileId,
     pub(in crate::segments) at: u64,
-    /// The sequence numbers of the first and of the last one.
+    /// The sequence numbers of the first and of the last lost record.
     pub(in crate::segments) first: u64,
     pub(in crate::segments) last: u64,
     pub(super) content: Content,
@@ -54,7 +62,8 @@ pub(super) enum Content {
     Nothing,
     Vote,
     Snapshot,
-    /// One record with this many entries. The index of the first is not verified.
+    /// One record of entries, with the index of its first entry and the number of entries. The
+    /// index is read from the corrupted record, and may be wrong.
     Entries(Index, u64),
     Unknown,
 }
@@ -82,6 +91,8 @@ impl CorruptedLog {
     /// Visits the records and the holes in order. `visit` returns whether it could decode a record.
     /// A file without a header is assumed to have had a size of `segment_bytes`.
     ///
+    /// Returns the end of the log, and the torn tail after it if there is one.
+    ///
     /// # Errors
     /// If a record cannot be decoded, or if the end of the log is lost.
     pub(in crate::segments) fn walk(
@@ -90,22 +101,28 @@ impl CorruptedLog {
         mut visit: impl FnMut(Step<'_>) -> bool,
     ) -> Result<(LogEnd, Option<TornTail>), StorageError> {
         let LogFiles { files, beginning, .. } = &self.files;
-        let records: Vec<_> = files.iter().map(LogFile::valid_records).collect();
+        let records_by_file: Vec<_> = files.iter().map(LogFile::valid_records).collect();
 
         // Find how far the log was synced, according to any record or link.
-        let linked = files.iter().filter_map(LogFile::link).map(|(_, header)| header);
-        let synced = records.iter().flatten().map(|record| record.synced).chain(linked).max();
+        let linked_headers = files.iter().filter_map(LogFile::link).map(|(_, header)| header);
+        let last_synced = records_by_file
+            .iter()
+            .flatten()
+            .map(|record| record.synced)
+            .chain(linked_headers)
+            .max();
 
         let next = beginning.sequence;
         let mut end = LogEnd { place: 0, opened: false, bytes: 0, at: 0, next, synced: 0 };
-        for (place, (file, records)) in files.iter().zip(&records).enumerate() {
+        for (place, (file, records)) in files.iter().zip(&records_by_file).enumerate() {
             let bytes = file.header().map_or(segment_bytes, |(header, _)| header.bytes);
-            let doubtful = self.first_doubtful(place, records);
+            let first_doubtful = self.first_doubtful(place, records);
             for record in records {
                 if record.sequence != end.next {
                     // Skip the rest of the file if the gap was never synced, or if the record may
                     // be left over from a torn tail.
-                    if record.sequence >= doubtful || synced < Some(end.next) {
+                    let was_gap_synced = last_synced >= Some(end.next);
+                    if !was_gap_synced || record.sequence >= first_doubtful {
                         break;
                     }
                     if record.sequence < end.next {
@@ -123,8 +140,8 @@ impl CorruptedLog {
             }
         }
 
-        // An unreadable sector is filled with zeros, which must not be mistaken for the end of the
-        // log.
+        // Unreadable sectors were read as zeros, which look like the end of the log. If there is
+        // such a sector at or after the apparent end, it may have held further records.
         if self.unreadable >= Some((FileId::Log(files[end.place].number), end.at as u64)) {
             return Err(self.files.corrupted(end));
         }
@@ -132,22 +149,28 @@ impl CorruptedLog {
     }
 
     /// Returns the lowest sequence number at which a record of this file may be left over from a
-    /// torn tail. A record is beyond doubt if all records before it were synced, or if its number
-    /// is below that of the next segment's header.
+    /// torn tail. `place` is the position of the file in the list of files.
+    ///
+    /// A record cannot be such a leftover if all records before it were synced, or if its sequence
+    /// number is below that of the next segment's header.
     fn first_doubtful(&self, place: usize, records: &[Record]) -> u64 {
         let files = &self.files.files;
-        let header = |file: &LogFile| file.header().map_or(0, |(_, record)| record.sequence);
-        let linked = files[place].link().map(|(_, header)| header);
-        let next_header = linked.or_else(|| files[place + 1..].iter().map(header).min());
+        let header_sequence =
+            |file: &LogFile| file.header().map_or(0, |(_, record)| record.sequence);
+        let linked_header = files[place].link().map(|(_, header)| header);
+        let next_header =
+            linked_header.or_else(|| files[place + 1..].iter().map(header_sequence).min());
+
         let synced = records.iter().map(|record| record.synced).max().unwrap_or(0);
-        // Record `synced + 1` is the last one whose predecessors were all synced.
+        // Record `synced + 1` is the last one whose predecessors were all synced, so no record
+        // before `synced + 2` is doubtful.
         next_header.unwrap_or(u64::MAX).max(synced.saturating_add(2))
     }
 
     /// Returns the hole between `end` and the next valid record, which is in the file at `place`.
     fn hole(&self, end: LogEnd, place: usize, next: &Record) -> Hole {
         let LogFiles { files, beginning, .. } = &self.files;
-        let before = &files[end.place];
+        let end_file = &files[end.place];
         let count = next.sequence - end.next;
         let hole = |file, at: usize, content| {
             let first = end.next;
@@ -159,7 +182,7 @@ impl CorruptedLog {
         if end.opened && place == end.place {
             let heads = HEAD.saturating_mul(count as usize);
             let payloads = next.at.checked_sub(end.at.saturating_add(heads));
-            return hole(before.number, end.at, before.content(end, payloads));
+            return hole(end_file.number, end.at, end_file.content(end, payloads));
         }
         // Only the header of the next record's file is lost.
         if count == 1 && next.at == HEADER_BYTES {
@@ -170,13 +193,15 @@ impl CorruptedLog {
             return hole(beginning.file, 0, Content::Unknown);
         }
         // The previous file is complete, and the hole begins with the header that it links to.
-        if let Some((file, _)) = before.link().filter(|(_, header)| *header == end.next) {
+        if let Some((file, header_sequence)) = end_file.link()
+            && header_sequence == end.next
+        {
             return hole(file, 0, Content::Unknown);
         }
         // The hole begins in the previous file. Its size can be known only if it is a single
         // record.
-        let payloads = if count == 1 { before.last_payload(end) } else { None };
-        hole(before.number, end.at, before.content(end, payloads))
+        let payloads = if count == 1 { end_file.last_payload(end) } else { None };
+        hole(end_file.number, end.at, end_file.content(end, payloads))
     }
 }
 
@@ -186,9 +211,9 @@ impl LogFiles {
         if !self.obsolete.is_empty() || self.files.iter().any(|file| file.header().is_some()) {
             return;
         }
-        let Some(error) = self.files.first().and_then(LogFile::error_of_salt) else { return };
+        let Some(wrong_bits) = self.files.first().and_then(LogFile::error_of_salt) else { return };
 
-        self.salt ^= error;
+        self.salt ^= wrong_bits;
         for file in &mut self.files {
             file.crc_seed = CrcSeed::for_segment(identity, self.salt, file.number);
         }
@@ -205,22 +230,23 @@ impl LogFile {
             let bytes = &self.bytes[record.at..record.end];
             let crc_seed = self.crc_seed.at_offset(record.at as u64);
             let difference = record::checksum_difference(bytes, crc_seed)?;
-            let error = initial_difference(record::checksummed_length(bytes), difference);
+            let wrong_bits = initial_difference(record::checksummed_length(bytes), difference);
 
-            Record::read(&self.bytes, record.end, self.crc_seed.with_salt_error(error))?;
-            Some(error)
+            // The following record must be valid with the corrected salt too.
+            Record::read(&self.bytes, record.end, self.crc_seed.with_salt_error(wrong_bits))?;
+            Some(wrong_bits)
         })
     }
 
-    /// Returns the numbered records that are valid, in order.
+    /// Returns the file's valid records in order, except for its link.
     fn valid_records(&self) -> Vec<Record> {
         let header = self.header().map(|(_, record)| record);
         let others = Record::search(&self.bytes, HEADER_BYTES, self.crc_seed, 1);
-        header.into_iter().chain(others.filter(|it| it.kind != RecordKind::Link)).collect()
+        header.into_iter().chain(others.filter(|record| record.kind != RecordKind::Link)).collect()
     }
 
-    /// Returns the length and the kind that the record after `end` states, if it has the right
-    /// sequence number.
+    /// Returns the length and the kind in the head of the corrupted record at `end`. Returns `None`
+    /// if the head does not have the expected sequence number.
     fn unverified_head(&self, end: LogEnd) -> Option<(usize, RecordKind)> {
         if record::unverified_sequence(&self.bytes, end.at) != Some(end.next) {
             return None;
@@ -243,7 +269,10 @@ impl LogFile {
         }
     }
 
-    /// Returns whether the record after `end` has the checksum of a sync mark at that place,
+    /// Returns whether the corrupted record at `end` was a sync mark, judging by its stored
+    /// checksum.
+    ///
+    /// A mark has no payload, so its checksum can be computed from its place and sequence number,
     /// assuming that the mark was written after all earlier records were synced.
     fn has_checksum_of_mark(&self, end: LogEnd) -> bool {
         let mut mark = Vec::new();
@@ -252,10 +281,12 @@ impl LogFile {
         self.bytes[end.at..].starts_with(&mark[..size_of::<u32>()])
     }
 
-    /// Infers what was in the hole after `end` from `payloads`, the total size of its payloads with
-    /// padding. Sync marks have no payload, and no other record is as short as a vote. The
-    /// corrupted bytes of a longer record are trusted only if their structure fits that size
-    /// exactly.
+    /// Infers what was in the hole that begins at `end`. `payloads` is the total size of its
+    /// payloads with padding, or `None` if that is unknown.
+    ///
+    /// The size alone identifies sync marks, which have no payload, and a vote, whose payload is
+    /// shorter than any other. A longer record is identified by parsing its corrupted bytes. The
+    /// result is trusted only if it has exactly that size.
     fn content(&self, end: LogEnd, payloads: Option<usize>) -> Content {
         let fits = |length| payloads == Some(record::size(length) - HEAD);
         if fits(0) {
@@ -273,7 +304,7 @@ impl LogFile {
         if let Some((length, kind @ (RecordKind::Snapshot | RecordKind::SnapshotOnLog))) =
             self.unverified_head(end)
             && fits(length)
-            && payload.get(..length).and_then(|it| SnapshotRecord::decode(kind, it)).is_some()
+            && payload.get(..length).and_then(|bytes| SnapshotRecord::decode(kind, bytes)).is_some()
         {
             return Content::Snapshot;
         }

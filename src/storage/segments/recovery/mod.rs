@@ -14,7 +14,8 @@
 //!   seeds.
 //! - If any later record states that the missing number was fsynced, the log is corrupted, whether
 //!   by a flipped bit, a lost write or a misdirected one.
-//! - Anything else is a torn tail, which the disk had not finished writing when the server stopped.
+//! - Anything else is a *torn tail*, which the disk had not finished writing when the server
+//!   stopped.
 //!
 //! No later file can reveal the loss of the last file. So each file gets a *link* to the next one,
 //! once the next file's header is fsynced. If a linked header is missing, the log is corrupted. It
@@ -59,7 +60,8 @@ use covered::Skips;
 pub use gaps::{LostEntries, Tolerance};
 pub(super) use holes::{CorruptedLog, Hole, Step};
 
-/// How much is read of a file without a header: a segment of the usual size.
+/// How many bytes are read of a file without a valid header, whose intended size is unknown. This
+/// is the usual size of a segment.
 const HEADERLESS_BYTES: u64 = 16 << 20;
 
 /// What the headers of a log's files state.
@@ -77,7 +79,7 @@ struct Headers {
 pub(crate) struct LogFiles {
     files: Vec<LogFile>,
     beginning: Beginning,
-    /// The files before the beginning.
+    /// The numbers of the files before the beginning.
     obsolete: Vec<u64>,
     salt: u32,
     /// The holes (runs of lost records) that a walk skips.
@@ -101,7 +103,7 @@ pub(super) struct RecoveredLog {
     pub(super) log: MemoryLog,
     pub(super) extents: Extents,
     pub(super) payloads: PayloadIndex,
-    /// The number of the last record that carries data.
+    /// The sequence number of the last record that carries data: a vote, entries or a snapshot.
     pub(super) written: u64,
     /// The end of the log. Its offset is the end of the file if new records must go to a new
     /// segment.
@@ -116,7 +118,7 @@ pub(super) struct RecoveredLog {
     /// The segment that contains the record of the snapshot.
     pub(super) snapshot_file: u64,
     pub(super) torn: Option<TornTail>,
-    /// The corrupted records that were skipped: the segment and the bytes of each.
+    /// The segment and the byte range of each run of corrupted records that was skipped.
     pub(super) skipped: Vec<(u64, Range<u64>)>,
     pub(super) salt: u32,
 }
@@ -124,9 +126,10 @@ pub(super) struct RecoveredLog {
 /// How far a walk through the log has come. After a complete walk, this is the end of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LogEnd {
-    /// The position of the file in the list of files.
+    /// The position in `LogFiles::files` of the file that the walk has reached.
     place: usize,
-    /// Whether the header of the file was found.
+    /// Whether the walk has entered that file. This is `false` only until the first record is
+    /// found.
     opened: bool,
     /// The size of the file according to its header.
     pub(super) bytes: u64,
@@ -143,7 +146,8 @@ impl LogFile {
         self.bytes.len() as u64
     }
 
-    /// Returns its header, if there is one. Files of another format are not loaded.
+    /// Returns the file's header and its record, if the header is valid. A header of another format
+    /// does not occur here, because `Headers::read` has already refused it.
     fn header(&self) -> Option<(Header, Record)> {
         match Header::of(self.number, &self.bytes) {
             ParsedHeader::Header(header, record) => Some((header, record)),
@@ -157,13 +161,20 @@ impl LogFile {
         let at = self.bytes.len().checked_sub(LINK_BYTES)?;
         let link = Record::read(&self.bytes, at, self.crc_seed)?;
         let next = PayloadReader(link.payload(&self.bytes)).read_u64()?;
-        (link.kind == RecordKind::Link && next > self.number).then_some((next, link.sequence + 1))
+        if link.kind != RecordKind::Link || next <= self.number {
+            return None;
+        }
+        // A link repeats the sequence number of the record before the next file's header.
+        Some((next, link.sequence + 1))
     }
 
-    /// Returns the last record that was synced, according to the valid records from offset `at` on
-    /// whose sequence number is at least `least`.
-    fn synced_after(&self, at: usize, least: u64) -> Option<u64> {
-        Record::search(&self.bytes, at, self.crc_seed, least).map(|record| record.synced).max()
+    /// Searches the file from offset `at` on for valid records with a sequence number of at least
+    /// `min_sequence`. Returns the highest sequence number that any of them states to be synced, or
+    /// `None` if there is no such record.
+    fn synced_after(&self, at: usize, min_sequence: u64) -> Option<u64> {
+        Record::search(&self.bytes, at, self.crc_seed, min_sequence)
+            .map(|record| record.synced)
+            .max()
     }
 }
 
@@ -212,16 +223,17 @@ impl Headers {
                 ParsedHeader::Format(found) => {
                     return Err(StorageError::Format { file: id, found, expected: record::FORMAT });
                 }
-                // If no other header is left, this salt is needed to find the records that reveal
-                // the corruption.
+                // Remember the salt in the invalid header. If no valid header is left, it is the
+                // only way to verify the records, which show that this is a corrupted log and not
+                // an empty one.
                 ParsedHeader::Nothing => {
                     unverified_salt.get_or_insert(record::unverified_salt(&bytes));
                 }
             }
         }
 
-        // No header states a later beginning than its own file, so an unreadable file before the
-        // beginning is not needed.
+        // Fail unless all unreadable files are before the beginning of the log. The header of such
+        // a file cannot matter, because no header states a beginning later than its own file.
         if let Some((number, error)) = unreadable
             && beginning.is_none_or(|beginning| beginning.file <= number)
         {
@@ -234,8 +246,8 @@ impl Headers {
 }
 
 impl LogFiles {
-    /// Reads the files. Of each, it reads no more than the log has written: a corrupted file system
-    /// may return sparse files of any size.
+    /// Reads the log's files into memory. Each file is read only up to the size that its header
+    /// states, because a corrupted file system may return sparse files of any size.
     ///
     /// # Errors
     /// If there are none, if they cannot be read, or if they belong to another server or have
@@ -256,7 +268,8 @@ impl LogFiles {
     }
 
     /// Reads the headers. Returns a `LogFiles` whose list of files is still empty, and an iterator
-    /// that reads those files one at a time.
+    /// that reads those files one at a time. If the log's first files are missing, that is an error
+    /// only if `needs_first` is set.
     fn list(
         disk: &impl DiskFiles,
         identity: &Identity,
@@ -264,15 +277,16 @@ impl LogFiles {
     ) -> Result<(Self, impl Iterator<Item = Result<LogFile, StorageError>>), StorageError> {
         let Headers { mut numbers, sizes, beginning, salt } = Headers::read(disk, identity)?;
         let Some(first) = numbers.first() else { return Err(StorageError::NotFormatted) };
-        let founding = Beginning { file: *first, sequence: 1, base: Position::default() };
-        let beginning = beginning.unwrap_or(founding);
+        // Without any valid header, assume that the log was never compacted.
+        let uncompacted = Beginning { file: *first, sequence: 1, base: Position::default() };
+        let beginning = beginning.unwrap_or(uncompacted);
 
         let place = numbers.partition_point(|file| *file < beginning.file);
         let needed = numbers.split_off(place);
-        let newest = sizes.keys().next_back().copied();
+        let newest_with_header = sizes.keys().next_back().copied();
         let load = move |number| -> Result<LogFile, StorageError> {
-            let most = sizes.get(&number).copied().unwrap_or(HEADERLESS_BYTES);
-            let bytes = disk.read_prefix(FileId::Log(number), most as usize)?;
+            let max_bytes = sizes.get(&number).copied().unwrap_or(HEADERLESS_BYTES);
+            let bytes = disk.read_prefix(FileId::Log(number), max_bytes as usize)?;
             let crc_seed = CrcSeed::for_segment(identity, salt, number);
             Ok(LogFile { number, bytes, crc_seed })
         };
@@ -283,16 +297,20 @@ impl LogFiles {
             return Ok((empty, needed.into_iter().map(load)));
         }
 
-        // Either the first file is missing, or a newer file is, whose header stated a later
-        // beginning. A link from the newest remaining file shows the latter.
-        let newest = newest.map(load).transpose()?;
-        let link = newest.as_ref().and_then(LogFile::link);
+        // The file in which the log begins does not exist. Either that file is lost, or it was
+        // removed on purpose, and what is lost is a newer file whose header stated a later
+        // beginning. If the newest remaining file links to a successor, report that successor as
+        // lost.
+        let link = match newest_with_header {
+            Some(number) => load(number)?.link(),
+            None => None,
+        };
         let (file, sequence) = link.unwrap_or((beginning.file, beginning.sequence));
         Err(StorageError::Damaged { file: FileId::Log(file), at: 0, sequence })
     }
 
-    /// Returns the files that are needed, each with its size, and with the next one if there is a
-    /// link to it.
+    /// Returns the ID and the size of each file that the log needs, and the file that it links to,
+    /// if any.
     pub(super) fn segments(&self) -> impl Iterator<Item = (FileId, u64, Option<FileId>)> {
         let next = |file: &LogFile| file.link().map(|(next, _)| FileId::Log(next));
         self.files.iter().map(move |file| (FileId::Log(file.number), file.size(), next(file)))
@@ -309,7 +327,7 @@ impl LogFiles {
         self.walk_from(self.start(), visit)
     }
 
-    /// Returns the end of the log before any record is read.
+    /// Returns the position at which a walk starts, before the first record.
     fn start(&self) -> LogEnd {
         let next = self.beginning.sequence;
         LogEnd { place: 0, opened: false, bytes: 0, at: 0, next, synced: 0 }
@@ -332,7 +350,8 @@ impl LogFiles {
         Ok(end)
     }
 
-    /// Returns the next record, and the end of the log after it.
+    /// Returns the record that follows `end`, and the position after that record. Returns `None` if
+    /// the log ends at `end`.
     fn next(&self, end: LogEnd) -> Option<(Record, LogEnd)> {
         let LogFile { bytes, crc_seed, .. } = &self.files[end.place];
         let next = end.next + 1;
@@ -350,8 +369,8 @@ impl LogFiles {
         }
 
         // Otherwise, it can only be the header of a later file.
-        let later = if end.opened { end.place + 1 } else { 0 };
-        self.files.iter().enumerate().skip(later).find_map(|(place, file)| {
+        let first_candidate = if end.opened { end.place + 1 } else { 0 };
+        self.files.iter().enumerate().skip(first_candidate).find_map(|(place, file)| {
             let (header, record) = file.header()?;
             let reached =
                 LogEnd { place, opened: true, bytes: header.bytes, at: record.end, next, ..end };
@@ -359,26 +378,31 @@ impl LogFiles {
         })
     }
 
-    /// Determines what follows the end: nothing, or a torn tail.
+    /// Examines what follows `end`, the last valid record of the log. Returns the torn tail if a
+    /// crash has left an incomplete write there, and `None` if the log ends cleanly.
     ///
     /// # Errors
     /// If what follows shows that the log is corrupted, or was never formatted.
     fn check_tail(&self, end: LogEnd) -> Result<Option<TornTail>, StorageError> {
         let file = &self.files[end.place];
-        let later = &self.files[end.place + 1..];
-        let begun = end.next > self.beginning.sequence;
+        let later_files = &self.files[end.place + 1..];
+        let has_records = end.next > self.beginning.sequence;
         let truncated = self.truncated_file(end);
-        if begun && later.is_empty() && truncated.is_none() && is_zeroed(&file.bytes[end.at..]) {
-            // The usual case, checked first because a search takes longer.
+
+        // Usually only zeros follow. Check that first, because a search for records takes longer.
+        let ends_in_complete_last_file =
+            has_records && later_files.is_empty() && truncated.is_none();
+        if ends_in_complete_last_file && is_zeroed(&file.bytes[end.at..]) {
             return Ok(None);
         }
 
         // The log is corrupted if a link or a later record shows that something missing was synced,
         // or if a file is shorter than it was created.
-        let headers = later.iter().filter_map(LogFile::header).map(|(_, record)| record.synced);
+        let in_headers =
+            later_files.iter().filter_map(LogFile::header).map(|(_, record)| record.synced);
         let in_this_file = file.synced_after(end.at, end.next);
-        let in_later_files = later.iter().filter_map(|file| file.synced_after(0, end.next));
-        let synced = headers.chain(in_this_file).chain(in_later_files).max();
+        let in_later_files = later_files.iter().filter_map(|file| file.synced_after(0, end.next));
+        let synced = in_headers.chain(in_this_file).chain(in_later_files).max();
         let mut corruption = if let Some(error) = self.missing_linked_file(end) {
             Some(error)
         } else if synced >= Some(end.next) {
@@ -400,13 +424,13 @@ impl LogFiles {
         if end.next == 1 {
             return Err(StorageError::NotFormatted);
         }
-        if !begun {
+        if !has_records {
             return Err(self.corrupted(end));
         }
 
         // Any sign of a later write is a torn tail, because nothing shows that it was synced.
         let is_torn = synced.is_some()
-            || !later.is_empty()
+            || !later_files.is_empty()
             || record::unverified_sequence(&file.bytes, end.at) == Some(end.next);
         Ok(is_torn.then_some(TornTail { file: FileId::Log(file.number), at: end.at as u64 }))
     }
@@ -434,11 +458,16 @@ impl LogFiles {
     /// Returns the error for a header that is missing although there is a link to it, either from
     /// the newest file or from the one in which the log ends.
     fn missing_linked_file(&self, end: LogEnd) -> Option<StorageError> {
-        let newest = self.files[end.place..].iter().rfind(|file| file.header().is_some());
-        // Only a salvage reads the records of a file without a header.
-        let newest = newest.or(end.opened.then(|| &self.files[end.place]));
-        let here = || self.files[end.place].link().filter(|(_, header)| *header == end.next);
-        let (file, sequence) = newest.and_then(LogFile::link).or_else(here)?;
+        let end_file = &self.files[end.place];
+        let mut newest = self.files[end.place..].iter().rfind(|file| file.header().is_some());
+        // The log may end in a file without a header. That happens only in a salvage, which reads
+        // the records of such a file.
+        if newest.is_none() && end.opened {
+            newest = Some(end_file);
+        }
+
+        let link_at_end = || end_file.link().filter(|(_, header)| *header == end.next);
+        let (file, sequence) = newest.and_then(LogFile::link).or_else(link_at_end)?;
         Some(StorageError::Damaged { file: FileId::Log(file), at: 0, sequence })
     }
 
@@ -447,12 +476,12 @@ impl LogFiles {
     /// same file has a valid record after the end.
     fn missing_record(&self, end: LogEnd, has_later: bool) -> StorageError {
         let file = &self.files[end.place];
-        let went_on = has_later
+        let file_continued = has_later
             || !end.opened
             || file.size() < end.bytes
             || record::unverified_sequence(&file.bytes, end.at) == Some(end.next);
         match self.files.get(end.place + 1) {
-            Some(next) if !went_on && next.header().is_none() => {
+            Some(next) if !file_continued && next.header().is_none() => {
                 let file = FileId::Log(next.number);
                 StorageError::Damaged { file, at: 0, sequence: end.next }
             }
@@ -460,6 +489,7 @@ impl LogFiles {
         }
     }
 
+    /// Returns the error that reports the record after `end` as corrupted.
     fn corrupted(&self, end: LogEnd) -> StorageError {
         let file = FileId::Log(self.files[end.place].number);
         StorageError::Damaged { file, at: end.at as u64, sequence: end.next }
@@ -477,15 +507,17 @@ struct Replay {
     payloads: PayloadIndex,
     /// Whether some entries were skipped because the entries before them are missing.
     gap: bool,
-    /// The number of the last record that carries data.
+    /// The sequence number of the last record that carries data: a vote, entries or a snapshot.
     written: u64,
-    /// The last index of the last record of entries; an upper bound if that record was skipped.
+    /// The index of the last entry in the most recent record of entries. If corrupted records were
+    /// skipped since, this is only an upper bound.
     last_written: Option<Index>,
-    /// The corrupted records that were skipped.
+    /// The segment and the byte range of each run of corrupted records that was skipped.
     skipped: Vec<(u64, Range<u64>)>,
     /// Whether no entries have followed the last skipped record.
     is_after_skipped: bool,
-    /// Whether a hole after the last snapshot may have had another one, or a vote.
+    /// Whether the records that were skipped since the last snapshot may have included a newer
+    /// snapshot or a vote.
     may_lack_snapshot: bool,
 }
 
@@ -516,22 +548,26 @@ impl Replay {
         options: &Options,
     ) -> Result<(Vec<SegmentFile>, LogEnd), StorageError> {
         let mut segments = Vec::new();
-        let mut place = 0;
+        // The position in `segments` of the segment whose records are being visited.
+        let mut current = 0;
         let mut end = files.start();
         for file in unread {
             let file = file?;
-            let passed = end.place;
+            let previous_place = end.place;
             segments.push(SegmentFile::of(&file));
             files.files.push(file);
-            end = files.walk_from(end, |file, bytes, record| {
-                let FileId::Log(number) = file else { return false };
+
+            end = files.walk_from(end, |file_id, bytes, record| {
+                let FileId::Log(number) = file_id else { return false };
                 if record.kind == RecordKind::Header {
-                    place = segments.partition_point(|segment| segment.number < number);
-                    segments[place].header = Some(record.sequence);
+                    current = segments.partition_point(|segment| segment.number < number);
+                    segments[current].header = Some(record.sequence);
                 }
                 // A segment that an older version filled to its end has no space for a link.
-                segments[place].wants_link &=
-                    record.end + LINK_BYTES <= segments[place].bytes as usize;
+                if record.end + LINK_BYTES > segments[current].bytes as usize {
+                    segments[current].wants_link = false;
+                }
+
                 if let Some(hole) = files.hole_at(number, record) {
                     self.skip(number, record, hole);
                     return true;
@@ -541,7 +577,7 @@ impl Replay {
 
             // The files before the one in which the log now ends are not read again, so free their
             // bytes.
-            for file in &mut files.files[passed..end.place] {
+            for file in &mut files.files[previous_place..end.place] {
                 file.bytes = Bytes::new();
             }
             if !options.shares_payloads {
@@ -554,7 +590,7 @@ impl Replay {
 
     /// Replays a record of segment `file`. Returns whether it could be decoded.
     fn visit(&mut self, file: u64, bytes: &Bytes, record: &Record) -> bool {
-        let understood = match record.kind {
+        let decoded = match record.kind {
             RecordKind::Header | RecordKind::SyncMark => return true,
             RecordKind::Vote => Vote::of(record, bytes).map(|vote| self.vote = vote),
             RecordKind::Entries => decode_entries(record, bytes)
@@ -566,29 +602,32 @@ impl Replay {
             RecordKind::Chunk | RecordKind::List | RecordKind::Link => None,
         };
         self.written = record.sequence;
-        understood.is_some()
+        decoded.is_some()
     }
 
     /// Replays a record of entries.
     fn append(&mut self, file: u64, record: &Record, first: Index, entries: &Entries) {
         self.last_written = Some(Index(first.previous().0 + entries.len() as u64));
         if self.is_after_skipped {
+            // Corrupted records were skipped, so the earlier entries may not lead up to these.
+            // Start over with these entries. The term before them is unknown.
             self.restart(MemoryLog::starting_after(Position::new(Term(0), first.previous())));
         }
         self.gap = first > self.log.last.index.next();
         if self.gap {
             return;
         }
+
         let location =
             LogLocation { segment: file, at: record.at as u64, sequence: record.sequence };
         self.payloads.append(first, entries, location);
         // Leave out the entries up to the base. They are committed, so any record that rewrote them
         // wrote the same entries again.
-        let needed = first.max(self.log.base.index.next());
-        let entries = entries.slice((needed - first) as usize, entries.len());
-        self.log.truncate(needed);
-        self.extents.append(needed, entries.len(), location, record.end as u64);
-        self.log.append(needed, entries);
+        let first_needed = first.max(self.log.base.index.next());
+        let entries = entries.slice((first_needed - first) as usize, entries.len());
+        self.log.truncate(first_needed);
+        self.extents.append(first_needed, entries.len(), location, record.end as u64);
+        self.log.append(first_needed, entries);
     }
 
     /// Replays the record of a snapshot.
@@ -635,7 +674,8 @@ fn recover_skipping(
 
     // Refuse the log if its end is corrupted, or if it does not follow its snapshot without a gap.
     let torn = files.check_tail(end)?;
-    if !state.drop_covered_entries() {
+    let is_complete = state.drop_covered_entries();
+    if !is_complete {
         return Err(files.corrupted(end));
     }
     let Replay {
@@ -655,10 +695,10 @@ fn recover_skipping(
 
     let LogFiles { files, beginning, mut obsolete, salt, .. } = files;
     let last_segment = segments.last().map_or(1, |segment| segment.number);
-    // Files after the end are obsolete unless they have a header, which may be the only one that
-    // states where the log begins.
-    let unused = files[end.place + 1..].iter().filter(|file| file.header().is_none());
-    let unused: Vec<_> = unused.map(|file| file.number).collect();
+    // The files after the end of the log hold none of its records. Still, keep those with a header,
+    // because it may be the only header that states where the log begins.
+    let headerless = files[end.place + 1..].iter().filter(|file| file.header().is_none());
+    let unused: Vec<_> = headerless.map(|file| file.number).collect();
     segments.retain(|segment| !unused.contains(&segment.number));
     obsolete.extend(unused);
 

@@ -2,19 +2,19 @@
 //!
 //! A salvage needs the latest vote, the latest snapshot, and the entries after that. A hole (a run
 //! of lost records) may have changed any of the three, which then counts as uncertain until a later
-//! record replaces it. If any of them is still uncertain at the end, the log is refused. No server
-//! starts from what is recovered here.
+//! record replaces it. If any of them is still uncertain at the end, the log is refused. What is
+//! recovered here is only copied to a new cluster, and no server starts from it directly.
 //!
 //! | what is lost | how that is known | a salvage accepts it |
 //! |---|---|---|
-//! | marks, or a header | by their size and place | always |
+//! | sync marks, or a header | by their size and place | always |
 //! | a vote | by its size | if a vote or a snapshot follows |
 //! | one record of entries | its lengths and first index fit | if the snapshot covers them |
 //! | a snapshot | it can still be decoded | if a later one follows, with all its entries |
-//! | anything else | | if a snapshot follows, and entries that show that none after it is lost |
+//! | anything else | | if a snapshot follows, and the entries after it are provably complete |
 //!
-//! So corruption that reaches the end of the log is refused, as is corruption of the lengths in the
-//! last record of entries: nothing shows that no further entry was there.
+//! So the log is refused if the corruption reaches its end, or hits the length fields in its last
+//! record of entries. In both cases, further entries may have been there.
 
 use bytes::Bytes;
 use jangada_raft::{Entries, Index, Position, Term};
@@ -46,22 +46,26 @@ impl<D: Disk> SegmentLog<D> {
         options: Options,
         tolerance: Tolerance,
     ) -> Result<(Self, LostEntries), StorageError> {
-        let whole = match recover(&disk, &identity, &options) {
+        // First try to recover the log without losing anything that the salvage needs.
+        let lossless = match recover(&disk, &identity, &options) {
             Err(error) if error.is_corrupted_log() => {
                 rescue(&disk, &identity, options.segment_bytes)
             }
             outcome => outcome,
         };
-        let (found, lost) = match whole {
+
+        // If that fails and the caller accepts losses, put no-ops in place of the lost entries.
+        let (found, lost) = match lossless {
             Err(error @ StorageError::RecordLost { .. }) if tolerance == Tolerance::Structure => {
                 recover_with_gaps(&disk, &identity, options.segment_bytes).ok_or(error)?
             }
-            whole => (whole?, LostEntries::default()),
+            outcome => (outcome?, LostEntries::default()),
         };
         Ok((Self::with_recovered(disk, identity, options, found)?, lost))
     }
 
-    /// Returns an error if entries could not be read. Unlike `durable`, this never writes.
+    /// Returns the error of an earlier failed read of entries, if there was one. `Storage::durable`
+    /// returns it too, but may write to the disk, which a salvage must not do.
     pub(crate) fn check_reads(&self) -> Result<(), StorageError> {
         self.unreadable.borrow().clone().map_or(Ok(()), Err)
     }
@@ -74,9 +78,9 @@ struct Replay {
     snapshot: Option<SnapshotRecord>,
     /// The latest entries that are known to follow each other.
     log: MemoryLog,
-    /// The last hole that may have held a later vote.
+    /// The last hole that may have held a newer vote than `vote`.
     vote_lost: Option<Hole>,
-    /// The last hole that may have held a later snapshot.
+    /// The last hole that may have held a newer snapshot than `snapshot`.
     snapshot_lost: Option<Hole>,
     /// The last hole that may have changed the entries.
     entries_lost: Option<Hole>,
@@ -131,13 +135,15 @@ impl Replay {
     /// precede the new ones.
     fn append(&mut self, first: Index, entries: Entries) {
         let MemoryLog { base, last, .. } = self.log;
-        // If the first new entry has the next index and the same term as the last known one, the
-        // same leader created both. They then follow each other in every log, and so do all entries
+        // Even after a hole, the known entries are valid if the new ones continue them. If the
+        // first new entry has the next index and the same term as the last known one, the same
+        // leader created both. They then follow each other in every log, and so do all entries
         // before them (Log Matching, section 5.3).
         let continues = first == last.index.next()
             && entries.iter().next().is_some_and(|entry| entry.term == last.term);
-        let is_within = base.index < first && first <= last.index.next();
-        if continues || (self.tail == Tail::Known && is_within) {
+        // If no hole has made the end of the log uncertain, it is enough that there is no gap.
+        let leaves_no_gap = base.index < first && first <= last.index.next();
+        if continues || (self.tail == Tail::Known && leaves_no_gap) {
             self.log.truncate(first);
         } else {
             self.log = MemoryLog::starting_after(Position::new(Term(0), first.previous()));
@@ -148,7 +154,7 @@ impl Replay {
 
     /// Marks as uncertain whatever the hole may have changed.
     fn skip(&mut self, hole: Hole) {
-        let last = match self.tail {
+        let max_last_index = match self.tail {
             Tail::Known => Some(self.log.last.index),
             Tail::AtMost(last) => Some(last),
             Tail::Unknown => None,
@@ -159,7 +165,8 @@ impl Replay {
         if matches!(hole.content, Content::Snapshot | Content::Unknown) {
             self.snapshot_lost = Some(hole);
         }
-        self.tail = match (hole.content, last) {
+
+        self.tail = match (hole.content, max_last_index) {
             (Content::Nothing | Content::Vote, _) => return,
             (Content::Snapshot, Some(last)) => Tail::AtMost(last),
             (Content::Entries(first, count), Some(last)) if first == last.next() => {
@@ -170,7 +177,8 @@ impl Replay {
         self.entries_lost = Some(hole);
     }
 
-    /// Returns the entries after the snapshot, if all of them are known.
+    /// Returns the entries after `covered`, the last index of the snapshot. Returns `None` if any
+    /// of them may be lost.
     fn entries_after(&self, covered: Index) -> Option<Entries> {
         match self.tail {
             Tail::Known if self.log.base.index <= covered => {
@@ -235,7 +243,10 @@ fn rescue(
     // All entries after the snapshot must be known, too.
     let covered = snapshot.meta.last_included;
     let Some(entries) = state.entries_after(covered.index) else {
-        return Err(state.entries_lost.map_or_else(|| corrupted.files.corrupted(end), refusal));
+        return Err(match state.entries_lost {
+            Some(hole) => refusal(hole),
+            None => corrupted.files.corrupted(end),
+        });
     };
     let mut log = MemoryLog::starting_after(covered);
     log.append(covered.index.next(), entries);
@@ -246,6 +257,7 @@ fn rescue(
 pub(super) struct Remains {
     pub(super) vote: Vote,
     pub(super) snapshot: Snapshot,
+    /// The chunks of the snapshot that are stored in segments and not in packs.
     pub(super) in_log: Vec<ChunkInLog>,
     /// The entries after the snapshot.
     pub(super) log: MemoryLog,

@@ -1,5 +1,5 @@
 //! [`TolerantReader`] reads as much of a corrupted log as the disk still returns, so that one bad
-//! sector does not cost a salvage the whole segment.
+//! sector does not make a salvage lose the whole segment.
 
 use std::cell::Cell;
 
@@ -12,8 +12,8 @@ use crate::{DiskError, DiskFiles, FileId};
 /// The smallest unit, in bytes, in which a disk loses data.
 const SECTOR_BYTES: usize = 4096;
 
-/// A disk on which sectors that cannot be read count as zeros, and whose headers are corrected if a
-/// single byte is wrong.
+/// A wrapper around a disk that returns zeros for unreadable sectors, and corrects the header of a
+/// segment if a single byte of it is wrong. `read_range` does neither.
 pub(super) struct TolerantReader<'a, D> {
     disk: &'a D,
     /// The file and offset of the last byte that could not be read.
@@ -33,8 +33,8 @@ impl<'a, D: DiskFiles> TolerantReader<'a, D> {
             match self.disk.read_range(file, at, sector.len()) {
                 Ok(read) if read.len() == sector.len() => sector.copy_from_slice(&read),
                 Ok(_) | Err(DiskError::Unreadable { .. }) => {
-                    let last = Some((file, at + sector.len() as u64 - 1));
-                    self.unreadable.set(self.unreadable.get().max(last));
+                    let last_byte = Some((file, at + sector.len() as u64 - 1));
+                    self.unreadable.set(self.unreadable.get().max(last_byte));
                 }
                 Err(error) => return Err(error),
             }
@@ -70,8 +70,10 @@ impl<D: DiskFiles> DiskFiles for TolerantReader<'_, D> {
 }
 
 /// Returns the corrected header of a segment, if the header is invalid but changing one byte makes
-/// it valid. A header may have the only copy of the checksums' salt, without which no record can be
-/// verified.
+/// it valid.
+///
+/// Headers store the *salt*, a random input to the checksums of all records. This header may hold
+/// the only copy of it, and without the salt no record can be verified.
 fn corrected_header(number: u64, file: &[u8]) -> Option<[u8; HEADER_BYTES]> {
     let is_valid = |bytes: &[u8]| !matches!(Header::of(number, bytes), ParsedHeader::Nothing);
     let found: [u8; HEADER_BYTES] = *file.first_chunk()?;
