@@ -1,5 +1,5 @@
-//! This is the entry point of the sandbox engine in WebAssembly, which `page/engines/wasm.js`
-//! calls.
+//! This is the entry point of the laboratory page's back end (its *engine*), when that runs in the
+//! browser as WebAssembly. `page/engines/wasm.js` calls it.
 //!
 //! A request comes on standard input and its response goes to standard output, so that neither side
 //! touches the memory of the other.
@@ -37,10 +37,13 @@ thread_local! {
 extern "C" fn jangada_answer() {
     let mut request = Vec::new();
     io::stdin().read_to_end(&mut request).expect("invariant: the host has the request in memory");
-    write(&ENGINE.with_borrow_mut(|engine| match serde_json::from_slice(&request) {
+
+    let response = ENGINE.with_borrow_mut(|engine| match serde_json::from_slice(&request) {
         Ok(LastWords { rescue }) => engine.rescue(rescue).json(),
+        // Anything else is an ordinary request.
         Err(_) => engine.answer_json(&request),
-    }));
+    });
+    write(&response);
 }
 
 fn write(text: &str) {

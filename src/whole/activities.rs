@@ -2,8 +2,8 @@
 //! and each step of the plan starts one activity: a workload, a fault or an operator's task.
 //!
 //! Add a new activity at the end of [`EXTRA_USES`]. A new row in any other table changes the plan
-//! of every seed, and `scripts/museum` must then search again for the seed that exposes each
-//! planted bug.
+//! of every seed. That is costly, because `scripts/museum` tests the simulation by switching known
+//! bugs on, and would have to search again for a seed that exposes each bug.
 
 use jangada_host::internal::LocalFuture;
 
@@ -18,7 +18,7 @@ use crate::{archive, corruption, faults, nodes, tools, users};
 /// A row of a table. `T` is the activity's result.
 pub(crate) struct Activity<T = ()> {
     pub(crate) name: &'static str,
-    /// How often it is drawn, compared with the others of its table.
+    /// How often the activity is chosen, relative to the other rows of its table.
     pub(crate) weight: u64,
     pub(crate) run: for<'a> fn(&'a Cluster, &'a mut Rng) -> LocalFuture<'a, Check<T>>,
 }
@@ -26,7 +26,11 @@ pub(crate) struct Activity<T = ()> {
 /// Builds a table from rows of the form `name, weight, function;`.
 macro_rules! table {
     ($($name:literal, $weight:literal, $run:path;)*) => {
-        &[$(Activity { name: $name, weight: $weight, run: |it, rng| Box::pin($run(it, rng)) }),*]
+        &[$(Activity {
+            name: $name,
+            weight: $weight,
+            run: |cluster, rng| Box::pin($run(cluster, rng)),
+        }),*]
     };
 }
 
@@ -54,7 +58,7 @@ pub(crate) const USES: &[Activity] = table! {
 };
 
 /// Workloads that are appended after a plan has been generated. Here the weight is the percentage
-/// of plans that get the activity. All other plans are unchanged.
+/// of plans that get the activity. A new row at the end does not change a plan's other steps.
 pub(crate) const EXTRA_USES: &[Activity] = table! {
     "tenant", 15, users::tenant::tenant;
     "corrupt-all-copies", 12, corruption::any_case;
@@ -63,7 +67,8 @@ pub(crate) const EXTRA_USES: &[Activity] = table! {
     "lose-quorum", 8, quorum_loss::lose_quorum;
 };
 
-/// The faults, and the chores of the operator. The cluster has to heal when these have ended.
+/// The faults, and the chores of the operator. When these have ended, the cluster must become
+/// healthy again.
 pub(crate) const DISTURBANCES: &[Activity] = table! {
     "cut-links", 5, faults::cut_links;
     "slow-links", 3, faults::slow_links;

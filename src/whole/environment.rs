@@ -30,6 +30,7 @@ use uuid::Uuid;
 use crate::network::{Interface, Listener, Socket};
 use crate::random::Rng;
 
+/// A function that returns the time since 1970.
 type WallClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// The network interface, random numbers and threads of one simulated process.
@@ -58,24 +59,24 @@ impl Computer {
         Arc::new(Self { interface, rng: Mutex::new(rng) })
     }
 
+    /// Returns everything that a server needs from the operating system. `bucket` is the object
+    /// store for its archive.
     pub(crate) fn for_server(
         self: Arc<Self>,
         files: Arc<dyn FileSystem>,
         clock: WallClock,
         bucket: Arc<dyn Bucket>,
     ) -> Environment {
-        let network = Arc::new(self.interface.clone());
-        let threads = self.clone();
         let archive_timeouts = RetryTimeouts::of(lock(&self.rng).millis(0..1000));
-        let random = Arc::new(move || lock(&self.rng).uuid());
         Environment {
-            network,
+            network: Arc::new(self.interface.clone()),
             files,
             clock,
-            random,
-            threads,
+            threads: self.clone(),
+            random: Arc::new(move || lock(&self.rng).uuid()),
             buckets: Arc::new(move |_, _| Ok(bucket.clone())),
             archive_timeouts,
+            // Simulated files are small, so the archive has to split them into small blobs.
             blob_bytes: 8 << 10,
         }
     }
@@ -106,8 +107,9 @@ impl client::Socket for Socket {
 }
 
 impl ClientSocket for Socket {
-    /// Does nothing, because this limit is a kernel feature. The server also has a timeout of its
-    /// own.
+    /// Does nothing. On a real socket, this makes the kernel close a connection whose client
+    /// accepts no data. The simulation can do without that, because the server also has a timeout
+    /// of its own.
     fn limit_unacknowledged(&self, _: Duration) -> io::Result<()> {
         Ok(())
     }
@@ -126,6 +128,8 @@ impl Threads for Computer {
         })
     }
 
+    /// Runs `job` at once, and then after each `interval`, until the returned trigger is dropped.
+    /// Calling the trigger runs the job early, with the argument `true`.
     fn repeat(
         &self,
         _: &str,
@@ -246,13 +250,16 @@ async fn serve_port(mut listener: Listener, workers: Rc<Workers>, stop: Cancella
         let service = (workers.service)(listener.address, signal.clone()).new_service(()).await;
         services.push(service.expect("invariant: building the service cannot fail"));
     }
-    // actix-http first caches the real time. Wait until its own task has replaced that with virtual
-    // time, so that the run is deterministic.
+
+    // actix-http caches the current time, and initializes that cache from the real clock. Wait
+    // until its background task has refreshed the cache from the virtual clock, so that the run is
+    // deterministic.
     sleep(Duration::from_millis(2)).await;
 
     let mut open = JoinSet::new();
     for service in services.iter().cycle() {
-        // A task that has ended keeps its memory until it is joined.
+        // While waiting for a connection, join the tasks of closed connections. A task that has
+        // ended keeps its memory until it is joined.
         let accept = poll_fn(|context| {
             while let Poll::Ready(Some(_)) = open.poll_join_next(context) {}
             listener.connections.poll_recv(context)

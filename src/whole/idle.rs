@@ -11,7 +11,8 @@ use crate::heap::Heap;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
-/// The values of gauges on an idle server. They include the request that fetches the metrics.
+/// The values of gauges on an idle server. The request that fetches the metrics counts as one
+/// connection and one request.
 const GAUGES: [(&str, u64); 4] = [
     ("jangada_http_connections", 1),
     ("jangada_http_requests_in_flight", 1),
@@ -22,8 +23,9 @@ const GAUGES: [(&str, u64); 4] = [
 /// tasks and channels, and one more task may wait a minute to discard an interrupted upload. The
 /// bytes are for the server's caches and the tail of its log, which have limits of their own.
 const IDLE: Heap = Heap { bytes: 24 << 20, small_bytes: 2 << 20, tasks: 40 };
-/// Each worker of actix-web keeps up to 128 requests for reuse, with buffers of some 16 KiB. Only a
-/// crowd of clients fills these pools, for two ports with two workers each.
+/// Each worker of actix-web keeps up to 128 requests for reuse, with buffers of some 16 KiB. A
+/// server has two ports with two workers each. Only the activity `slow-uploads` has enough
+/// concurrent clients to fill these pools.
 const REQUEST_POOL_BYTES: i64 = 2 * 2 * 128 * (16 << 10);
 /// Each server opens two connections to each peer, and accepts two from it.
 const SOCKETS_PER_PEER: usize = 4;
@@ -35,11 +37,11 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
         eventually("nothing_leaks", async || is_idle(cluster, machine).await).await?;
     }
 
-    // A server has one task that listens, a task for each socket, and tasks that keep dialing the
-    // servers that have left.
+    // A server has one task that listens, a task for each socket, and two tasks that keep dialing
+    // each server that has left.
     let running = machines.len();
-    let gone = cluster.machines.borrow().len() - machines.len();
-    let tasks_per_server = 1 + SOCKETS_PER_PEER * (running - 1) + SOCKETS_PER_PEER / 2 * gone;
+    let retired = cluster.machines.borrow().len() - machines.len();
+    let tasks_per_server = 1 + SOCKETS_PER_PEER * (running - 1) + SOCKETS_PER_PEER / 2 * retired;
     check_runtime_tasks(running * tasks_per_server).await?;
 
     // Stop all servers, and keep them from restarting.
@@ -53,8 +55,8 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
     for machine in &machines {
         machine.retire(Signal::Terminate).await;
         if !machine.is_corrupted.get() {
-            let unsound = |why| Violation::new("sound_directory", format!("{machine}: {why}"));
-            machine.drive.verify(machine.data).map_err(unsound)?;
+            let to_violation = |why| Violation::new("sound_directory", format!("{machine}: {why}"));
+            machine.drive.verify(machine.data).map_err(to_violation)?;
         }
     }
     check_runtime_tasks(0).await
@@ -91,10 +93,10 @@ async fn is_idle(cluster: &Cluster, machine: &Machine) -> Result<(), String> {
         return Err(format!("{machine} has {sockets} connections"));
     }
     let metrics = cluster.get(machine, "/metrics").await?;
-    for (name, idle) in GAUGES {
+    for (name, expected) in GAUGES {
         let value = metrics.lines().find_map(|it| it.strip_prefix(name)?.trim().parse().ok());
-        if value != Some(idle) {
-            return Err(format!("{name} of {machine} is {value:?}, and not {idle}"));
+        if value != Some(expected) {
+            return Err(format!("{name} of {machine} is {value:?}, and not {expected}"));
         }
     }
     Ok(())

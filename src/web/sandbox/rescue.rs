@@ -1,11 +1,16 @@
 //! A request from the laboratory page may take too long, or make a simulated server panic. This
 //! module aborts such a request, and keeps what is needed to reopen the run.
 //!
-//! In a native process, aborting unwinds the stack, and the panic of a server is only a violation.
-//! WebAssembly cannot unwind, so there both a timeout and a panic end the engine. The engine's last
-//! output is a [`Rescue`], which the page hands to a new engine. After a server's panic, the new
-//! engine opens the run a millisecond before the panic. That panic is called the *wall*, because
-//! the run cannot advance past it.
+//! The page's back end, which runs the sandbox, is called the *engine*. What happens to the engine
+//! depends on the platform:
+//!
+//! - In a native process, the engine survives. Aborting a request unwinds the stack, and the panic
+//!   of a server is caught and reported as the violation of an invariant.
+//! - WebAssembly cannot unwind, so both a timeout and a panic end the engine. The engine's last
+//!   output is a [`Rescue`], which the page hands to a new engine.
+//!
+//! After a server's panic, the new engine opens the run a millisecond before the panic. That panic
+//! is called the *wall*, because the run cannot advance past it.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -32,32 +37,34 @@ type RealTime = std::time::Instant;
 pub(crate) struct Rescue {
     pub(super) title: Option<String>,
     pub(super) script: Option<Script>,
-    /// The line that was being carried out.
+    /// The console line that was being executed when a server panicked.
     pub(super) line: Option<String>,
-    /// The violation whose moment cannot be reached, because a server panics in it.
+    /// The time and the cause of a server's panic. The reopened run must stop before that time.
     pub(super) wall: Option<Violated>,
+    /// The error message with which the failed request is answered.
     pub(super) error: String,
     pub(super) lessons: Vec<LessonFile>,
 }
 
-/// The data from which a [`Rescue`] is made. It is thread-local, because a panic hook can reach
-/// nothing else.
+/// The data from which a [`Rescue`] is made. The engine keeps it up to date in a thread-local
+/// variable, because the panic hook has no access to the engine itself.
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) title: Option<String>,
+    /// The scenario and the moment that the page was last shown.
     pub(super) script: Option<Script>,
     /// The title and the scenario that the current request is opening, if any.
     pub(super) opening: Option<(Option<String>, Script)>,
     /// The console line that the current request is executing, if any.
     pub(super) line: Option<String>,
-    /// The lessons of a teacher.
+    /// The lessons that were loaded in addition to the built-in course.
     pub(super) lessons: Vec<LessonFile>,
     /// Whether the current request advances time in the `live` sandbox, and in no other.
     pub(super) moves: bool,
-    /// The clock and the chronicle of the sandbox that the page shows.
+    /// The clock and the chronicle (the record of events) of the sandbox that the page shows.
     live: Option<(Clock, Weak<RefCell<Chronicle>>)>,
     /// The reason why the current request is being aborted, if it is.
-    spent: Option<String>,
+    abort_reason: Option<String>,
 }
 
 thread_local! {
@@ -69,6 +76,7 @@ pub(super) fn note<T>(change: impl FnOnce(&mut Notes) -> T) -> T {
     NOTES.with_borrow_mut(change)
 }
 
+/// Records which sandbox the page shows, so that the panic hook can find the time of a panic.
 pub(super) fn note_sandbox(clock: Clock, chronicle: &Rc<RefCell<Chronicle>>) {
     note(|it| it.live = Some((clock, Rc::downgrade(chronicle))));
 }
@@ -91,7 +99,7 @@ impl Budget {
     /// Sets the deadline for a new request.
     pub(super) fn renew(&self) {
         self.deadline.set(now() + self.limits.timeout);
-        note(|it| it.spent = None);
+        note(|notes| notes.abort_reason = None);
     }
 
     /// Returns the error message for a run that has reached its limits.
@@ -105,14 +113,14 @@ impl Budget {
         )
     }
 
-    /// Whether the request must be aborted. In WebAssembly, this panics instead of returning
-    /// `true`.
+    /// Returns whether the request must be aborted. In WebAssembly, this panics instead of
+    /// returning `true`. `lines` is the length of the trace, if the caller knows it.
     ///
     /// A run normally stops at its limits between two moments of virtual time. This check catches a
-    /// single moment that never ends: it triggers at twice the limit on trace `lines`, or at the
-    /// deadline.
+    /// single moment that never ends. It triggers when the trace has twice as many lines as
+    /// allowed, or when the deadline has passed in real time.
     pub(super) fn is_spent(&self, lines: Option<u64>) -> bool {
-        let why = if lines.is_some_and(|lines| lines / 2 > self.limits.lines) {
+        let reason = if lines.is_some_and(|lines| lines / 2 > self.limits.lines) {
             Some(self.at_limit())
         } else if now() > self.deadline.get() {
             let seconds = self.limits.timeout.as_secs();
@@ -123,31 +131,36 @@ impl Budget {
         } else {
             None
         };
-        let spent = note(|it| {
-            it.spent = it.spent.take().or(why);
-            it.spent.is_some()
+
+        // Keep the first reason: once a request is being aborted, that holds until the next
+        // request.
+        let must_abort = note(|notes| {
+            notes.abort_reason = notes.abort_reason.take().or(reason);
+            notes.abort_reason.is_some()
         });
-        assert!(!(spent && cfg!(panic = "abort")), "given up");
-        spent
+
+        // If the stack cannot be unwound, end the engine here. The panic hook sends the `Rescue`.
+        assert!(!(must_abort && cfg!(panic = "abort")), "given up");
+        must_abort
     }
 }
 
 impl Rescue {
     /// Returns the run as it was before the request that has panicked or was aborted.
     pub(super) fn before(panic: &str) -> Self {
-        note(|it| {
-            let error = it.spent.clone().unwrap_or_else(|| {
+        note(|notes| {
+            let error = notes.abort_reason.clone().unwrap_or_else(|| {
                 format!(
                     "the engine has failed: {panic}. This is a bug in jangada: please report it"
                 )
             });
             Self {
-                title: it.title.clone(),
-                script: it.script.clone(),
+                title: notes.title.clone(),
+                script: notes.script.clone(),
                 line: None,
                 wall: None,
                 error,
-                lessons: it.lessons.clone(),
+                lessons: notes.lessons.clone(),
             }
         })
     }
@@ -156,13 +169,13 @@ impl Rescue {
     #[cfg_attr(unix, allow(dead_code, reason = "a process unwinds"))]
     pub(crate) fn up_to(panic: &str) -> Self {
         let before = Self::before(panic);
-        note(|it| {
-            // The panic has a moment in the run only if the shown sandbox was advancing, and the
-            // request was not aborted.
-            if !it.moves || it.spent.is_some() {
+        note(|notes| {
+            // The panic belongs to a point in virtual time only if the sandbox on the page was
+            // advancing, and the request was not aborted. Otherwise, undo the whole request.
+            if !notes.moves || notes.abort_reason.is_some() {
                 return before;
             }
-            let Some((clock, chronicle)) = &it.live else { return before };
+            let Some((clock, chronicle)) = &notes.live else { return before };
             let at = Moment(clock.now());
 
             // Prefer a violation that the invariant monitor found at this moment, because it says
@@ -173,14 +186,16 @@ impl Rescue {
             let property = Property::Assertion.name().to_owned();
             let text = panic.to_owned();
             let wall = found.unwrap_or(Violated { at, property, text });
-            let (title, script) = match it.opening.clone() {
+
+            // If the request was opening another scenario, the panic happened in that scenario.
+            let (title, script) = match notes.opening.clone() {
                 Some((title, script)) => (title, Some(script)),
                 None => (before.title, before.script),
             };
             Self {
                 title,
                 script,
-                line: it.line.clone(),
+                line: notes.line.clone(),
                 error: at_wall(&wall),
                 wall: Some(wall),
                 ..before

@@ -2,9 +2,16 @@
 //! jumps through the run with a debugger, and executes typed lines, all within the page's limits.
 //!
 //! The debugger goes back in time by *replaying* the scenario from the start. Its *timeline* is the
-//! list of the scenario's lines, which it calls *steps*. A scenario can also be presented as a
-//! *talk*, whose slides are *stops* and which may have several *endings* (see `talk`). The *wall*
-//! is a server panic that the run must stop before (see `rescue`).
+//! list of the scenario's lines, which it calls *steps*. Each replay is recorded in a *chronicle*,
+//! whose *track* is the data that the page draws on the tape. A *frame* is the state of the cluster
+//! at one moment, as the page displays it.
+//!
+//! A scenario can also be presented as a *talk*, whose slides are called *stops*. A talk may branch
+//! into several *endings*, each of which is run as a scenario of its own (see `talk`).
+//!
+//! In WebAssembly, the panic of a simulated server cannot be caught, so the run must stop just
+//! before it. Such a panic is called the *wall*. The calls of `rescue::note` save what is needed to
+//! reopen the run after a panic or a timeout.
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -43,7 +50,7 @@ pub(super) struct Run {
     pub(super) ahead: Rc<RefCell<Track>>,
     pub(super) budget: Rc<Budget>,
     pub(super) title: Option<String>,
-    /// The scenario that was opened.
+    /// The scenario that was opened, divided into stops by its comments.
     pub(super) talk: Talk,
     /// The scenario of the talk's ending that the timeline was made from.
     ending: String,
@@ -66,11 +73,11 @@ impl Run {
         budget: Rc<Budget>,
     ) -> Result<Self, String> {
         let size = script.text.len();
-        let most = budget.limits.script_bytes;
-        if size > most {
+        let max_size = budget.limits.script_bytes;
+        if size > max_size {
             return Err(format!(
-                "the scenario has {size} bytes, but the page accepts at most {most}: run it with \
-                 `jangada run` instead"
+                "the scenario has {size} bytes, but the page accepts at most {max_size}: run it \
+                 with `jangada run` instead"
             ));
         }
 
@@ -79,8 +86,8 @@ impl Run {
         let Some(lesson) = lessons::worked_on_in(&text) else {
             let run = Self::at_ending(title, Talk::parse(&text), 0, budget)?;
             let run = Self { wall, text, ..run }.play_through(0, script.at.0)?;
-            for doubt in run.talk.doubts() {
-                run.transcript.add(LineKind::Error, doubt);
+            for warning in run.talk.doubts() {
+                run.transcript.add(LineKind::Error, warning);
             }
             return Ok(run);
         };
@@ -118,29 +125,33 @@ impl Run {
     /// `at`. The timeline must be that of the ending that contains `stop`.
     fn play_through(mut self, stop: usize, at: Time) -> Result<Self, String> {
         rescue::note(|it| it.moves = true);
-        let last = self.last_moment();
-        let mut failed = None;
-        while self.debugger().has_steps() && self.now() < last {
+        let last_moment = self.last_moment();
+        let mut first_failure = None;
+        while self.debugger().has_steps() && self.now() < last_moment {
             self.check_lines()?;
-            let time = last.min(self.now() + SLICE);
+            let time = last_moment.min(self.now() + SLICE);
             let until = Until { time, finished: true, seen: None };
             // Remember the first failure. A violation is not reported here, because the page's
             // safety indicators show it.
             if let StopReason::Failed { step, failure } = self.session.debugger.go(until)
                 && !matches!(failure, Failure::Violated { .. })
             {
-                failed.get_or_insert((step, failure));
+                first_failure.get_or_insert((step, failure));
             }
         }
+
+        // If steps are left and no panic is in the way, the scenario exceeds the time limit.
         if self.debugger().has_steps() && self.wall.is_none() {
             return Err(self.budget.at_limit());
         }
 
         let debugger = &self.session.debugger;
         self.talk.time(stop, debugger.timeline().steps(), debugger.now());
+
+        // Go to the requested moment. Discard all output so far, except for the first failure.
         self.jump(at)?;
         self.transcript.take();
-        if let Some((step, failure)) = failed {
+        if let Some((step, failure)) = first_failure {
             self.report(step, failure);
         }
         Ok(self)
@@ -160,10 +171,11 @@ impl Run {
 
     fn new(timeline: Timeline, budget: Rc<Budget>) -> Result<Self, String> {
         let chronicle = Rc::<RefCell<Chronicle>>::default();
-        let seen = chronicle.clone();
+        let watched_chronicle = chronicle.clone();
         let limits = budget.limits;
+        // The page has no Ctrl-C. Instead, this closure interrupts a running line at the limits.
         let transcript = Rc::new(Transcript::new(move || {
-            let track = &seen.borrow().track;
+            let track = &watched_chronicle.borrow().track;
             track.lines > limits.lines || track.end >= limits.end()
         }));
         let session = Session::transcribed(timeline, transcript.clone()).map_err(text)?;
@@ -190,11 +202,14 @@ impl Run {
         let chronicle = self.chronicle.clone();
         let ahead = self.ahead.clone();
         let observed = self.session.debugger.observe(move |sandbox| {
+            // Empty the chronicle of the previous replay, but keep its track if no replay has got
+            // further.
             let Chronicle { track, .. } = chronicle.take();
             let ahead = &mut *ahead.borrow_mut();
             if track.lines > ahead.lines {
                 *ahead = track;
             }
+
             rescue::note_sandbox(sandbox.clock(), &chronicle);
             let lines = chronicle.clone();
             let facts = chronicle.clone();
@@ -259,9 +274,11 @@ impl Run {
         Ok(())
     }
 
-    /// Runs everything that is due at the present moment, because a frame shows a moment as a
-    /// whole. This also matters at time zero, where the debugger waits before the first line, and
-    /// where inspecting the sandbox would change the run.
+    /// Runs everything that is due at the current virtual time, because a frame must show the state
+    /// after all events of its moment.
+    ///
+    /// This is also needed at time zero. There the debugger waits before the first line, and
+    /// inspecting the sandbox before that line has started would change the run.
     fn complete_moment(&mut self) {
         let until = Until::time(self.now());
         while let StopReason::Failed { step, failure } = self.session.debugger.go(until) {
@@ -269,18 +286,22 @@ impl Run {
         }
     }
 
+    /// Adds the failure of a step to the transcript, as an error.
     fn report(&self, step: usize, failure: Failure) {
         // In an exercise, the page already shows a student's mistake. Later failures are only its
         // consequences.
-        let is_mistake = |track: &Track| track.marks.iter().any(|mark| mark.kind == "violation");
+        let has_violation = |track: &Track| track.marks.iter().any(|mark| mark.kind == "violation");
         if has_student_servers()
-            && (is_mistake(&self.chronicle.borrow().track) || is_mistake(&self.ahead.borrow()))
+            && (has_violation(&self.chronicle.borrow().track)
+                || has_violation(&self.ahead.borrow()))
         {
             return;
         }
         self.transcript.add(LineKind::Error, &self.debugger().placed(step, failure).to_string());
     }
 
+    /// Jumps to `time`. If a limit or a server's panic is in the way, stops there and says so in
+    /// the answer.
     pub(super) fn goto(&mut self, time: Time) -> Result<Answer, String> {
         self.keep_text();
         rescue::note(|it| it.moves = true);
@@ -289,8 +310,8 @@ impl Run {
         self.show(reached)
     }
 
-    /// Goes to the beginning or the `end` of a talk's stop, and holds back the lines of later
-    /// stops. Orders that the user has typed since the talk was opened are dropped.
+    /// Goes to the beginning of a talk's stop, or to its end if `end` is set. The lines of later
+    /// stops are held back. Orders that the user has typed since the talk was opened are dropped.
     pub(super) fn go_to_stop(&mut self, stop: usize, end: bool) -> Result<Answer, String> {
         // Fail early if there is no such stop.
         self.talk.place(stop, &[])?;
@@ -301,15 +322,18 @@ impl Run {
             let talk = self.talk.clone();
             let run = Self::at_ending(title, talk, stop, self.budget.clone())?;
             *self = run.play_through(stop, Time::default())?;
-            // A link to a moment must open this ending.
+            // A link to the run carries `text`, and opening a talk selects the ending of its first
+            // stop. To make a link open any other ending, keep only that ending in `text`.
             if self.ending != self.talk.scenario_with(0) {
                 self.text.clone_from(&self.ending);
             }
         }
 
-        let (&Caption { from, to, .. }, steps) =
+        // The horizon makes the debugger run only the first `step_count` steps, until time passes
+        // the end of the stop.
+        let (&Caption { from, to, .. }, step_count) =
             self.talk.place(stop, self.debugger().timeline().steps())?;
-        self.session.debugger.set_horizon(to.0, steps).map_err(text)?;
+        self.session.debugger.set_horizon(to.0, step_count).map_err(text)?;
         rescue::note(|it| it.moves = true);
         self.travel(if end { to.0 } else { from.0 })?;
         self.show(Ok(()))
@@ -328,6 +352,8 @@ impl Run {
         self.jump(self.last_moment())
     }
 
+    /// Plays forwards to `time`, but stops early at a new violation. Jumps if `time` is in the
+    /// past.
     pub(super) fn play(&mut self, time: Time) -> Result<Answer, String> {
         if tick(time) < self.now() {
             return self.goto(time);
@@ -336,25 +362,26 @@ impl Run {
         self.show(played.map(drop))
     }
 
-    /// Advances until `time`, until a new violation, or until `is_there` returns true. Returns
-    /// whether one of the last two has stopped it.
+    /// Advances until `time`. Stops early at a new violation, or when `is_at_target` returns true.
+    /// Returns whether either of these two conditions was met.
     fn play_until(
         &mut self,
         time: Time,
-        is_there: impl Fn(&Track) -> bool,
+        is_at_target: impl Fn(&Track) -> bool,
     ) -> Result<bool, String> {
         rescue::note(|it| it.moves = true);
         self.session.debugger.skip_output();
         let chronicle = self.chronicle.clone();
-        let known = chronicle.borrow().violations.len();
-        let seen = || {
+        let violations_before = chronicle.borrow().violations.len();
+        let should_stop = || {
             let chronicle = chronicle.borrow();
-            chronicle.violations.len() > known || is_there(&chronicle.track)
+            chronicle.violations.len() > violations_before || is_at_target(&chronicle.track)
         };
-        while self.now() < time && !seen() {
+
+        while self.now() < time && !should_stop() {
             self.check_can_advance()?;
             let next = time.min(self.now() + SLICE).min(self.last_moment());
-            let until = Until { time: next, finished: false, seen: Some(&seen) };
+            let until = Until { time: next, finished: false, seen: Some(&should_stop) };
             match self.session.debugger.go(until) {
                 StopReason::Failed { step, failure } => self.report(step, failure),
                 StopReason::Seen => {}
@@ -362,18 +389,20 @@ impl Run {
             }
             self.complete_moment();
         }
-        Ok(seen())
+        Ok(should_stop())
     }
 
-    /// Goes to the next or the previous message arrival or notable event.
+    /// Goes to the next message arrival or notable event, as `stride` selects, or to the previous
+    /// one if `back` is set.
     pub(super) fn step(&mut self, stride: Stride, back: bool) -> Result<Answer, String> {
         let now = self.now();
         if back {
             let before = self.chronicle.borrow().track.stop_before(stride, now);
             return self.goto(before.unwrap_or_default());
         }
-        let is_there = |track: &Track| track.stops(stride).back().is_some_and(|at| *at > now);
-        let stepped = self.play_until(now + STEP_TIMEOUT, is_there).and_then(|found| {
+
+        let has_new_item = |track: &Track| track.stops(stride).back().is_some_and(|at| *at > now);
+        let stepped = self.play_until(now + STEP_TIMEOUT, has_new_item).and_then(|found| {
             let what = match stride {
                 Stride::Message => "no message has arrived",
                 Stride::Event => "nothing has happened",
@@ -395,28 +424,31 @@ impl Run {
             ));
         }
 
-        // Note the line, in case it breaks the engine. A lesson's commands do not parse as
-        // statements, and start sandboxes of their own.
+        // Save the line, so that it can be repeated if a panic makes it necessary to reopen the
+        // run. A lesson's commands do not parse as statements. They start sandboxes of their own,
+        // so they do not count as advancing the sandbox on the page.
         let statement = jangada_script::internal::parse(line, self.debugger().variables());
         let is_step = !matches!(statement, Ok(Some(Statement::TimeTravel(_))));
-        rescue::note(|it| {
-            it.line = is_step.then(|| line.into());
-            it.moves = statement.is_ok();
+        rescue::note(|notes| {
+            notes.line = is_step.then(|| line.into());
+            notes.moves = statement.is_ok();
         });
 
-        let steps = self.debugger().timeline().steps().to_vec();
+        let steps_before = self.debugger().timeline().steps().to_vec();
         self.session.waits = waits;
-        let done = self.session.carry_out(line).map_err(text)?;
+        let outcome = self.session.carry_out(line).map_err(text)?;
 
         // If the line has changed the timeline, a panic that was found earlier may no longer
         // happen.
         let lines = |steps: &[jangada_lab::replay::Step]| {
             steps.iter().map(|step| (step.line, step.text.clone())).collect::<Vec<_>>()
         };
-        if lines(&steps) != lines(self.debugger().timeline().steps()) {
+        if lines(&steps_before) != lines(self.debugger().timeline().steps()) {
             self.changed = true;
             self.wall = None;
         }
+
+        // At the end of the timeline, the tape has no future to show.
         if !self.debugger().has_future() {
             self.ahead.take();
         }
@@ -424,10 +456,10 @@ impl Run {
         // Show the result. Reaching a limit is an error, even if the line itself has succeeded.
         self.complete_moment();
         self.keep_text();
-        let stopped = self.check_lines().and_then(|()| {
+        let within_limits = self.check_lines().and_then(|()| {
             if self.now() < self.budget.limits.end() { Ok(()) } else { Err(self.budget.at_limit()) }
         });
-        self.show(done.map(drop).map_err(text).and(stopped))
+        self.show(outcome.map(drop).map_err(text).and(within_limits))
     }
 
     /// Saves a changed timeline in `text`, if the run is at its end. The debugger can only write
@@ -441,6 +473,7 @@ impl Run {
         }
     }
 
+    /// Returns the run as the text of a scenario. In a lesson, that is the student's work so far.
     fn write_text(&self) -> Result<String, Failure> {
         match &self.session.attempt {
             Some(attempt) => attempt.hand_in(self.debugger()),
@@ -448,14 +481,15 @@ impl Run {
         }
     }
 
+    /// Returns the scenario and the moment from which the current state can be opened again.
     pub(super) fn script(&mut self) -> Result<Script, String> {
         if self.session.attempt.is_some() || (self.changed && !self.debugger().has_future()) {
             self.text = self.write_text().map_err(text)?;
         }
         let at = Moment(self.now());
         if !self.changed && self.debugger().has_horizon() {
-            // Cut the scenario at this stop, because the whole scenario would already show the next
-            // stop's orders at this moment.
+            // The run is at a stop of a talk. Cut the scenario off there, because the whole
+            // scenario would already show the next stop's orders at this moment.
             let talk = Some(self.talk.source().to_owned());
             return Ok(Script { text: self.debugger().script().map_err(text)?, at, talk });
         }
@@ -476,9 +510,9 @@ impl Run {
         self.sent_tape = tape;
 
         // Save what is needed to reopen the run if a later request fails.
-        rescue::note(|it| {
-            it.title.clone_from(&self.title);
-            let script = it.script.get_or_insert_default();
+        rescue::note(|notes| {
+            notes.title.clone_from(&self.title);
+            let script = notes.script.get_or_insert_default();
             script.text.clone_from(&self.text);
             script.at = frame.now;
         });
@@ -493,6 +527,7 @@ impl Run {
     }
 }
 
+/// Converts an error into its message, for use with `map_err`.
 pub(super) fn text(error: impl std::fmt::Display) -> String {
     format!("{error}")
 }

@@ -5,10 +5,11 @@
 //! PANEL` and `after: N`. With `after: N`, a stop continues from stop N instead of the previous
 //! stop, and so begins an alternative *ending*.
 //!
-//! Several stops can share one moment of virtual time, so a stop is identified by a number of lines
-//! as well as a moment. The debugger holds later lines back until time passes beyond that moment.
-//! It then replays the run, because in a normal run those lines begin before the other events of
-//! that moment.
+//! Several stops can share one moment of virtual time, if none of their lines waits. So the end of
+//! a stop is identified both by a moment and by the number of *steps* (scenario lines) that have
+//! run. The debugger holds the later steps back until time passes beyond that moment. It then
+//! replays the run from the start, because in a normal run those steps would have begun before the
+//! other events of that moment.
 
 use std::ops::Range;
 
@@ -17,6 +18,7 @@ use jangada_raft::Time;
 
 use crate::protocol::{Caption, Moment};
 
+/// The panels of the page that a `show:` directive can name.
 const PANELS: [&str; 10] =
     ["logs", "ring", "roles", "terms", "rules", "network", "files", "locks", "events", "lamps"];
 
@@ -32,12 +34,12 @@ jangada_engine::impl_debug!(Talk);
 #[derive(Clone, Default)]
 struct Stop {
     caption: Caption,
-    /// Its line numbers, from 1, including those of the comment.
+    /// The stop's line numbers, from 1, including its comment. The last stop ends at `usize::MAX`.
     lines: Range<usize>,
     /// The index of the stop that it continues from, if that is not the previous stop.
     after: Option<usize>,
     /// A warning about a line of its comment that looks like a mistyped directive.
-    doubt: Option<String>,
+    warning: Option<String>,
 }
 
 impl Talk {
@@ -54,19 +56,19 @@ impl Talk {
             one.1.starts_with('#') && other.1.starts_with('#')
         };
         for block in lines.chunk_by(are_comments) {
-            let (first, line) = block[0];
-            let mut stop = Stop { lines: first..usize::MAX, ..Stop::default() };
+            let (first_number, first_line) = block[0];
+            let mut stop = Stop { lines: first_number..usize::MAX, ..Stop::default() };
             for text in block.iter().filter_map(|(_, line)| line.strip_prefix('#')) {
                 stop.add_comment(text.trim(), stops.len());
             }
             stop.caption.text.truncate(stop.caption.text.trim_end().len());
             if !stop.caption.text.is_empty() {
                 if let Some(last) = stops.last_mut() {
-                    last.lines.end = first;
+                    last.lines.end = first_number;
                 }
                 stops.push(stop);
             } else if let Some(last) = stops.last_mut() {
-                last.add_line(line);
+                last.add_line(first_line);
             }
         }
         Self { source, stops }
@@ -80,16 +82,17 @@ impl Talk {
     /// `quit`.
     pub fn other_endings(&self) -> impl Iterator<Item = String> {
         let quit = self.source.lines().position(|line| line.trim().eq_ignore_ascii_case("quit"));
-        let is_other = move |stop: &Stop| {
+        let begins_other_ending = move |stop: &Stop| {
             stop.after.is_some() && quit.is_some_and(|quit| quit < stop.lines.start)
         };
-        let places = (0..self.stops.len()).filter(move |place| is_other(&self.stops[*place]));
-        places.map(|place| self.scenario_with(place))
+        let first_stops =
+            (0..self.stops.len()).filter(move |index| begins_other_ending(&self.stops[*index]));
+        first_stops.map(|index| self.scenario_with(index))
     }
 
     /// Returns warnings about comment lines that look like mistyped directives.
     pub fn doubts(&self) -> impl Iterator<Item = &String> {
-        self.stops.iter().filter_map(|stop| stop.doubt.as_ref())
+        self.stops.iter().filter_map(|stop| stop.warning.as_ref())
     }
 
     pub(super) fn captions(&self) -> Vec<Caption> {
@@ -99,9 +102,15 @@ impl Talk {
     /// Returns the indexes of all stops in the ending that contains `stop`, last first: those that
     /// follow it up to the next ending, the stop itself, and those that lead to it.
     fn path_through(&self, stop: usize) -> Vec<usize> {
-        let rest = self.stops.iter().skip(stop + 1).take_while(|it| it.after.is_none());
-        let last = Some(stop + rest.count()).filter(|last| *last < self.stops.len());
-        std::iter::successors(last, |it| self.stops[*it].after.or(it.checked_sub(1))).collect()
+        let following = self.stops.iter().skip(stop + 1).take_while(|it| it.after.is_none());
+        let last = stop + following.count();
+        if last >= self.stops.len() {
+            return Vec::new();
+        }
+
+        // Walk backwards, from each stop to the stop that it continues from.
+        let predecessor = |index: &usize| self.stops[*index].after.or(index.checked_sub(1));
+        std::iter::successors(Some(last), predecessor).collect()
     }
 
     /// Returns the scenario for the ending that contains this stop. The lines of other endings are
@@ -109,8 +118,8 @@ impl Talk {
     pub(super) fn scenario_with(&self, stop: usize) -> String {
         let mut lines: Vec<&str> = self.source.split('\n').collect();
         let mut is_kept = vec![false; self.stops.len()];
-        for place in self.path_through(stop) {
-            is_kept[place] = true;
+        for index in self.path_through(stop) {
+            is_kept[index] = true;
         }
         for (other, _) in self.stops.iter().zip(is_kept).filter(|(_, is_kept)| !is_kept) {
             let end = lines.len().min(other.lines.end - 1);
@@ -122,15 +131,15 @@ impl Talk {
     /// Records when each stop begins and ends. `steps` are from a run of the ending that contains
     /// `stop`. The stops of other endings get the time `end`.
     pub(super) fn time(&mut self, stop: usize, steps: &[Step], end: Time) {
-        let moment = |line| steps.get(steps_before(line, steps)).and_then(|it| it.began);
+        let start_of_line = |line| steps.get(steps_before(line, steps)).and_then(|it| it.began);
         for Stop { caption, .. } in &mut self.stops {
             caption.from = Moment(end);
             caption.to = Moment(end);
         }
-        for place in self.path_through(stop) {
-            let Stop { caption, lines, .. } = &mut self.stops[place];
-            caption.from = Moment(moment(lines.start).unwrap_or(end));
-            caption.to = Moment(moment(lines.end).unwrap_or(end));
+        for index in self.path_through(stop) {
+            let Stop { caption, lines, .. } = &mut self.stops[index];
+            caption.from = Moment(start_of_line(lines.start).unwrap_or(end));
+            caption.to = Moment(start_of_line(lines.end).unwrap_or(end));
         }
     }
 
@@ -142,18 +151,19 @@ impl Talk {
 }
 
 impl Stop {
-    /// Adds a comment line, as a directive or as caption text. `place` is this stop's index.
-    fn add_comment(&mut self, line: &str, place: usize) {
+    /// Adds a comment line, as a directive or as caption text. `index` is this stop's index.
+    fn add_comment(&mut self, line: &str, index: usize) {
         let lower = line.to_lowercase();
         let (key, value) = lower.split_once(':').unwrap_or_default();
         let panel = PANELS.into_iter().find(|it| *it == value.trim());
-        let earlier = value.trim().parse::<usize>().ok().filter(|it| (1..=place).contains(it));
+        let earlier = value.trim().parse::<usize>().ok().filter(|it| (1..=index).contains(it));
 
         // Warn about a directive with an invalid value. Such a line stays in the caption.
         if key == "show" && panel.is_none() {
-            self.doubt = Some(format!("`{line}` names no panel; there are {}", PANELS.join(", ")));
+            self.warning =
+                Some(format!("`{line}` names no panel; there are {}", PANELS.join(", ")));
         } else if key == "after" && earlier.is_none() && value.trim().parse::<usize>().is_ok() {
-            self.doubt = Some(format!("`{line}` names no stop before its own, {}", place + 1));
+            self.warning = Some(format!("`{line}` names no stop before its own, {}", index + 1));
         }
 
         let text = &mut self.caption.text;
@@ -161,16 +171,18 @@ impl Stop {
             ("title", ..) => {}
             ("show", Some(panel), _) => self.caption.panel = Some(panel),
             ("after", _, Some(earlier)) => {
-                // `earlier` counts from 1, so it equals `place` if it names the previous stop.
-                self.after = if earlier < place { Some(earlier - 1) } else { None };
+                // `earlier` counts from 1, so it equals `index` if it names the previous stop.
+                self.after = if earlier < index { Some(earlier - 1) } else { None };
             }
+            // The rest is caption text. Lines are joined, and an empty line ends a paragraph.
             _ if text.is_empty() || text.ends_with('\n') => text.push_str(line),
             _ if line.is_empty() => text.push_str("\n\n"),
             _ => text.extend([" ", line]),
         }
     }
 
-    /// Adds a line of the scenario. Only the `expect` lines at the end of the stop are kept.
+    /// Processes a line below the stop's comment. The caption lists the `expect` lines with which
+    /// the stop ends, so any other statement clears that list.
     fn add_line(&mut self, line: &str) {
         match line.split_whitespace().next() {
             Some("expect") => self.caption.expects.push(line.to_owned()),
@@ -182,5 +194,6 @@ impl Stop {
 
 /// Counts the steps before a line. A step without a line number belongs to the last stop.
 fn steps_before(line: usize, steps: &[Step]) -> usize {
+    // `usize::MAX - 1` is after every real line, but before the end of the last stop.
     steps.partition_point(|step| step.line.unwrap_or(usize::MAX - 1) < line)
 }

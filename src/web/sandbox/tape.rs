@@ -15,7 +15,8 @@ impl Run {
     pub(super) fn tape(&self) -> Tape {
         let chronicle = self.chronicle.borrow();
         let ahead = self.ahead.borrow();
-        // After a rewind, an earlier replay knows more of the run than the current one.
+        // A rewind replays the run only up to the chosen moment. To keep showing the future, use
+        // the record of an earlier replay (`ahead`) if that replay got further.
         let track = if ahead.lines > chronicle.track.lines { &ahead } else { &chronicle.track };
         let steps = self.debugger().timeline().steps();
         let order = |step: &Step| Order {
@@ -34,12 +35,14 @@ impl Run {
     }
 }
 
-/// Whether a line of a scenario does something to the cluster, instead of only waiting or looking.
+/// Returns whether a line of a scenario does something to the cluster, instead of only waiting or
+/// looking.
 fn acts(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         // These forms of `expect` run a command.
         ["expect", "refused" | "unknown", ..] => true,
+        // `let x = leader` only gives a server a name.
         ["let", .., "leader" | "follower"] | [] => false,
         [first, ..] => !PASSIVE.contains(&first),
     }

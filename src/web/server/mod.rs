@@ -1,5 +1,6 @@
 //! This is the HTTP server of `jangada web`. It serves the page's files to a browser on this host,
-//! and passes the page's requests to an engine.
+//! and passes the page's requests to an *engine*: the back end that runs the sandbox, or reads the
+//! cluster or the recordings, for one browser tab.
 
 mod guard;
 pub(crate) mod store;
@@ -20,6 +21,7 @@ pub use self::subject::Subject;
 use self::tabs::Tabs;
 use crate::protocol::Limits;
 
+/// The name and the text of each file of the laboratory page, embedded by the build script.
 const PAGE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 /// The content security policy: the page loads only its own files, talks only to its engine, and
@@ -40,7 +42,8 @@ pub struct Server {
 
 /// The state that all requests share.
 struct Site {
-    /// The first segment of every path. Other users of the machine can reach the port, too.
+    /// A random token that must be the first segment of every path. It keeps out the other users of
+    /// the machine, who can also connect to a loopback port.
     secret: String,
     tabs: Tabs,
 }
@@ -88,20 +91,23 @@ async fn serve<S: Send + Sync + 'static>(
         App::new().app_data(site.clone()).wrap(headers).default_service(web::to(respond.clone()))
     };
     let server = HttpServer::new(app).workers(1).max_connections(MAX_CONNECTIONS);
-    // A frame is small, and the page waits for each.
+    // Disable Nagle's algorithm. Responses are small, and the page waits for each response before
+    // it sends the next request.
     server.tcp_nodelay(true).disable_signals().listen(listener)?.run().await
 }
 
 /// The methods of [`Server`] that are for the other crates, and not for programs.
 #[ext(ServerExt)]
 pub impl Server {
-    /// Takes a listener on the loopback interface.
+    /// Creates a server from a listener, which must be bound to the loopback interface.
     fn with_listener(subject: Subject, listener: TcpListener) -> io::Result<Server> {
         let site = Site { secret: Uuid::new_v4().simple().to_string(), tabs: Tabs::new(subject) };
         Ok(Self { address: listener.local_addr()?, listener, site })
     }
 }
 
+/// Handles a request: `POST /SECRET/engine/TAB` goes to the engine of that browser tab, and `GET
+/// /SECRET/NAME` returns a file of the page.
 async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpResponse {
     let path = match guard::check(&request, &site.secret) {
         Ok(path) => path,
@@ -139,7 +145,9 @@ fn refuse(status: StatusCode, why: &str) -> HttpResponse {
 /// that directory.
 fn respond_with_file(page: &[(&str, &str)], folder: &str, name: &str) -> HttpResponse {
     let name = if name.is_empty() { "index.html" } else { name };
-    let text = match std::env::var_os("JANGADA_PAGE").filter(|_| cfg!(debug_assertions)) {
+    let page_directory = std::env::var_os("JANGADA_PAGE").filter(|_| cfg!(debug_assertions));
+    let text = match page_directory {
+        // Refuse hidden files, and names that could lead out of the directory.
         Some(_) if name.split('/').any(|part| part.is_empty() || part.starts_with('.')) => None,
         Some(root) => {
             std::fs::read_to_string(std::path::Path::new(&root).join(folder).join(name)).ok()

@@ -31,29 +31,31 @@ enum Kind {
 }
 
 impl Subject {
-    /// A sandbox that begins with this scenario. The files that the scenario names are read now;
-    /// the sandbox never reads any other file from disk.
+    /// Creates a subject that shows a sandbox, which begins with this scenario. The files that the
+    /// scenario names are read now; the sandbox never reads any other file from disk.
     ///
     /// # Errors
-    /// What is wrong with the scenario.
+    /// Returns a message if the scenario is invalid, or if it or its files cannot be read.
     pub fn scenario(path: &Path) -> Result<Self, String> {
         let path = &jangada_text::expand_home(path);
-        let shown = jangada_text::name(path);
+        let display_name = jangada_text::name(path);
         let text = jangada_text::read(path, Limits::DEFAULT.script_bytes as u64);
-        let text = text.map_err(|error| format!("{shown}: {error}"))?;
+        let text = text.map_err(|error| format!("{display_name}: {error}"))?;
         let scenario = Scenario::parse(text.as_bytes());
-        let scenario = scenario.map_err(|error| error.report(&shown).trim_end().to_owned())?;
+        let scenario =
+            scenario.map_err(|error| error.report(&display_name).trim_end().to_owned())?;
         let files = confinement::files_of(&scenario, path.parent().unwrap_or(Path::new("")))?;
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         Ok(Self(Some(Kind::Scenario(Given { name, text, files, lessons: Vec::new() }))))
     }
 
-    /// A sandbox that has these lessons in addition to the built-in course, and begins with the
-    /// first of them. If `exam` is set, the lessons' solutions, hints, morals and comments are not
-    /// sent to the page.
+    /// Creates a subject that offers these lessons in addition to the built-in course, and begins
+    /// with the first of them. If `exam` is set, the lessons' solutions, hints, morals and comments
+    /// are not sent to the page.
     ///
     /// # Errors
-    /// What is wrong with a lesson.
+    /// Returns a message if there are too many lessons, or if a lesson is unreadable, is invalid,
+    /// or has the same name as another.
     pub fn lessons(paths: &[PathBuf], exam: bool) -> Result<Self, String> {
         let mut lessons: Vec<LessonFile> = Vec::new();
         if paths.len() > MAX_OWN {
@@ -79,19 +81,19 @@ impl Subject {
         Ok(Self(Some(Kind::Scenario(Given { name, lessons, ..Given::default() }))))
     }
 
-    /// A cluster of processes. The page only looks at it.
+    /// Creates a subject that shows a running cluster of real servers, read-only.
     ///
     /// # Errors
-    /// Why none of the servers answers.
+    /// Returns the reason if none of the servers responds.
     pub fn cluster(options: Options) -> Result<Self, String> {
         ClusterEngine::new(options.clone()).check()?;
         Ok(Self(Some(Kind::Cluster(options))))
     }
 
-    /// The black boxes in these data directories.
+    /// Creates a subject that replays the black box recordings in these data directories.
     ///
     /// # Errors
-    /// Why they cannot be replayed.
+    /// Returns the reason if the recordings cannot be replayed.
     pub fn recordings(folders: &[PathBuf]) -> Result<Self, String> {
         Ok(Self(Some(Kind::Recordings(Arc::new(Incident::open(folders)?)))))
     }

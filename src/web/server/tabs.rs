@@ -10,9 +10,10 @@ use tokio::sync::oneshot;
 
 use super::Subject;
 
-/// The most engines. Opening a further tab evicts the least recently used engine.
+/// The maximum number of engines. Opening a further tab evicts the least recently used engine.
 const MAX_TABS: usize = 8;
-/// The most requests that wait for an engine. The page sends one at a time.
+/// The capacity of an engine's request queue. It is small, because the page sends one request at a
+/// time.
 const MAX_WAITING: usize = 4;
 /// The maximum length of a tab's ID, in bytes.
 const MAX_NAME: usize = 64;
@@ -24,7 +25,8 @@ type Requests = SyncSender<(Bytes, oneshot::Sender<String>)>;
 
 pub(super) struct Tabs {
     subject: Subject,
-    /// The engines by the names that their tabs have chosen, the most recently used last.
+    /// The ID that each tab has chosen, and the queue of its engine. The most recently used is
+    /// last.
     engines: Mutex<Vec<(String, Requests)>>,
 }
 
@@ -45,9 +47,9 @@ impl Tabs {
             )
         })?;
         let (reply, answer) = oneshot::channel();
-        let gone = "the engine of this tab is busy, or has ended: reload the page";
-        engine.try_send((request, reply)).map_err(|_| gone)?;
-        Ok(answer.await.map_err(|_| gone)?)
+        let unavailable = "the engine of this tab is busy, or has ended: reload the page";
+        engine.try_send((request, reply)).map_err(|_| unavailable)?;
+        Ok(answer.await.map_err(|_| unavailable)?)
     }
 
     /// Returns the queue of a tab's engine, which is started if necessary, and marks the engine as
@@ -55,7 +57,7 @@ impl Tabs {
     fn engine(&self, tab: &str) -> io::Result<Requests> {
         let mut engines = self.engines.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let engine = match engines.iter().position(|(name, _)| name == tab) {
-            Some(place) => engines.remove(place).1,
+            Some(index) => engines.remove(index).1,
             None => self.start()?,
         };
         if engines.len() == MAX_TABS {
@@ -73,7 +75,7 @@ impl Tabs {
         thread.spawn(move || {
             let mut engine = subject.engine();
             for (request, reply) in requests {
-                // The tab may have been closed.
+                // Ignore a failure to reply, because the tab may have been closed.
                 let _ = reply.send(engine.answer_json(&request));
             }
         })?;

@@ -2,8 +2,8 @@
 //! starts copies of all disks on another network, and forgets to switch their archiving off. Both
 //! clusters then have the same identity, but neither may corrupt the other's restore points.
 //!
-//! The original learns of the copy only from a listing, so the object store returns consistent
-//! listings from here on.
+//! The original cluster can detect the copy only by listing the object store. A stale listing would
+//! hide the copy's objects, so the drill switches stale listings off for the rest of the run.
 
 use futures_util::future::try_join;
 use tokio::time::sleep;
@@ -18,43 +18,48 @@ use crate::violation::Check;
 
 /// Runs a drill. Returns the original cluster, which continues for the rest of the run.
 pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    // A drill needs an archive. Without an archive, run another disaster instead.
     if !original.setup.has_archive {
         return restore_anew(original, rng).await;
     }
 
-    // Copy the disks. The copy writes to the archive under the original's identity, so the audit
-    // must accept restore points from the history of either.
+    // Copy the disks. The copy writes to the archive under the original's identity, so give it
+    // the original's number in the audit (the checker of the archive). The audit then accepts a
+    // restore point that matches the history of either cluster.
     let copy = original.copy(rng);
     let audit = original.lasting::<Audit>();
-    let number = original.shared::<Number>();
-    let number = *number.0.get().expect("invariant: its servers have connected");
+    let original_number = original.shared::<Number>();
+    let number = *original_number.0.get().expect("invariant: its servers have connected");
     copy.shared::<Number>().0.get_or_init(|| number);
     audit.histories.borrow_mut()[number].push(copy.history.clone());
     for machine in original.machines() {
         let data = machine.data.to_str().expect("invariant: it was a text");
-        let twin = Machine::add(&copy, machine.id, machine.drive.copy(rng.fork()), data, rng);
-        twin.is_corrupted.set(machine.is_corrupted.get());
+        let copied_machine =
+            Machine::add(&copy, machine.id, machine.drive.copy(rng.fork()), data, rng);
+        copied_machine.is_corrupted.set(machine.is_corrupted.get());
     }
     original.count("disks copied");
 
+    // For up to four seconds, make some requests slow, but let none fail.
     audit.store.list_exactly();
     audit.store.disturb(0.0, rng.millis(0..4000));
 
     // Let both clusters write and archive concurrently.
-    let own = &mut rng.fork();
-    let of_copy = async {
-        heal(&copy, own).await?;
-        work(&copy, own).await
+    let copy_rng = &mut rng.fork();
+    let run_copy = async {
+        heal(&copy, copy_rng).await?;
+        work(&copy, copy_rng).await
     };
-    // A copy that finds later entries than its own in the series does not write to that series. So
-    // the original waits with its writes until the copy has a leader.
-    let of_original = async {
+    // If the original archived new entries first, the copy would see that the series is ahead of
+    // its own log, and would not write to that series. To make both clusters use the same series,
+    // the original does not write until the copy has a leader.
+    let run_original = async {
         while !copy.machines().iter().any(|it| it.leads()) {
             sleep(rng.millis(1..300)).await;
         }
         work(original, rng).await
     };
-    try_join(of_original, of_copy).await?;
+    try_join(run_original, run_copy).await?;
 
     switch_off(&copy).await;
     Ok(original.clone())

@@ -24,8 +24,8 @@ use crate::violation::{Check, ensure};
 /// with limited resolution.
 const DATE_TOLERANCE: Duration = Duration::from_secs(3);
 
-/// Whether a server of this cluster has already been given the wrong retention. That happens only
-/// once, because two of three servers would be a majority.
+/// Whether a server of this cluster has already been given the wrong retention. Only one server
+/// may get it, because two of three servers with the same wrong retention would be a majority.
 #[derive(Default)]
 struct HasMistyped(Cell<bool>);
 
@@ -33,17 +33,20 @@ struct HasMistyped(Cell<bool>);
 /// responds with 404 for some objects, possibly during a leader change. Or the store is slow, and
 /// fails some or all requests.
 pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let failures = *rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]);
+    let failure_rate = *rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]);
     let time = duration(rng) + KEPT;
     let audit = cluster.lasting::<Audit>();
-    let names = *rng.pick(&["catalogues", "packs", ""]);
-    if rng.chance(0.7) && audit.store.deny(names, time) {
-        cluster.note(format_args!("the objects `{names}*` are denied for {time:?}"));
+    let prefix = *rng.pick(&["catalogues", "packs", ""]);
+
+    // `deny` starts the 404 responses. It returns false if this run has no proxy.
+    let is_denying = rng.chance(0.7) && audit.store.deny(prefix, time);
+    if is_denying {
+        cluster.note(format_args!("the objects `{prefix}*` are denied for {time:?}"));
         cluster.count("false 404");
         chores::transfer(cluster, rng).await?;
     } else {
-        cluster.note(format_args!("{failures} of the requests to the store fail for {time:?}"));
-        audit.store.disturb(failures, time);
+        cluster.note(format_args!("{failure_rate} of the requests to the store fail for {time:?}"));
+        audit.store.disturb(failure_rate, time);
     }
     sleep(time).await;
     Ok(())
@@ -53,9 +56,12 @@ pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// take restore points.
 pub(crate) async fn corrupt_object(cluster: &Cluster, rng: &mut Rng) -> Check {
     let audit = cluster.lasting::<Audit>();
-    if !cluster.setup.has_archive || audit.has_corrupted.replace(true) {
+    if !cluster.setup.has_archive || audit.has_corrupted.get() {
         return Ok(());
     }
+    audit.has_corrupted.set(true);
+
+    // Give the archive some objects, corrupt one, and then move the leadership.
     save(cluster, rng.bytes(100 << 10), rng).await?;
     _ = take_point(cluster, rng).await;
     if let Some(what) = audit.store.corrupt(rng) {
@@ -65,21 +71,22 @@ pub(crate) async fn corrupt_object(cluster: &Cluster, rng: &mut Rng) -> Check {
     chores::transfer(cluster, rng).await
 }
 
-/// Gives one server a retention that keeps nothing, and lets it lead for a while. The audit checks
-/// that no point is retired early.
+/// Gives one server a retention that keeps nothing, and lets it lead for a while. The periodic
+/// audit of the archive checks that no restore point is removed early.
 pub(crate) async fn mistype_retention(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = leader_among_three(cluster).await else { return Ok(()) };
-    if cluster.shared::<HasMistyped>().0.replace(true) {
+    let was_mistyped_before = cluster.shared::<HasMistyped>().0.replace(true);
+    if was_mistyped_before {
         return Ok(());
     }
     let read = machine.drive.files().read_text(Path::new(setup::SETTINGS), u64::MAX);
-    let Ok(correct) = read else { return Ok(()) };
+    let Ok(correct_settings) = read else { return Ok(()) };
 
     // Restart the server with the wrong retention.
     cluster.note(format_args!("{machine} is set to keep nothing"));
     cluster.count("retention mistyped");
     let (_, retention) = ARCHIVE_SETTINGS[1];
-    machine.drive.write_text(setup::SETTINGS, &correct.replace(retention, "all for 1ms"));
+    machine.drive.write_text(setup::SETTINGS, &correct_settings.replace(retention, "all for 1ms"));
     drop(machine.stop(Signal::Terminate).await);
 
     // Make the server the leader, and let it take restore points.
@@ -91,7 +98,7 @@ pub(crate) async fn mistype_retention(cluster: &Cluster, rng: &mut Rng) -> Check
     }
 
     // Restart the server with the correct settings.
-    machine.drive.write_text(setup::SETTINGS, &correct);
+    machine.drive.write_text(setup::SETTINGS, &correct_settings);
     drop(machine.stop(Signal::Terminate).await);
     Ok(())
 }
@@ -103,9 +110,11 @@ pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
     let shifts = cluster.shared::<ClockShifts>();
     shifts.0.update(|it| it + 1);
     sleep(DATE_TOLERANCE).await;
+
+    // Write a file and take a restore point while the leader's clock is a minute behind.
     machine.skew.store(-60_000, Relaxed);
     let began = cluster.wall_clock();
-    let index = cluster.history.committed();
+    let index_before = cluster.history.committed();
     save(cluster, rng.bytes(10), rng).await?;
     let point = take_point(cluster, rng).await;
     machine.skew.store(0, Relaxed);
@@ -113,7 +122,7 @@ pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
     // The date can be checked only if the point has a new change, and no other activity has shifted
     // a clock.
     if let Ok(Some(point)) = point
-        && point.index > index
+        && point.index > index_before
         && shifts.0.get() == 1
     {
         let is_early = point.time_ms < (began - DATE_TOLERANCE).as_millis() as i64;
@@ -122,8 +131,11 @@ pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Returns the leader of a healthy cluster that has an archive, and at least three voters.
+/// Returns the leader, or `None` unless the cluster is healthy, has an archive, and has at least
+/// three voters.
 async fn leader_among_three(cluster: &Cluster) -> Option<Rc<Machine>> {
-    let is_fit = cluster.setup.has_archive && has_three_voters(cluster).await;
-    cluster.machines().into_iter().find(|it| is_fit && it.leads())
+    if !cluster.setup.has_archive || !has_three_voters(cluster).await {
+        return None;
+    }
+    cluster.machines().into_iter().find(|it| it.leads())
 }

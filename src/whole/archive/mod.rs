@@ -1,6 +1,7 @@
 //! Checks the archive in the whole-server simulation. Each retained restore point must restore the
-//! state at its index. Once reported, a restore point must exist for as long as the retention
-//! policy says, and its packs for the grace period after that.
+//! state at its index. Once `jangada archive now` has reported a restore point to a client, the
+//! point must exist for as long as the retention policy says, and its packs for the grace period
+//! after that.
 //!
 //! An [`Audit`] runs these checks periodically against the simulated object store. It takes the
 //! expected states from a cluster's `History`. A run can have several clusters, one after another,
@@ -33,7 +34,8 @@ use crate::violation::{Check, Violation, ensure};
 
 /// How long the simulated servers are configured to retain every restore point.
 const KEPT: Duration = Duration::from_secs(2);
-/// How long they are configured to keep the packs of a restore point that is no longer retained.
+/// How long the servers are configured to keep the packs of a restore point that is no longer
+/// retained.
 const GRACE: Duration = Duration::from_secs(1);
 const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -45,17 +47,18 @@ const STAYS: &str = "reported_point_stays";
 #[derive(Default)]
 struct Audit {
     store: ObjectStore,
-    /// For each cluster that writes to the archive: its history, followed by those of its copies
-    /// from a drill.
+    /// For each cluster that writes to the archive: its history, followed by the histories of the
+    /// copies that a recovery drill has made of the cluster.
     histories: RefCell<Vec<Vec<History>>>,
     /// The object store's number of changes at the last check.
     changes: Cell<u64>,
-    /// The points that were restored, by their names and times.
+    /// The restore points that the audit has already restored and checked, by ID and timestamp.
     restored: RefCell<BTreeMap<(String, i64), Sighting>>,
-    /// Whether an object has been corrupted. That happens once, because all metadata has two copies.
+    /// Whether an object has been corrupted. A run corrupts at most one object, because the archive
+    /// keeps only two copies of its metadata.
     has_corrupted: Cell<bool>,
-    /// The points that `archive now` has reported, each with a time at which no later point had
-    /// replaced it yet.
+    /// The points that `archive now` has reported, each with the time at which the call began.
+    /// No later point had replaced it by then, so it must stay for at least `KEPT` from that time.
     reported: RefCell<Vec<(ArchivePoint, Duration)>>,
 }
 
@@ -87,7 +90,8 @@ async fn keep_auditing(cluster: Cluster) {
     }
 }
 
-/// Runs `jangada archive now` from time to time, and may keep editing a large file.
+/// Runs `jangada archive now` from time to time. In half of the cases, also edits a large file
+/// before each restore point.
 pub(crate) async fn take_points(cluster: &Cluster, rng: &mut Rng) -> Check {
     if !cluster.setup.has_archive {
         return Ok(());
@@ -108,7 +112,7 @@ pub(crate) async fn take_points(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Overwrites, inserts or removes some bytes.
+/// Returns a copy of the document in which some bytes are overwritten, inserted or removed.
 fn edited(document: &[u8], rng: &mut Rng) -> Bytes {
     let at = rng.below(document.len() as u64) as usize;
     let length = *rng.pick(&[1, 5000, 100_000]);
@@ -123,34 +127,42 @@ async fn save(cluster: &Cluster, content: Bytes, rng: &mut Rng) -> Check {
     let client = cluster.client(rng);
     let call = cluster.history.begin(format!("PUT {name}"));
     let put = client.put_bytes(name, content.clone(), Attributes::default()).await;
-    let is_meant = move |change: &Transition| change.writes(name, &content).is_some();
+
+    // Tell the history which change to expect in the log. A failed write may still take effect.
+    let is_this_write = move |change: &Transition| change.writes(name, &content).is_some();
     if put.is_ok() {
         cluster.count("documents edited");
-        return call.changed(&put, is_meant);
+        return call.changed(&put, is_this_write);
     }
-    call.may_change(is_meant);
+    call.may_change(is_this_write);
     Ok(())
 }
 
 /// Runs `archive now`, and checks that the restore point has a state that existed during the call.
 async fn take_point(cluster: &Cluster, rng: &mut Rng) -> Result<Option<ArchivePoint>, Error> {
     let history = &cluster.history;
-    // The commit index and the time at the beginning of the call.
-    let began = (cluster.history.committed(), cluster.now());
+    let start_index = history.committed();
+    let start_time = cluster.now();
     let point = cluster.client(rng).archive_now(|_, _| {}).await?;
+
+    // Compare states by the versions of their files. Leave out locks, which are not restored.
     let versions = |state: &State| {
         Vec::from_iter(state.files.values().filter(|it| it.lock.is_none()).map(|it| it.version()))
     };
     let archived = versions(&history.state_at(point.as_ref().map_or(0, |it| it.index)));
-    if !history.states_since(began.0).iter().any(|it| versions(it) == archived) {
-        let text = format!("{point:?} is reported, but lacks changes up to index {}", began.0);
+    if !history.states_since(start_index).iter().any(|it| versions(it) == archived) {
+        let text = format!("{point:?} is reported, but lacks changes up to index {start_index}");
         cluster.report(Err(Violation::new("reported_point_is_current", text)));
     }
-    cluster.lasting::<Audit>().reported.borrow_mut().extend(point.clone().map(|it| (it, began.1)));
+
+    if let Some(point) = &point {
+        cluster.lasting::<Audit>().reported.borrow_mut().push((point.clone(), start_time));
+    }
     Ok(point)
 }
 
-/// Checks that the archive of a healed cluster catches up.
+/// Checks that the archive catches up with the cluster once the faults are over. Returns the latest
+/// restore point, or `None` if there is no archive or the store has never had a file.
 pub(crate) async fn catch_up(cluster: &Cluster, rng: &mut Rng) -> Check<Option<ArchivePoint>> {
     if !cluster.setup.has_archive {
         return Ok(None);
@@ -169,26 +181,33 @@ pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.lasting::<Audit>().store.end_corruption();
     eventually("nothing_leaks", async || {
         sleep(MOST_DELAY).await;
-        // After a drill, a new leader may begin another series.
+        // Ask for the last point again in each attempt, because after a recovery drill a new leader
+        // may begin another series.
         let last = take_point(cluster, rng).await.map_err(|it| it.to_string())?;
         let Some(last) = last else { return Ok(()) };
         let copy = cluster.lasting::<Audit>().store.copy();
         let points = points_in(copy.clone()).await.map_err(|it| it.text)?;
-        let own = points
+        let last_point = points
             .iter()
             .rfind(|it| last.id.starts_with(it.series()))
             .ok_or("its series is gone")?;
 
         // Look for a pack, or the second copy of its metadata, that the last point does not need.
-        let needed = own.packs();
-        let folder = format!("packs/{}", own.series());
-        let spare = copy
+        let needed = last_point.packs();
+        let folder = format!("packs/{}", last_point.series());
+        let unneeded = copy
             .objects()
             .keys()
             .map(|it| it.replacen("metadata/", "packs/", 1))
             .find(|it| it.starts_with(&folder) && !needed.contains(it));
-        let spare = spare.or(own.packs_with_garbage().await.map_err(|it| it.to_string())?.pop());
-        spare.map_or(Ok(()), |name| Err(format!("the archive still has {name}")))
+
+        // A pack that is needed must not also hold deleted data.
+        let with_garbage =
+            last_point.packs_with_garbage().await.map_err(|it| it.to_string())?.pop();
+        match unneeded.or(with_garbage) {
+            Some(name) => Err(format!("the archive still has {name}")),
+            None => Ok(()),
+        }
     })
     .await
 }
@@ -220,10 +239,10 @@ impl Audit {
 
         // Each restore point must have all its packs, and match the history of one of the clusters
         // that may have written it.
-        let missing =
+        let first_missing =
             |packs: &[String]| packs.iter().find(|it| !copy.objects().contains_key(*it)).cloned();
         for point @ Point { summary, .. } in points.iter() {
-            let lost = missing(&point.packs());
+            let lost = first_missing(&point.packs());
             ensure!(lost.is_none(), RESTORES, "{summary:?} lacks {lost:?}");
             let key = (summary.id.clone(), summary.time_ms);
             let sighting = (point.packs(), cluster.now());
@@ -248,7 +267,7 @@ impl Audit {
         // A restore may still be reading a point that is no longer listed, so its packs must stay
         // for the grace period.
         for ((id, _), (packs, seen_at)) in &*self.restored.borrow() {
-            let lost = missing(packs);
+            let lost = first_missing(packs);
             let age = cluster.now() - *seen_at;
             ensure!(
                 lost.is_none() || age >= GRACE,
@@ -269,9 +288,9 @@ impl Audit {
             }
             // A point's ID is its series, a dot, and its number.
             let number = |id: &str| id.split_once('.').and_then(|it| it.1.parse::<u64>().ok());
-            let is_replaced = points.iter().any(|it| {
-                reported.id.starts_with(it.series())
-                    && number(&it.summary.id) > number(&reported.id)
+            let is_replaced = points.iter().any(|listed| {
+                reported.id.starts_with(listed.series())
+                    && number(&listed.summary.id) > number(&reported.id)
             });
             let age = cluster.now() - *current_at;
             ensure!(is_replaced && age >= KEPT, STAYS, "{reported:?} is gone after {age:?}");
@@ -309,14 +328,16 @@ impl Audit {
     }
 }
 
-/// Restores a point, and returns how it differs from the history's state at its index, if it does.
+/// Restores a point, and compares it with the history's state at its index. Returns a description
+/// of the first difference, or `None` if they match.
 async fn difference(point: &Point, history: &History) -> Result<Option<String>, Error> {
     let state = history.state_at(point.summary.index);
     let found = point.files("", &|_| {}).await?;
 
-    // Compare each restored file, except those whose content the history does not know.
+    // Compare each restored file, except files that a salvage has left corrupted, whose content the
+    // history does not know. `expected` holds the names that have not been found yet.
     let mut expected: BTreeSet<_> =
-        state.files_in("").filter(|it| it.1.lock.is_none()).map(|it| it.0).collect();
+        state.files_in("").filter(|(_, file)| file.lock.is_none()).map(|(name, _)| name).collect();
     for file in &found.files {
         let name = file.details.info.name.as_str();
         if state.file(name).is_some_and(|it| history.is_corrupted(name, it)) {
@@ -325,28 +346,31 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
         }
 
         let content = found.chunks.stream(&file.extents).try_concat().await?.concat();
-        let is_same = state.file(name).is_some_and(|it| {
-            it.attributes == file.details.attributes
-                && it.parts == file.layout
-                && it.content[..] == content[..]
+        let is_same = state.file(name).is_some_and(|original| {
+            original.attributes == file.details.attributes
+                && original.parts == file.layout
+                && original.content[..] == content[..]
         });
-        if !is_same || !expected.remove(name) {
+        let was_expected = expected.remove(name);
+        if !is_same || !was_expected {
             return Ok(Some(format!("it has another `{name}`")));
         }
     }
 
-    // Restoring only one file, or its first folder, uses the hints in the packs to skip chunks. It
-    // must give the same files as the full restore.
-    let sample = found.files.get(point.summary.index as usize % found.files.len().max(1));
-    let sample = sample.map_or("absent", |it| it.details.info.name.as_str());
+    // A restore of a single file or folder takes another code path, which skips the chunks that
+    // cannot contain that name, according to hints in the packs. Try that for an arbitrary file and
+    // for its top-level folder. The result must agree with the full restore.
+    let sample_file = found.files.get(point.summary.index as usize % found.files.len().max(1));
+    let sample = sample_file.map_or("absent", |it| it.details.info.name.as_str());
     let first_component = sample.split_inclusive('/').take(1);
     for name in first_component.chain([sample]) {
-        let is_in = |it: &str| it == name || (name.ends_with('/') && it.starts_with(name));
-        let alone = point.files(name, &|_| {}).await?;
-        let among_all = found.only(&is_in);
-        let described =
-            |it: Files| Vec::from_iter(it.files.into_iter().map(|it| (it.details, it.extents)));
-        if alone.loss.is_some() || described(alone) != described(among_all) {
+        let is_selected = |it: &str| it == name || (name.ends_with('/') && it.starts_with(name));
+        let partial = point.files(name, &|_| {}).await?;
+        let from_full = found.only(&is_selected);
+        let describe = |restored: Files| {
+            Vec::from_iter(restored.files.into_iter().map(|it| (it.details, it.extents)))
+        };
+        if partial.loss.is_some() || describe(partial) != describe(from_full) {
             return Ok(Some(format!("it has another `{name}` if only that is read")));
         }
     }
@@ -355,8 +379,11 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
     let is_whole = expected.is_empty()
         && found.lost.is_empty()
         && point.summary.files == found.files.len() as u64
-        && found.settings.is_some_and(|it| {
-            it.buckets == state.buckets && it.credentials.keys == state.access_keys
+        && found.settings.is_some_and(|settings| {
+            settings.buckets == state.buckets && settings.credentials.keys == state.access_keys
         });
-    Ok(found.loss.or((!is_whole).then(|| format!("it lacks settings, or the files {expected:?}"))))
+    if found.loss.is_none() && !is_whole {
+        return Ok(Some(format!("it lacks settings, or the files {expected:?}")));
+    }
+    Ok(found.loss)
 }

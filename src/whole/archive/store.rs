@@ -45,7 +45,7 @@ struct State {
     recent: Vec<(Instant, String)>,
     /// The number of changes that have arrived.
     changes: u64,
-    /// The cluster that has first written to each series.
+    /// For each series of restore points, the number of the cluster that wrote to it first.
     owners: BTreeMap<String, usize>,
     /// The probability that a request fails, and until when it applies.
     trouble: Option<(f64, Instant)>,
@@ -66,7 +66,7 @@ struct State {
 enum Corruption {
     Missing,
     Unreadable,
-    /// It is cut short or altered, and now has these bytes.
+    /// The object is truncated or altered, and reads as these bytes.
     Replaced(Bytes),
 }
 
@@ -79,8 +79,10 @@ struct Connection {
 }
 
 impl ObjectStore {
+    /// Returns a connection for a server process of the cluster with this number.
     pub(crate) fn connect(&self, cluster: usize, mut rng: Rng) -> Arc<dyn Bucket> {
         let mut state = lock(&self.0.state);
+        // The first connection decides what kind of object store this run has.
         if state.has_proxy.is_none() {
             state.has_proxy = Some(rng.chance(0.3));
             state.is_write_once = rng.chance(0.3);
@@ -94,40 +96,45 @@ impl ObjectStore {
         lock(&self.0.state).trouble = Some((failures, Instant::now() + time));
     }
 
-    /// Stops listings from being stale.
+    /// Makes all further listings up to date, instead of possibly stale.
     pub(super) fn list_exactly(&self) {
         lock(&self.0.state).lists_exactly = true;
     }
 
     /// For the given time, makes the proxy respond with 404 to all reads and some changes of
-    /// objects with the prefix `names`. Returns whether there is a proxy.
-    pub(super) fn deny(&self, names: &'static str, time: Duration) -> bool {
+    /// objects with the given prefix. Returns false, and has no effect, if this run has no proxy.
+    pub(super) fn deny(&self, prefix: &'static str, time: Duration) -> bool {
         let mut state = lock(&self.0.state);
-        state.denied = (state.has_proxy == Some(true)).then(|| (names, Instant::now() + time));
+        state.denied = (state.has_proxy == Some(true)).then(|| (prefix, Instant::now() + time));
         state.denied.is_some()
     }
 
     /// Corrupts one object, and returns its name and what has happened to it.
     pub(super) fn corrupt(&self, rng: &mut Rng) -> Option<String> {
-        let mut state = self.0.settled();
+        let mut state = self.0.apply_due_changes();
         let objects = self.0.objects.objects();
         let folder = *rng.pick(&["format", "catalogues", "packs", "packs", "metadata"]);
         let candidates =
             Vec::from_iter(objects.iter().filter(|(name, _)| name.starts_with(folder)));
-        // The last objects are the ones that are still in use.
+        // Pick one of the last three objects, because earlier objects may no longer be in use.
         let (name, bytes) =
             candidates.iter().rev().nth(rng.below(3) as usize).or(candidates.last())?;
-        let place = rng.below(bytes.len() as u64) as usize;
+
+        let offset = rng.below(bytes.len() as u64) as usize;
         let mut flipped = bytes.to_vec();
-        flipped[place] ^= 1;
+        flipped[offset] ^= 1;
         let (what, corruption) = match rng.below(4) {
             0 => ("is missing", Corruption::Missing),
             1 => ("is unreadable", Corruption::Unreadable),
-            2 => ("is cut short", Corruption::Replaced(bytes.slice(..place))),
+            2 => ("is cut short", Corruption::Replaced(bytes.slice(..offset))),
             _ => ("has a flipped bit", Corruption::Replaced(flipped.into())),
         };
-        // A missing object is not combined with stale listings.
-        state.lists_exactly |= matches!(corruption, Corruption::Missing);
+
+        // Do not combine a missing object with stale listings: no archive can work if both
+        // listings and reads hide objects.
+        if matches!(corruption, Corruption::Missing) {
+            state.lists_exactly = true;
+        }
         state.corrupted = Some(((*name).clone(), corruption));
         Some(format!("{name} {what}"))
     }
@@ -136,8 +143,8 @@ impl ObjectStore {
         lock(&self.0.state).corrupted = None;
     }
 
-    /// Returns what a reader would get at this moment, if an object is corrupted. An unreadable object
-    /// is left out.
+    /// Returns a copy of the objects as a server would read them, including the corruption. An
+    /// unreadable object is left out. Returns `None` if no object is corrupted.
     pub(super) fn corrupted_copy(&self) -> Option<Arc<MemoryBucket>> {
         let copy = self.copy();
         let (name, corruption) = lock(&self.0.state).corrupted.clone()?;
@@ -151,13 +158,13 @@ impl ObjectStore {
     /// Returns the number of changes so far, and an object that was overwritten with different
     /// bytes, if any.
     pub(super) fn changes(&self) -> (u64, Option<String>) {
-        let state = self.0.settled();
+        let state = self.0.apply_due_changes();
         (state.changes, state.overwritten.clone())
     }
 
-    /// Returns what the store has at this moment.
+    /// Returns a copy of the current objects, without any injected corruption.
     pub(super) fn copy(&self) -> Arc<MemoryBucket> {
-        let _state = self.0.settled();
+        let _state = self.0.apply_due_changes();
         let copy = MemoryBucket::default();
         copy.objects().clone_from(&self.0.objects.objects());
         Arc::new(copy)
@@ -177,24 +184,30 @@ impl State {
         self.corrupted.clone().filter(|it| it.0 == name).map(|it| it.1)
     }
 
+    /// Returns whether the proxy currently responds with 404 for this object.
     fn denies(&self, name: &str) -> bool {
-        self.denied.is_some_and(|(names, end)| name.starts_with(names) && Instant::now() < end)
+        self.denied.is_some_and(|(prefix, end)| name.starts_with(prefix) && Instant::now() < end)
     }
 }
 
 impl Inner {
     /// Applies the pending changes that are due, and returns the locked state.
-    fn settled(&self) -> std::sync::MutexGuard<'_, State> {
+    fn apply_due_changes(&self) -> std::sync::MutexGuard<'_, State> {
         let mut state = lock(&self.state);
         let mut objects = self.objects.objects();
         while let Some(due) = state.pending.first_entry().filter(|it| *it.key() <= Instant::now()) {
             let (at, changes) = due.remove_entry();
             for (name, new) in changes {
+                // Writing or deleting an object ends its corruption.
                 state.corrupted.take_if(|it| it.0 == name);
                 let old = objects.remove(&name);
-                objects.extend(new.clone().map(|it| (name.clone(), it)));
+                if let Some(bytes) = &new {
+                    objects.insert(name.clone(), bytes.clone());
+                }
                 state.changes += 1;
-                if old.is_some() != new.is_some() {
+
+                let is_created_or_deleted = old.is_some() != new.is_some();
+                if is_created_or_deleted {
                     state.recent.push((at, name));
                 } else if old != new {
                     state.overwritten = Some(name);
@@ -210,14 +223,16 @@ impl Connection {
     /// Simulates a request, and waits for its response. A `change` is an object's name, with its
     /// bytes for a put, or `None` for a delete.
     async fn request(&self, change: Option<(&str, Option<Bytes>)>) -> Result<(), Error> {
-        let (answered, fails) = {
-            let mut state = self.store.settled();
+        let (response_time, fails) = {
+            let mut state = self.store.apply_due_changes();
             let mut rng = lock(&self.rng);
             let now = Instant::now();
-            let trouble = state.trouble.filter(|it| it.1 > now).map(|it| it.0);
-            let longest = if trouble.is_some() && rng.chance(0.1) { 1500 } else { 8 };
-            let answered = now + rng.millis(1..longest);
-            let fails = trouble.is_some_and(|it| rng.chance(it));
+
+            // While the store is disturbed, a tenth of the requests are slow, and some fail.
+            let failure_rate = state.trouble.filter(|(_, end)| *end > now).map(|(rate, _)| rate);
+            let max_delay_ms = if failure_rate.is_some() && rng.chance(0.1) { 1500 } else { 8 };
+            let response_time = now + rng.millis(1..max_delay_ms);
+            let fails = failure_rate.is_some_and(|rate| rng.chance(rate));
             let is_denied =
                 change.as_ref().is_some_and(|(name, _)| state.denies(name)) && rng.chance(0.5);
 
@@ -231,14 +246,16 @@ impl Connection {
                 let arrives = if fails {
                     now + rng.millis(0..MOST_DELAY.as_millis() as u64)
                 } else {
-                    answered
+                    response_time
                 };
                 state.pending.entry(arrives).or_default().push((name.to_owned(), bytes));
             }
-            (answered, fails || is_denied)
+            (response_time, fails || is_denied)
         };
-        sleep_until(answered).await;
-        drop(self.store.settled());
+
+        // Apply the changes that are due by the time of the response, so that the caller sees them.
+        sleep_until(response_time).await;
+        drop(self.store.apply_due_changes());
         if fails { Err(Error::Unavailable("the store fails".to_owned())) } else { Ok(()) }
     }
 }
@@ -246,8 +263,8 @@ impl Connection {
 impl Bucket for Connection {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()> {
         Box::pin(async move {
-            let is_locked = {
-                let state = self.store.settled();
+            let is_refused = {
+                let state = self.store.apply_due_changes();
                 let is_missing = matches!(state.corruption_of(name), Some(Corruption::Missing));
                 // A write-once store refuses to write an object again. A put of different bytes is
                 // let through, so that the audit sees the attempt to overwrite.
@@ -255,8 +272,9 @@ impl Bucket for Connection {
                     && !is_missing
                     && self.store.objects.objects().get(name) == Some(&bytes)
             };
-            self.request((!is_locked).then_some((name, Some(bytes)))).await?;
-            if is_locked {
+            let change = if is_refused { None } else { Some((name, Some(bytes))) };
+            self.request(change).await?;
+            if is_refused {
                 Err(Error::Conflict("the store is write-once".to_owned()))
             } else {
                 Ok(())
@@ -301,9 +319,9 @@ impl Bucket for Connection {
                 if !lock(&self.rng).chance(missed) {
                     continue;
                 }
-                if let Some(name) = name.strip_prefix(&format!("{folder}/"))
-                    && names.remove(name).is_none()
-                {
+                let Some(name) = name.strip_prefix(&format!("{folder}/")) else { continue };
+                let was_listed = names.remove(name).is_some();
+                if !was_listed {
                     names.insert(name.to_owned(), 0);
                 }
             }

@@ -46,13 +46,13 @@ pub(crate) struct Machine {
     pub(crate) drive: Drive,
     /// The path of the data directory.
     pub(crate) data: &'static Path,
-    /// How many milliseconds its wall clock is ahead.
+    /// How many milliseconds the machine's wall clock is ahead of the true time.
     pub(crate) skew: Arc<AtomicI64>,
     /// Whether bytes on its drive have been corrupted. The server may then fail, and has to join
     /// again.
     pub(crate) is_corrupted: Cell<bool>,
-    /// Whether the server may be out of service because of corruption. This lasts until the cluster
-    /// has healed.
+    /// Whether the server may be out of service because of corruption. The flag is cleared when
+    /// the drive is no longer corrupted, and the whole cluster has been seen healthy.
     pub(crate) is_unreliable: Cell<bool>,
     /// Whether the drive is short of space. The server may then fail to start.
     pub(crate) is_full: Cell<bool>,
@@ -62,8 +62,10 @@ pub(crate) struct Machine {
     pub(crate) last_heap: Cell<Heap>,
     /// How many processes have been started.
     starts: Cell<u64>,
+    /// Whether the machine is switched off for good.
     is_retired: Cell<bool>,
     is_paused: Cell<bool>,
+    /// Whether the running server considers itself the leader.
     leads: Cell<bool>,
     /// No process is started while a clone of this pointer exists. See `Downtime`.
     downtime: Rc<()>,
@@ -74,17 +76,17 @@ pub(crate) struct Machine {
 /// What can be done to a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Signal {
-    /// It is asked to shut down.
+    /// The process is asked to shut down, as by `SIGTERM`.
     Terminate,
-    /// It ends at once. Its unsynced writes stay in the page cache.
+    /// The process ends at once. Its unsynced writes stay in the page cache.
     Kill,
-    /// It ends at once, and the drive loses what was not synced.
+    /// The process ends at once, and the drive loses what was not synced.
     PowerOff,
-    /// It does not run for this long. The kernel still accepts connections for it.
+    /// The process is suspended for this long. The kernel still accepts connections for it.
     Pause(Duration),
 }
 
-/// Keeps a machine from starting its server, until it is dropped.
+/// A guard that keeps a machine from starting its server, until the guard is dropped.
 pub(crate) type Downtime = Rc<()>;
 
 impl Machine {
@@ -161,8 +163,8 @@ impl Machine {
         self.downtime.clone()
     }
 
-    /// Ends the process with a signal, and waits until it is gone. The machine restarts it once the
-    /// result is dropped.
+    /// Ends the process with a signal, and waits until it is gone. The machine restarts the server
+    /// once the returned guard is dropped.
     pub(crate) async fn stop(&self, signal: Signal) -> Downtime {
         let downtime = self.prevent_starts();
         let signals = self.signals.borrow().clone();
@@ -219,7 +221,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Runs one process to its end. Returns its error, unless it was stopped or lost its power.
+    /// Runs one process to its end, and returns the error with which the server has exited. Returns
+    /// `None` if the server has shut down cleanly, was killed, or has lost its power.
     async fn run_process(
         self: &Rc<Self>,
         cluster: &Cluster,
@@ -251,6 +254,7 @@ impl Machine {
             };
             cluster.note(format_args!("{self} gets {signal:?}"));
             match signal {
+                // Dropping the sender tells the server to shut down.
                 Signal::Terminate => drop(stop.take()),
                 Signal::Kill => break (Ok(Ok(())), !self.drive.has_failed()),
                 Signal::PowerOff => break (Ok(Ok(())), false),
@@ -272,13 +276,15 @@ impl Machine {
             self.drive.crash();
         }
         interface.close();
+
+        // Drop the tasks, and record how much memory that frees.
         self.last_heap.set(held_by(tasks));
         self.leads.set(false);
         cluster.note(format_args!("{self} has ended"));
 
-        let ended =
-            ended.map_err(|_| Violation::new("no_panic", format!("{self} has panicked")))?;
-        Ok(ended.err().filter(|_| has_power))
+        // An error is to be expected if the drive has lost its power, so ignore the error then.
+        let exit = ended.map_err(|_| Violation::new("no_panic", format!("{self} has panicked")))?;
+        if has_power { Ok(exit.err()) } else { Ok(None) }
     }
 
     /// Does what `jangada serve --config FILE` does. Server 2 first runs `--check`.
@@ -291,6 +297,8 @@ impl Machine {
         let files = &*environment.files;
         let settings = Some(Path::new(SETTINGS));
         let config = Layers::read(files, &BTreeMap::new(), |_| None, settings)?.config()?;
+
+        // Report the server's commits to the history, and its elections to the cluster.
         let id = self.id;
         let history = cluster.history.clone();
         let observe = |events: &_| history.follow(id, events);
@@ -302,9 +310,10 @@ impl Machine {
                 cluster.count("elections");
             }
         };
+
         let store = file_store_from(empty_store);
-        // The other servers skip the check, so that starting the server is what has to find a
-        // problem.
+        // Only one server runs `--check`. The others skip it, to test that a normal start also
+        // detects a problem.
         if id == ServerId(2) {
             config.check(&environment, &store)?;
         }

@@ -42,6 +42,7 @@ pub(crate) struct Cluster(Rc<Era>);
 pub(crate) struct Era {
     pub(crate) setup: Setup,
     pub(crate) network: Network,
+    /// The committed log and the clients' calls, which are checked against each other.
     pub(crate) history: History,
     pub(crate) machines: RefCell<Vec<Rc<Machine>>>,
     pub(crate) healed: Cell<bool>,
@@ -56,7 +57,7 @@ pub(crate) struct Era {
     open_archive: OpenArchive,
 }
 
-/// Connects a server that starts to the simulated object store.
+/// A function that connects a new server process to the simulated object store.
 type OpenArchive = fn(&Cluster, &mut Rng) -> Arc<dyn Bucket>;
 
 /// Holds at most one value of each type, which is created on first use.
@@ -122,16 +123,15 @@ impl Cluster {
         open_archive: OpenArchive,
     ) -> Self {
         journal.note(format_args!("a cluster is set up: {setup}"));
-        let (history, machines, healed, last_election, shared) = Default::default();
         Self(Rc::new(Era {
             setup,
             network,
-            history,
-            machines,
-            healed,
-            last_election,
+            history: History::default(),
+            machines: RefCell::default(),
+            healed: Cell::new(false),
+            last_election: Cell::new(Duration::ZERO),
             journal,
-            shared,
+            shared: ValuesByType::default(),
             lasting,
             open_archive,
         }))
@@ -147,16 +147,18 @@ impl Cluster {
         EPOCH + self.now()
     }
 
-    /// Whether all faults and operator tasks are over, the store's limits are restored, and all
-    /// servers have since been ready.
+    /// Returns whether all faults and operator tasks are over, the store's limits are restored, and
+    /// all servers have since been ready.
     pub(crate) fn is_healed(&self) -> bool {
         self.healed.get()
     }
 
-    /// Reports a violation for a call that has failed although it began in a healed cluster, unless
-    /// there is an excuse. The excuses are: corruption that was not noticed earlier, a client that
-    /// knows only removed servers, and a leader change around that time, which priorities can
-    /// cause.
+    /// Handles a client's call that has failed although it began in a healed cluster. Reports a
+    /// violation with the text `what`, unless one of these causes may explain the failure:
+    ///
+    /// - A server has only just noticed earlier corruption of its disk.
+    /// - The client knows only servers that have been removed.
+    /// - The leader changed at about that time, which the members' priorities can cause.
     pub(crate) fn doubt_outage(&self, what: String) {
         const AROUND: Duration = Duration::from_secs(1);
         if self.machines.borrow().iter().any(|it| it.is_unreliable.get() || it.is_retired()) {
@@ -183,7 +185,7 @@ impl Cluster {
         self.journal.count(name);
     }
 
-    /// Whether an activity or event with this name has been counted in this run.
+    /// Returns whether an activity or event with this name has been counted in this run.
     pub(crate) fn has_happened(&self, name: &str) -> bool {
         self.journal.has_counted(name)
     }
@@ -208,7 +210,7 @@ impl Cluster {
         self.machines.borrow().iter().filter(|it| !it.is_retired()).cloned().collect()
     }
 
-    /// Picks a random machine. The leader's is the most likely, because its faults matter most.
+    /// Picks a random machine, with a bias towards the leader, whose faults matter most.
     pub(crate) fn any_machine(&self, rng: &mut Rng) -> Rc<Machine> {
         let machines = self.machines();
         let wants_leader = rng.chance(0.3);
@@ -248,7 +250,8 @@ impl Cluster {
             .expect("invariant: a cluster has machines")
     }
 
-    /// Makes one attempt at a request, at any server. `build` is given the value of `Host`.
+    /// Sends an HTTP request to a random server, without retries. `build` creates the request,
+    /// given the value for its `Host` header.
     pub(crate) async fn send(
         &self,
         rng: &mut Rng,
@@ -258,7 +261,7 @@ impl Cluster {
         self.send_to(&self.any_machine(rng), port, build).await
     }
 
-    /// Makes one attempt at a request, and reads the whole response.
+    /// Sends an HTTP request to one server, without retries, and reads the whole response.
     pub(crate) async fn send_to(
         &self,
         machine: &Machine,
@@ -278,7 +281,8 @@ impl Cluster {
         self.network.open(machine.address(port), build).await
     }
 
-    /// Returns the text at a path of one server's API, or why there is none.
+    /// Sends a GET to one server's API. Returns the body of a successful response, or else an error
+    /// message.
     pub(crate) async fn get(&self, machine: &Machine, path: &str) -> Result<String, String> {
         let request = Request::get(path).header("authorization", format!("Bearer {TOKEN}"));
         let request = request.body(Bytes::new()).expect("invariant: the path is valid");
@@ -295,10 +299,11 @@ impl Cluster {
 impl ValuesByType {
     fn get<T: Default + 'static>(&self) -> Rc<T> {
         let mut values = self.0.borrow_mut();
-        values.iter().find_map(|it| it.clone().downcast().ok()).unwrap_or_else(|| {
-            let value = Rc::<T>::default();
-            values.push(value.clone());
-            value
-        })
+        if let Some(existing) = values.iter().find_map(|it| it.clone().downcast::<T>().ok()) {
+            return existing;
+        }
+        let value = Rc::<T>::default();
+        values.push(value.clone());
+        value
     }
 }

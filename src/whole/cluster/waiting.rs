@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The machine of an era that may lose data.
+/// The only machine of an era whose data faults may corrupt or delete. See `expendable`.
 #[derive(Default)]
 pub(crate) struct Expendable(pub(crate) OnceCell<Rc<Machine>>);
 
@@ -41,6 +41,8 @@ pub(crate) async fn eventually<T>(
 
 /// Waits until the cluster is healthy, which it must become once nothing disturbs it.
 pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
+    // Corruption can stay unnoticed in a healthy cluster. So a machine counts as reliable
+    // afterwards only if its drive was not corrupted when the wait began.
     let uncorrupted: Vec<_> =
         cluster.machines().into_iter().filter(|it| !it.is_corrupted.get()).collect();
     eventually("heals", async || health(cluster).await).await?;
@@ -53,9 +55,10 @@ pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Returns the leader's status if all servers are ready and agree on it, and otherwise what is wrong.
+/// Returns the leader's status if all servers are ready and name the same leader. Otherwise, the
+/// error says what is wrong.
 pub(crate) async fn health(cluster: &Cluster) -> Result<Status, String> {
-    let mut all = Vec::new();
+    let mut statuses = Vec::new();
     for machine in cluster.machines() {
         cluster.get(&machine, "/readyz").await?;
         let status = status(cluster, &machine).await?;
@@ -63,9 +66,10 @@ pub(crate) async fn health(cluster: &Cluster) -> Result<Status, String> {
         if status.recovering || status.changing || status.disk_full || !is_connected {
             return Err(format!("{machine} has not settled: {status:?}"));
         }
-        all.push(status);
+        statuses.push(status);
     }
-    let leader = all.iter().find(|one| all.iter().all(|it| it.leader == Some(one.id)));
+    let leader =
+        statuses.iter().find(|candidate| statuses.iter().all(|it| it.leader == Some(candidate.id)));
     leader.cloned().ok_or_else(|| "the servers name different leaders".to_owned())
 }
 
@@ -87,7 +91,8 @@ pub(crate) fn voters(status: &Status) -> Vec<u64> {
     status.members.iter().filter(|it| it.membership == Membership::Voter).map(|it| it.id).collect()
 }
 
-/// Waits a little until the cluster is healthy, and returns whether it then has three voters or more.
+/// Waits for about five seconds at most until the cluster is healthy. Returns whether it is healthy
+/// and has three voters or more.
 pub(crate) async fn has_three_voters(cluster: &Cluster) -> bool {
     for _ in 0..20 {
         if let Ok(status) = health(cluster).await {
@@ -99,8 +104,10 @@ pub(crate) async fn has_three_voters(cluster: &Cluster) -> bool {
 }
 
 /// Returns the one machine that may lose data, or `None` if the cluster could not survive that now.
-/// The machine stays the same for a whole era, because its corruption may go unnoticed, and a
-/// second machine could meanwhile lose the other copy.
+///
+/// The machine stays the same for a whole era. A committed entry may be on only two of three
+/// servers. If one copy were corrupted unnoticed, and a second machine then lost the other copy,
+/// the entry would be gone through no fault of the servers.
 pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Machine>> {
     if !has_three_voters(cluster).await {
         return None;
@@ -109,7 +116,8 @@ pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Ma
     (!machine.is_retired()).then_some(machine)
 }
 
-/// The limits of an era before they were first lowered.
+/// The store's limits (on sizes and on the number of files) before an activity of this era first
+/// lowered them.
 #[derive(Default)]
 pub(crate) struct UsualLimits(pub(crate) OnceCell<StoreLimits>);
 
@@ -125,7 +133,7 @@ pub(super) async fn restore_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     eventually("heals", async || match client.set_limits(&as_new(usual)).await {
         // The cluster's feature level does not support limits, so none can have been lowered.
         Err(Error::Refused(refusal)) if refusal.code == "needs_upgrade" => Ok(()),
-        set => set.map(drop).map_err(|error| error.to_string()),
+        result => result.map(drop).map_err(|error| error.to_string()),
     })
     .await
 }

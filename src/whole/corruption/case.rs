@@ -2,8 +2,11 @@
 //! which kind of cluster, and how it is repaired. Its methods predict what the servers can recover
 //! by themselves.
 //!
-//! A [`Block`] here is any kind of stored data. A *block of the snapshot* is the chunk that holds
-//! the records of several files, including their names and small contents.
+//! The word "block" has two meanings in this file:
+//!
+//! - The enum [`Block`] names the data that is corrupted, which can be of any kind.
+//! - A *block of the snapshot* is the chunk that holds the records of several files, including
+//!   their names and small contents. A server needs all of these blocks in order to start.
 
 use crate::random::Rng;
 
@@ -49,15 +52,15 @@ pub(super) enum Corruption {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Moment {
     Running,
-    /// They run, and have taken no snapshot of the block yet.
+    /// The servers are running, and the data is not in a snapshot yet.
     BeforeSnapshot,
-    /// They are stopped, and then start from the corrupted disks.
+    /// The servers are stopped, and then start from the corrupted disks.
     Stopped,
-    /// One of them is down for a while, and keeps its intact copy.
+    /// One server is down for a while, and keeps its intact copy.
     OneIsAbsent,
-    /// One of them is down for so long that it needs a snapshot, and keeps its intact copy.
+    /// One server is down for so long that it needs a snapshot, and keeps its intact copy.
     OneIsFarBehind,
-    /// One of them has not yet applied an append, which the others applied while the bytes were
+    /// One server has not yet applied an append, which the others applied while the bytes were
     /// intact.
     OneLags,
 }
@@ -66,11 +69,12 @@ pub(super) enum Moment {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Archive {
     Off,
-    /// It has all files before they are corrupted.
+    /// All files are archived before they are corrupted.
     On,
-    /// It has all contents, but other names, so it lacks the blocks that describe the files.
+    /// The files were renamed after they were archived. So the archive has all their contents, but
+    /// not the current blocks of the snapshot.
     Outdated,
-    /// It is switched on afterwards.
+    /// The archive is switched on only after the corruption.
     Late,
 }
 
@@ -103,6 +107,7 @@ impl Case {
         Self::in_clusters(&CLUSTERS, rng)
     }
 
+    /// Returns the cases in which one server has not yet applied an append.
     pub(super) fn with_lagging_server(rng: &mut Rng) -> Vec<Self> {
         Self::in_clusters(&[(3, Moment::OneLags)], rng)
     }
@@ -141,26 +146,28 @@ impl Case {
         cases
     }
 
-    /// Whether a starting server cannot tell which files exist, because a block of its snapshot is
-    /// beyond repair. `records.rs` covers those cases.
+    /// Returns whether a starting server cannot tell which files exist, because a block of its
+    /// snapshot is beyond repair. `records.rs` covers those cases.
     fn needs_salvage(&self) -> bool {
         self.moment == Moment::Stopped && self.must_be_noticed()
     }
 
-    /// Whether the servers can restart only after they have noticed the corruption and taken a new
-    /// snapshot. Starting requires all blocks of the snapshot.
+    /// Returns whether the servers must notice the corruption while they are running. That is so if
+    /// a block of the snapshot is lost: a server cannot start from that snapshot, and so has to
+    /// take a new snapshot before it restarts.
     pub(super) fn must_be_noticed(&self) -> bool {
         self.loses_block() || self.of_second_file().is_some_and(|second| second.loses_block())
     }
 
-    /// Whether the corruption is in a block of the snapshot that cannot be recovered.
+    /// Returns whether the corruption is in a block of the snapshot that cannot be recovered.
     fn loses_block(&self) -> bool {
         let is_archive_useless = self.archive == Archive::Outdated && !self.is_correctable();
         self.is_in_snapshot_block() && (self.is_beyond_repair() || is_archive_useless)
     }
 
-    /// Whether the checksum can correct the block, which takes a single flipped bit. The second
-    /// file may add another error to the same block.
+    /// Returns whether a server is sure to correct the error by means of the checksum. That works
+    /// only for a block of the snapshot in which a single bit is flipped. If the second file is
+    /// corrupted in such a block too, both errors may be in the same block.
     fn is_correctable(&self) -> bool {
         let may_be_hit_twice = self.of_second_file().is_some_and(|it| it.is_in_snapshot_block());
         self.is_in_snapshot_block()
@@ -168,7 +175,8 @@ impl Case {
             && !may_be_hit_twice
     }
 
-    /// Whether the server is stopped right after the first read of the corrupted block.
+    /// Returns whether the trial stops the server right after the first read of the corrupted
+    /// block.
     pub(super) fn stops_at_once(&self) -> bool {
         let is_only_block = self.loses_block() && self.second.is_none();
         self.servers == 1
@@ -177,7 +185,8 @@ impl Case {
             && is_only_block
     }
 
-    /// Returns this case from the second file's point of view.
+    /// Returns this case with `block` and `second` swapped, so that its methods make predictions
+    /// about the second file. Returns `None` if only one file is corrupted.
     pub(super) fn of_second_file(&self) -> Option<Self> {
         Some(Self { block: self.second?, second: Some(self.block), ..*self })
     }
@@ -186,8 +195,10 @@ impl Case {
         matches!(self.archive, Archive::On | Archive::Outdated)
     }
 
-    /// Whether the case is pointless, because its archive either decides the outcome alone or makes
-    /// the case equal to another. For example, taking a restore point also takes a snapshot.
+    /// Returns whether this combination of moment and archive would test nothing new. Either the
+    /// archive alone determines the outcome, or the case becomes equal to another. For example,
+    /// `BeforeSnapshot` is pointless with an archive, because taking a restore point also takes a
+    /// snapshot.
     fn is_redundant(&self) -> bool {
         match self.moment {
             Moment::Running => self.archive == Archive::Outdated && !self.is_in_snapshot_block(),
@@ -207,7 +218,7 @@ impl Case {
         matches!(self.block, Block::SmallFile | Block::Tail | Block::Metadata)
     }
 
-    /// Whether the servers have no way to get the bytes back by themselves.
+    /// Returns whether the servers have no way to get the bytes back by themselves.
     pub(super) fn is_beyond_repair(&self) -> bool {
         let has_peer_copy = match self.moment {
             Moment::OneIsAbsent => true,

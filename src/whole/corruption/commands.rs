@@ -1,8 +1,10 @@
 //! Runs the commands that read, copy, append, back up or restore on a corrupted cluster in the
 //! whole-server simulation, and compares each outcome with the `Model`.
 //!
-//! The *victim* and its *twin* are the files whose data is corrupted; see `model.rs`. A file is *at
-//! risk* if the corruption may have made it unreadable.
+//! The `Model` knows what each file must contain. The corruption targets a test file, the *victim*,
+//! and a copy of it, the *twin*. The commands copy and repair the victim, and append to the twin.
+//! Some cases corrupt an unrelated *second* file as well. A file is *at risk* if the corruption may
+//! have made it unreadable. A command may fail only on such a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,8 +30,10 @@ use crate::setup::FREQUENT_SCRUB;
 use crate::tools::{Folder, sync_up};
 use crate::violation::{Check, ensure};
 
+// The names of the properties that are checked.
 const CONTAINED: &str = "corruption_is_contained";
 const REPORTED: &str = "corruption_is_reported";
+
 /// The time within which a server that has noticed corruption saves a new, intact snapshot.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
 /// After a pause of this length, the servers no longer treat an upload's parts as recently written.
@@ -69,8 +73,9 @@ pub(super) struct Trial<'a> {
     cluster: &'a Cluster,
     case: Case,
     pub(super) model: Model,
-    /// A backup from before the corruption, and its files.
+    /// A backup from before the corruption.
     backup: Arc<Folder>,
+    /// The content of each file in that backup, by name.
     saved: BTreeMap<String, Bytes>,
     /// Whether the servers run with an archive.
     has_archive: bool,
@@ -78,9 +83,14 @@ pub(super) struct Trial<'a> {
 
 impl<'a> Trial<'a> {
     pub(super) fn new(cluster: &'a Cluster, case: Case, model: Model) -> Self {
-        let saved = model.files.clone();
-        let has_archive = case.begins_with_archive();
-        Self { cluster, case, model, backup: Arc::default(), saved, has_archive }
+        Self {
+            cluster,
+            case,
+            saved: model.files.clone(),
+            model,
+            backup: Arc::default(),
+            has_archive: case.begins_with_archive(),
+        }
     }
 
     /// Saves the intact files in a backup, and in the archive.
@@ -92,8 +102,12 @@ impl<'a> Trial<'a> {
         } else {
             self.archive_now(&client).await?;
         }
-        self.has_archive |=
-            self.case.archive == Archive::Late && self.case.moment == Moment::Stopped;
+
+        // A late archive is switched on by the next restart. If the servers are corrupted while
+        // they are stopped, that restart comes before the first command.
+        if self.case.archive == Archive::Late && self.case.moment == Moment::Stopped {
+            self.has_archive = true;
+        }
         Ok(())
     }
 
@@ -101,13 +115,16 @@ impl<'a> Trial<'a> {
     async fn archive_under_other_names(&self, client: &Client, rng: &mut Rng) -> Check {
         const OTHER: &str = "other";
         let folder = FOLDER.trim_end_matches('/');
-        let is_renamed = rng.chance(0.5);
-        if !is_renamed {
+
+        // Rename the folder and rename it back. Take the restore point either before the two
+        // renames, or between them.
+        let archives_between = rng.chance(0.5);
+        if !archives_between {
             self.archive_now(client).await?;
         }
 
         succeeds(client.rename_folder(folder, OTHER).await)?;
-        if is_renamed {
+        if archives_between {
             succeeds(client.archive_now(|_, _| {}).await)?;
         }
         succeeds(client.rename_folder(OTHER, folder).await).map(drop)
@@ -173,8 +190,8 @@ impl<'a> Trial<'a> {
         self.read_all(rng).await
     }
 
-    /// Reads all files at each server. `doctor` must then list each file whose read has failed, and
-    /// none that the corruption cannot have affected.
+    /// Reads all files at each server. `jangada doctor` must then list each file whose read has
+    /// failed, and must not list a file that is not at risk.
     async fn read_all(&self, rng: &mut Rng) -> Check {
         let mut failed = BTreeSet::new();
         for machine in self.cluster.machines() {
@@ -189,17 +206,18 @@ impl<'a> Trial<'a> {
 
         let client = self.cluster.client(rng);
         eventually(REPORTED, async || {
-            let findings = client.diagnose().await.map_err(|error| error.to_string())?;
+            let all_findings = client.diagnose().await.map_err(|error| error.to_string())?;
             let findings =
-                Vec::from_iter(findings.iter().filter(|it| it.code == "corrupted_files"));
+                Vec::from_iter(all_findings.iter().filter(|it| it.code == "corrupted_files"));
             for (name, content) in &self.model.files {
                 let is_listed = findings.iter().any(|it| it.problem.contains(&format!("`{name}`")));
-                // An upload of the same bytes may have repaired the file since.
-                let is_missing = failed.contains(name.as_str())
+                // Read an unlisted file again, because an upload of the same bytes may have
+                // repaired it since its read failed.
+                let is_unreported = failed.contains(name.as_str())
                     && !is_listed
                     && self.model.read(&client, name, 0..content.len()).await != Ok(true);
                 let is_listed_wrongly = is_listed && !self.model.at_risk.contains(name);
-                if is_missing || is_listed_wrongly {
+                if is_unreported || is_listed_wrongly {
                     return Err(format!(
                         "the reads of {failed:?} fail, but doctor finds {findings:?}"
                     ));
@@ -219,7 +237,8 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// A copy is a new write, so it must be readable if it is acknowledged.
+    /// Copies the victim. The command may fail because of the corruption. But a copy is a new
+    /// write, so if it is acknowledged, the model expects it to be readable.
     async fn copy(&mut self, client: &Client, to: &str) -> Check {
         let copied = client.copy(VICTIM, to, None, Precondition::Absent).await;
         if self.model.excuse(VICTIM, copied)?.is_some() {
@@ -244,7 +263,8 @@ impl<'a> Trial<'a> {
         let added = rng.bytes(size);
         let content = Content::from_bytes(added.clone());
         let appended = client.append(name, &content, Precondition::Always, |_| {}).await;
-        if self.model.excuse(name, appended)?.is_none() {
+        let is_refused_as_corrupted = self.model.excuse(name, appended)?.is_none();
+        if is_refused_as_corrupted {
             return Ok(());
         }
 
@@ -256,7 +276,7 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// A new backup must have every file, or say that it is corrupted.
+    /// Takes a backup, and checks that each file is either in it or reported as corrupted.
     async fn back_up(&self, client: &Client) -> Check {
         let backup = back_up(client, &Folder::default()).await?;
         let incomplete = backup.incomplete.unwrap_or_default();
@@ -273,7 +293,7 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// The new restore point must have every file that is not corrupted.
+    /// Takes a restore point, and checks that it has every file that is not corrupted.
     async fn archive_now(&self, client: &Client) -> Check {
         if !self.has_archive {
             return Ok(());
@@ -290,6 +310,7 @@ impl<'a> Trial<'a> {
             if let Some(file) = file {
                 restored = found.chunks.stream(&file.extents).try_concat().await.ok();
             }
+
             let is_right = match restored {
                 Some(parts) => parts.concat() == *content,
                 None => {
@@ -301,8 +322,8 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// Whether the leader's archive status lists this file as corrupted, and so missing from the
-    /// last restore point.
+    /// Returns whether the leader's archive status lists this file as corrupted, and so missing
+    /// from the last restore point.
     async fn is_reported_by_archive(&self, name: &str) -> bool {
         let Some(leader) = self.cluster.machines().into_iter().find(|it| it.leads()) else {
             return false;
@@ -345,7 +366,9 @@ impl<'a> Trial<'a> {
 
     /// Restarts all servers at once.
     async fn restart(&mut self, rng: &mut Rng) -> Check {
-        // Reads may be answered from memory, so only the scrub is sure to notice.
+        // A server cannot start from a snapshot with a lost block, so it must first notice the
+        // corruption and take a new snapshot. Reads may be answered from memory, so wait for the
+        // scrub, which periodically verifies the data on disk.
         if self.case.must_be_noticed() {
             sleep(2 * FREQUENT_SCRUB + SETTLING_TIME).await;
         }
@@ -356,7 +379,11 @@ impl<'a> Trial<'a> {
             downtimes.push(machine.stop(signal).await);
         }
         drop(downtimes);
-        self.has_archive |= self.case.archive == Archive::Late;
+
+        // The servers start with the settings that switch a late archive on.
+        if self.case.archive == Archive::Late {
+            self.has_archive = true;
+        }
         heal(self.cluster, rng).await
     }
 }

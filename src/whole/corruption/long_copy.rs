@@ -23,14 +23,16 @@ const FILE_BYTES: usize = 36 << 20;
 /// The delay of the slow link. Each step of a verification at a follower takes a round trip to the
 /// leader.
 const DELAY: Duration = Duration::from_millis(500);
+/// The copy must take longer than this, or the test would not exercise the timeouts.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(8);
 
-pub(super) async fn run(other: &Cluster, rng: &mut Rng) -> Check {
+/// Runs the test in a new cluster of three servers, which shares only its trace with `parent`.
+pub(super) async fn run(parent: &Cluster, rng: &mut Rng) -> Check {
     let mut setup = Setup::random(rng);
     setup.founders = (1..=3).map(ServerId).collect();
     setup.init_level = None;
     setup.has_archive = false;
-    let cluster = &other.unrelated(setup, open_archive, rng);
+    let cluster = &parent.unrelated(setup, open_archive, rng);
     operator::found(cluster, rng)?;
     heal(cluster, rng).await?;
 
@@ -55,9 +57,9 @@ pub(super) async fn run(other: &Cluster, rng: &mut Rng) -> Check {
     ensure!(took > LONGEST_TIMEOUT, "copy_takes_long", "the copy has taken only {took:?}");
 
     // Once every replica of the file is corrupted, a copy must be refused.
-    let sample = &content[FILE_BYTES - 16..];
+    let last_bytes = &content[FILE_BYTES - 16..];
     for machine in cluster.machines() {
-        corrupt_disk(cluster, &machine, &[0; 16], sample)?;
+        corrupt_disk(cluster, &machine, &[0; 16], last_bytes)?;
     }
     // Over the slow link, the search for an intact copy takes several attempts.
     let client = client.with_timeout(Duration::from_secs(120));

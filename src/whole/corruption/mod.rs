@@ -40,7 +40,7 @@ use crate::violation::{Check, ensure};
 const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 /// How long an absent server stays down after the others have noticed the corruption.
 const ABSENCE: Duration = Duration::from_secs(40);
-/// Three idle servers write to their sockets at most this often in a second.
+/// The maximum number of socket writes per second in an idle cluster of three servers.
 const MAX_IDLE_WRITES: u64 = 300;
 
 /// An object store without faults.
@@ -61,10 +61,10 @@ pub(crate) async fn any_case(cluster: &Cluster, rng: &mut Rng) -> Check {
     run(cluster, case, rng).await
 }
 
-/// Runs one case in a new cluster.
-async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
-    other.note(format_args!("{case:?}"));
-    let cluster = &other.unrelated(setup(case, rng), open_archive, rng);
+/// Runs one case in a new cluster, which shares only its trace with `parent`.
+async fn run(parent: &Cluster, case: Case, rng: &mut Rng) -> Check {
+    parent.note(format_args!("{case:?}"));
+    let cluster = &parent.unrelated(setup(case, rng), open_archive, rng);
     operator::found(cluster, rng)?;
     heal(cluster, rng).await?;
 
@@ -102,13 +102,16 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     for machine in cluster.machines() {
         machine.retire(Signal::Kill).await;
     }
-    // The model has already checked all changes, so claim every transition. The history still
-    // checks that the servers agree on the log.
+
+    // The history checker requires a recorded call for each change in the log. The trial has
+    // recorded none, because the model checks its changes. So record one call that accounts for all
+    // changes. The history still checks that the servers agree on the log.
     let is_done = true;
     cluster.history.begin(String::new()).since(0).may_change_many(is_done, |_, _, _| true);
     cluster.history.check()
 }
 
+/// Returns random settings for the cluster, adjusted to what the case requires.
 fn setup(case: Case, rng: &mut Rng) -> Setup {
     let mut setup = Setup::random(rng);
     setup.founders = (1..=case.servers).map(ServerId).collect();
@@ -138,8 +141,8 @@ async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) ->
     }
     let mut downtimes = Vec::new();
     if case.moment == Moment::Stopped {
-        // A server takes a snapshot of what it has applied when it stops. `records.rs` corrupts
-        // the entries after a snapshot.
+        // A server takes a snapshot when it stops. Let each server apply everything first, so that
+        // its snapshot has all the files. Corruption of later entries is tested in `records.rs`.
         for machine in cluster.machines() {
             catch_up(cluster, &machine).await?;
         }
@@ -200,8 +203,8 @@ async fn corrupt_after_append(
 /// Checks that the servers do not keep asking each other for a corrupted chunk, which may no longer
 /// be needed after an append.
 async fn check_quiet(cluster: &Cluster) -> Check {
+    // Take the quietest of three seconds, because a legitimate repair may still cause traffic.
     let mut fewest = u64::MAX;
-    // A repair may still be under way in any one second.
     for _ in 0..3 {
         let before = cluster.network.writes();
         sleep(Duration::from_secs(1)).await;
@@ -211,9 +214,11 @@ async fn check_quiet(cluster: &Cluster) -> Check {
     Ok(())
 }
 
-/// Corrupts all copies of the sample while the last server is down, and lets the others notice. The
-/// absent server's snapshot is older, so its block holds the file together with different
-/// neighbouring files.
+/// Corrupts all copies of the sample while the last server is down, and lets the others notice.
+/// Then restarts the absent server, and checks that its intact copy is not lost.
+///
+/// The other servers take newer snapshots meanwhile. So on the absent server, the block of the
+/// snapshot that holds the file has different neighbouring files, and is not the same chunk.
 async fn corrupt_all_but_one(
     cluster: &Cluster,
     case: Case,
@@ -241,7 +246,8 @@ async fn corrupt_all_but_one(
     }
 
     for name in [VICTIM, TWIN] {
-        // The read waits for the absent server in vain.
+        // Make the running servers notice the corruption. Ignore the result, because the read waits
+        // in vain for the absent server's copy.
         _ = model.read(&client, name, 0..model.files[name].len()).await;
     }
     sleep(ABSENCE).await;

@@ -18,8 +18,10 @@ use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
 pub(super) const FOLDER: &str = "kept/";
-/// The *victim* is copied and repaired, and its *twin* is appended to. The two share their pieces,
-/// so a corrupted piece affects both, but each has its own bytes in a block of the snapshot.
+/// The *victim* is the file whose data is corrupted, and its *twin* is a copy of it. The trial
+/// copies and repairs the victim, and appends to the twin. The two share their pieces, so a
+/// corrupted piece affects both. Appended bytes are not shared: each file has its own, in a block
+/// of the snapshot.
 pub(super) const VICTIM: &str = "kept/victim";
 pub(super) const TWIN: &str = "kept/twin";
 const SMALL: &str = "kept/small";
@@ -34,12 +36,16 @@ const NAMED: &str = "kept/a-name-that-only-this-file-has";
 const SAMPLE_BYTES: usize = 16;
 /// The smallest size of the parts of a `put`.
 const PART_BYTES: usize = 1 << 20;
+/// How many bytes are appended to the victim and the twin, in the cases that corrupt appended
+/// bytes.
 const TAIL_BYTES: usize = 500;
-/// This much fills more than two of the largest segments.
+/// The size of a file that pushes the victim into an old log segment. It fills more than two of the
+/// largest segments.
 const FILLER_BYTES: usize = 3 << 20;
 
 #[derive(Default)]
 pub(super) struct Model {
+    /// The expected content of each file, by name.
     pub(super) files: BTreeMap<String, Bytes>,
     /// The files that may be unreadable.
     pub(super) at_risk: BTreeSet<String>,
@@ -72,7 +78,8 @@ impl Model {
         Ok(model)
     }
 
-    /// Stores the files that have this kind of block.
+    /// Stores the victim and its twin, with a size and a method that produce the kind of stored
+    /// data that `block` names.
     async fn store_victims(&mut self, client: &Client, block: Block, rng: &mut Rng) -> Check {
         let content = rng.bytes(match block {
             Block::Piece => 1_200_000,
@@ -101,10 +108,10 @@ impl Model {
         Ok(())
     }
 
-    /// Decides which bytes are corrupted, and which files that may cost.
+    /// Decides which bytes are corrupted, and which files may become unreadable as a result.
     fn choose_sample(&mut self, case: Case, rng: &mut Rng) {
         // Find the files that are affected, and the bytes from which the sample is taken.
-        let (hit, around) = match case.block {
+        let (affected, source) = match case.block {
             Block::Metadata => (Vec::new(), Bytes::from_static(NAMED.as_bytes())),
             Block::SmallFile | Block::Tail => {
                 let name = *rng.pick(&[VICTIM, TWIN]);
@@ -116,10 +123,10 @@ impl Model {
             }
         };
 
-        let offset = around.len() / 3;
-        self.sample = around.slice(offset..offset + SAMPLE_BYTES);
+        let offset = source.len() / 3;
+        self.sample = source.slice(offset..offset + SAMPLE_BYTES);
         if case.is_beyond_repair() {
-            self.at_risk.extend(hit.into_iter().map(str::to_owned));
+            self.at_risk.extend(affected.into_iter().map(str::to_owned));
         }
 
         if let Some(second) = case.of_second_file() {
@@ -147,8 +154,8 @@ impl Model {
         Ok(())
     }
 
-    /// Uploads the victim's content under another name. For a part, this resumes an upload that
-    /// has the corrupted bytes.
+    /// Uploads the victim's content under another name. With `Block::Part`, the client thereby
+    /// resumes an unfinished multipart upload whose first part has the corrupted bytes.
     pub(super) async fn put_duplicate(&mut self, client: &Client, block: Block) -> Check {
         let mut options = PutOptions::default();
         if block == Block::Part {
@@ -166,6 +173,7 @@ impl Model {
     pub(super) async fn complete_upload(&mut self, client: &Client) -> Check {
         let Some((upload, part)) = self.unfinished.take() else { return Ok(()) };
         match client.complete_upload(&upload, vec![part], Precondition::Always).await {
+            // The servers may refuse the part if its bytes are corrupted beyond repair.
             Err(error) if error.code() == "no_such_part" && self.at_risk.contains(VICTIM) => {
                 return succeeds(client.abort_upload(&upload).await);
             }
@@ -189,7 +197,8 @@ impl Model {
         Ok(true)
     }
 
-    /// Reads a range of a file, and returns whether that has worked. Wrong content is a violation.
+    /// Reads a range of a file, and returns whether the read has succeeded. It may fail only if the
+    /// file is at risk. Any other failure, or wrong content, is a violation.
     pub(super) async fn read(
         &self,
         client: &Client,
@@ -225,14 +234,16 @@ impl Model {
     }
 }
 
-/// Stores the victim in parts, and leaves two unfinished uploads with its first part. Returns the one
-/// that no `put` resumes.
+/// Stores the victim with a multipart upload. Then begins two more uploads, sends the victim's
+/// first part to each, and leaves them unfinished. `put_duplicate` later resumes the upload of
+/// `DUPLICATE`. Returns the upload of `COMPLETED`, with its part.
 async fn upload_in_parts(client: &Client, content: &[u8]) -> Result<(Upload, Part), Error> {
     let upload = client.begin_upload(VICTIM, None, &Attributes::default()).await?;
     let mut parts = Vec::new();
     for (number, bytes) in (1..).zip(content.chunks(PART_BYTES)) {
         let part = Content::from_bytes(Bytes::copy_from_slice(bytes));
-        // A wrong offset leaves the file without a hash, as an S3 client's upload may.
+        // Give the offset 0 for every part. The wrong offsets leave the file without a hash, which
+        // can also happen with an S3 client's upload.
         parts.push(client.put_part(&upload, number, 0, &part, |_| {}).await?);
     }
     client.complete_upload(&upload, parts, Precondition::Always).await?;

@@ -29,21 +29,26 @@ use crate::setup::Setup;
 use crate::violation::{Check, ensure};
 
 const PROPERTY: &str = "corruption_is_contained";
+/// The data directory that a salvage creates.
 const SALVAGED: &str = "/var/lib/salvaged";
-/// The file that only the snapshot has, and the one that only the log has.
+/// A file that is written before the snapshot.
 const OLD: &str = "kept/only-in-the-snapshot";
+/// A file that is written after the snapshot, and so is only in the log.
 const RECENT: &str = "kept/only-in-the-log";
 /// A snapshot has lists of chunks from about this many files on.
 const MANY_FILES: usize = 1040;
-/// After this time, the log has a sync mark that shows that the last write was durable.
+/// Within this time after the last write, a server appends a *sync mark*: a record that shows that
+/// the write was durable. Without the mark, corruption would look like a torn write.
 const MARK_TIME: Duration = Duration::from_millis(500);
 /// How many bytes a larger error changes.
 const ZEROED_BYTES: usize = 16;
 
-/// The layout of a record's head, and the kinds of records; see `storage/segments/record.rs`.
+// The layout of a record's head (the fields before its payload); see `storage/segments/record.rs`.
 const HEAD_BYTES: usize = 24;
 const LENGTH_FIELD: Range<usize> = 4..8;
 const KIND_FIELD: usize = 20;
+
+// The values of the kind field.
 const HEADER: u8 = 1;
 const VOTE: u8 = 2;
 const ENTRIES: u8 = 3;
@@ -63,18 +68,21 @@ pub(super) struct RecordCase {
 /// The record that is corrupted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Target {
+    /// The first record of a segment.
     Header,
+    /// The record of the current term and vote.
     Vote,
     Snapshot,
     /// The entry of a file that no snapshot has.
     RecentEntry,
     /// The block of the snapshot that describes the first files.
     Block,
+    /// A chunk of the snapshot that refers to other chunks.
     List,
 }
 
-/// A record on a disk.
-struct Place {
+/// A record on a disk, with its location.
+struct StoredRecord {
     file: String,
     offset: usize,
     bytes: Vec<u8>,
@@ -97,22 +105,23 @@ impl RecordCase {
         cases
     }
 
-    /// The most files that the case may cost.
+    /// Returns the maximum number of files that may be lost in this case.
     fn most_lost(&self) -> usize {
         match (self.corruption, self.target) {
             (Corruption::FlippedBit, _) | (_, Target::Header | Target::Vote | Target::Snapshot) => {
                 0
             }
             (_, Target::RecentEntry) => 1,
-            // All files but those that the log has.
+            // Any file of the snapshot may be lost. `salvage` checks that the later files survive.
             (_, Target::Block | Target::List) => usize::MAX,
         }
     }
 }
 
-pub(super) async fn run(other: &Cluster, case: RecordCase, rng: &mut Rng) -> Check {
-    other.note(format_args!("{case:?}"));
-    let cluster = &other.unrelated(setup(case, rng), open_archive, rng);
+/// Runs one case in a new cluster, which shares only its trace with `parent`.
+pub(super) async fn run(parent: &Cluster, case: RecordCase, rng: &mut Rng) -> Check {
+    parent.note(format_args!("{case:?}"));
+    let cluster = &parent.unrelated(setup(case, rng), open_archive, rng);
     operator::found(cluster, rng)?;
     heal(cluster, rng).await?;
     let model = store(cluster, case, rng).await?;
@@ -128,6 +137,8 @@ pub(super) async fn run(other: &Cluster, case: RecordCase, rng: &mut Rng) -> Che
     if case.corruption == Corruption::ZeroedBytes {
         return salvage(cluster, case, &model, rng).await;
     }
+
+    // Only a bit is flipped, so the servers must restart and still have every file.
     drop(downtimes);
     heal(cluster, rng).await?;
     for machine in cluster.machines() {
@@ -167,7 +178,8 @@ async fn store(cluster: &Cluster, case: RecordCase, rng: &mut Rng) -> Check<Mode
     Ok(model)
 }
 
-/// Fills the store with copies, of which the model checks a sample.
+/// Copies a file so many times that the snapshot needs lists. Only every 40th copy is added to the
+/// model, and so is checked later.
 async fn copy_many_times(client: &Client, model: &mut Model) -> Check {
     let names = Vec::from_iter((0..MANY_FILES).map(|number| format!("kept/copy-{number}")));
     for group in names.chunks(40) {
@@ -180,35 +192,35 @@ async fn copy_many_times(client: &Client, model: &mut Model) -> Check {
 
 /// Corrupts the case's record on one machine.
 fn corrupt(cluster: &Cluster, machine: &Machine, case: RecordCase, rng: &mut Rng) -> Check {
-    let mut places = records_of(machine);
-    places.retain(|place| place.is(case.target));
-    // Take the first list: the last one has the block with the cluster's settings, without which no
-    // salvage is possible.
-    let place = if case.target == Target::List { places.first() } else { places.last() };
-    let place = succeeds(place.ok_or("the disk has no such record"))?;
+    let mut records = records_of(machine);
+    records.retain(|record| record.is(case.target));
+    // Take the last matching record, except for a list. The last list refers to the block with the
+    // cluster's settings, without which no salvage is possible.
+    let chosen = if case.target == Target::List { records.first() } else { records.last() };
+    let record = succeeds(chosen.ok_or("the disk has no such record"))?;
 
-    let area = if case.is_in_head { 0..HEAD_BYTES } else { HEAD_BYTES..place.bytes.len() };
+    let area = if case.is_in_head { 0..HEAD_BYTES } else { HEAD_BYTES..record.bytes.len() };
     let start = rng.range(area.start as u64..(area.end - ZEROED_BYTES + 1) as u64) as usize;
-    let changed = case.corruption.apply(&place.bytes[start..start + ZEROED_BYTES], rng);
-    machine.drive.overwrite(machine.data, &place.file, place.offset + start, &changed);
+    let changed = case.corruption.apply(&record.bytes[start..start + ZEROED_BYTES], rng);
+    machine.drive.overwrite(machine.data, &record.file, record.offset + start, &changed);
 
-    let Place { file, offset, .. } = place;
+    let StoredRecord { file, offset, .. } = record;
     cluster.note(format_args!("on {machine}, {file} is corrupted at {offset} + {start}"));
     cluster.count("records corrupted");
     Ok(())
 }
 
 /// Returns the records of all segments and packs, in order.
-fn records_of(machine: &Machine) -> Vec<Place> {
-    let mut places = Vec::new();
+fn records_of(machine: &Machine) -> Vec<StoredRecord> {
+    let mut records = Vec::new();
     for (file, bytes) in machine.drive.read_files(&machine.data.join("log")) {
         let mut offset = 0;
         while let Some(record) = first_record(&bytes[offset..]) {
-            places.push(Place { file: file.clone(), offset, bytes: record.to_vec() });
+            records.push(StoredRecord { file: file.clone(), offset, bytes: record.to_vec() });
             offset += record.len();
         }
     }
-    places
+    records
 }
 
 /// Returns the record at the start of `bytes`, with its padding, or `None` at the end of the
@@ -219,7 +231,7 @@ fn first_record(bytes: &[u8]) -> Option<&[u8]> {
     bytes.get(..(HEAD_BYTES + length as usize).next_multiple_of(8))
 }
 
-impl Place {
+impl StoredRecord {
     fn is(&self, target: Target) -> bool {
         let kind = self.bytes[KIND_FIELD];
         let mentions = |name: &str| self.bytes.windows(name.len()).any(|it| it == name.as_bytes());
@@ -239,14 +251,20 @@ impl Place {
 async fn salvage(cluster: &Cluster, case: RecordCase, model: &Model, rng: &mut Rng) -> Check {
     let survivor = cluster.any_machine(rng);
     switch_off(cluster).await;
-    let foreseen = succeeds(survivor.drive.find_corruption(survivor.data))?;
-    let made = survivor.drive.salvage(survivor.data, Path::new(SALVAGED), rng.uuid());
-    let (salvage, report) = succeeds(made)?;
-    ensure!(foreseen == report, PROPERTY, "`log verify` finds {foreseen:?}, `salvage` {report:?}");
 
-    let new = start_salvaged(cluster, &survivor, SALVAGED, &salvage, &report, rng).await?;
-    let lost = unreadable_files(&new.client(rng), model).await?;
-    switch_off(&new).await;
+    // `jangada log verify` must predict exactly what the salvage reports.
+    let predicted = succeeds(survivor.drive.find_corruption(survivor.data))?;
+    let result = survivor.drive.salvage(survivor.data, Path::new(SALVAGED), rng.uuid());
+    let (salvage, report) = succeeds(result)?;
+    ensure!(
+        predicted == report,
+        PROPERTY,
+        "`log verify` finds {predicted:?}, `salvage` {report:?}"
+    );
+
+    let new_cluster = start_salvaged(cluster, &survivor, SALVAGED, &salvage, &report, rng).await?;
+    let lost = unreadable_files(&new_cluster.client(rng), model).await?;
+    switch_off(&new_cluster).await;
 
     let has_recent_files = !lost.contains(&"kept/before") && !lost.contains(&"kept/after");
     let is_contained = has_recent_files && lost.len() <= case.most_lost();
@@ -259,7 +277,8 @@ async fn salvage(cluster: &Cluster, case: RecordCase, model: &Model, rng: &mut R
     Ok(())
 }
 
-/// Returns whether a report names or counts all these files.
+/// Returns whether a salvage's report covers all `lost` files. Each file must either be named in
+/// the report, or be included in its counts of missing files and lost entries.
 fn accounts_for(report: &Report, lost: &[&str]) -> bool {
     let is_named = |name: &str| {
         report.files.iter().any(|it| it.as_str() == name)

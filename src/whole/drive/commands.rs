@@ -19,7 +19,8 @@ impl Drive {
         self.files().locate(data)
     }
 
-    /// Runs `jangada init` of a release whose newest feature level is `bootstrap_level`.
+    /// Runs `jangada init` as it behaves in a release whose newest feature level is
+    /// `bootstrap_level`.
     pub(crate) fn init(
         &self,
         data: &Path,
@@ -48,21 +49,24 @@ impl Drive {
         printed(inspection.damage.map_or(Ok(()), Err))
     }
 
-    /// Returns what `jangada log verify` expects a salvage to find.
+    /// Runs `jangada log verify`, and returns its prediction of what a salvage would lose.
     pub(crate) fn find_corruption(&self, data: &Path) -> Result<Corruption, String> {
         let data = self.locate(data);
         let inspection = printed(data.inspect(|_| {}))?;
         printed(inspect_corruption(&data, &inspection))
     }
 
+    /// Runs `jangada salvage`. Returns a description of the new data directory, and of the data
+    /// that is missing or corrupted in it.
     pub(crate) fn salvage(
         &self,
         from: &Path,
         to: &Path,
         new_cluster: Uuid,
     ) -> Result<(Salvage, Corruption), String> {
-        let made = printed(salvage_corrupted(&self.locate(from), &self.locate(to), new_cluster))?;
-        Ok((made.salvage, made.corruption))
+        let salvaged =
+            printed(salvage_corrupted(&self.locate(from), &self.locate(to), new_cluster))?;
+        Ok((salvaged.salvage, salvaged.corruption))
     }
 }
 

@@ -15,8 +15,9 @@ static ZEROS: [u8; PAGE] = [0; PAGE];
 #[derive(Clone, Default)]
 pub(super) struct File {
     size: usize,
+    /// The size as of the last sync.
     durable_size: usize,
-    /// What a process reads, by the numbers of the pages.
+    /// The current contents, by page number. A page that is absent reads as zeros.
     pages: BTreeMap<usize, Vec<u8>>,
     /// The durable contents of the pages that were changed since the last sync; `None` for zeros.
     overwritten: BTreeMap<usize, Option<Vec<u8>>>,
@@ -31,7 +32,7 @@ impl File {
         self.overwritten.is_empty()
     }
 
-    /// Appends up to `length` bytes from offset `at` on to a buffer.
+    /// Reads up to `length` bytes at offset `at`, and appends them to `buffer`.
     pub(super) fn read(&self, mut at: usize, length: usize, buffer: &mut Vec<u8>) {
         let end = self.size.min(at.saturating_add(length));
         buffer.reserve(end.saturating_sub(at));
@@ -49,7 +50,8 @@ impl File {
             let (part, rest) = bytes.split_at(bytes.len().min(PAGE - at % PAGE));
             // Writing zeros to a page that is not stored changes nothing.
             if self.pages.contains_key(&(at / PAGE)) || *part != ZEROS[..part.len()] {
-                self.change(at / PAGE)[at % PAGE..][..part.len()].copy_from_slice(part);
+                let page = self.page_mut(at / PAGE);
+                page[at % PAGE..][..part.len()].copy_from_slice(part);
             }
             at += part.len();
             bytes = rest;
@@ -57,9 +59,12 @@ impl File {
     }
 
     pub(super) fn resize(&mut self, size: usize) {
-        let cut: Vec<_> = self.pages.range(size / PAGE..).map(|(number, _)| *number).collect();
-        for number in cut {
-            self.change(number)[size.saturating_sub(number * PAGE)..].fill(0);
+        // Zero everything beyond the new size, so that it reads as zeros if the file grows again.
+        let truncated_pages: Vec<_> =
+            self.pages.range(size / PAGE..).map(|(number, _)| *number).collect();
+        for number in truncated_pages {
+            let kept_bytes = size.saturating_sub(number * PAGE);
+            self.page_mut(number)[kept_bytes..].fill(0);
         }
         self.size = size;
     }
@@ -72,13 +77,13 @@ impl File {
     /// Simulates a power failure: each unsynced sector may revert to its old contents, and so may
     /// the file's size.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
-        let loss = *rng.pick(&[0.0, 0.1, 0.5, 1.0]);
+        let loss_probability = *rng.pick(&[0.0, 0.1, 0.5, 1.0]);
         for (number, old) in std::mem::take(&mut self.overwritten) {
             let page = self.pages.get_mut(&number).expect("invariant: a changed page is stored");
-            let old = old.as_deref().unwrap_or(&ZEROS);
-            for (sector, old) in page.chunks_mut(SECTOR).zip(old.chunks(SECTOR)) {
-                if rng.chance(loss) {
-                    sector.copy_from_slice(old);
+            let old_page = old.as_deref().unwrap_or(&ZEROS);
+            for (sector, old_sector) in page.chunks_mut(SECTOR).zip(old_page.chunks(SECTOR)) {
+                if rng.chance(loss_probability) {
+                    sector.copy_from_slice(old_sector);
                 }
             }
         }
@@ -96,7 +101,7 @@ impl File {
     }
 
     /// Returns a page for writing, after saving its durable contents.
-    fn change(&mut self, number: usize) -> &mut [u8] {
+    fn page_mut(&mut self, number: usize) -> &mut [u8] {
         self.overwritten.entry(number).or_insert_with(|| self.pages.get(&number).cloned());
         self.pages.entry(number).or_insert_with(|| vec![0; PAGE])
     }

@@ -31,7 +31,8 @@ pub(super) struct Folder {
     changes: Vec<NameChange>,
 }
 
-/// Makes this the node's only name in the folder, or removes the node if the name is `None`.
+/// A change to a folder: a node and its new name. The node loses any other name, so this is a
+/// creation or a rename. With the name `None`, it is a removal.
 struct NameChange(Node, Option<OsString>);
 
 impl Node {
@@ -40,7 +41,7 @@ impl Node {
         path.iter().skip(1).try_fold(self.clone(), |node, name| lock(node.folder()?).get(name))
     }
 
-    /// Returns the folder in which an absolute path ends, and its last name.
+    /// Splits an absolute path into its parent folder, which must exist, and its last component.
     pub(super) fn parent_of<'a>(
         &self,
         path: &'a Path,
@@ -67,7 +68,7 @@ impl Node {
         }
     }
 
-    /// Returns a durable copy of it, and of all that is below it.
+    /// Returns a durable copy of this node, and of everything below it.
     pub(super) fn copy(&self) -> Self {
         match self {
             Self::File(file) => {
@@ -99,7 +100,8 @@ impl Node {
         }
     }
 
-    /// Returns a number that no other node has. It differs between runs, so only compare it.
+    /// Returns a number that no other node has. It is a memory address, which differs between runs.
+    /// To keep the simulation deterministic, use it only to test for equality.
     pub(super) fn inode(&self) -> u64 {
         match self {
             Self::File(file) => Arc::as_ptr(file).addr() as u64,
@@ -152,6 +154,7 @@ impl Folder {
         self.changes.push(change);
     }
 
+    /// Simulates a power failure, in which each unsynced change survives with a probability of 50%.
     fn crash(&mut self, rng: &mut Rng) {
         self.changes.retain(|_| rng.chance(0.5));
         self.sync();

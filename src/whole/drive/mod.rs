@@ -31,11 +31,15 @@ use mount::Mount;
 use crate::random::Rng;
 
 /// The log segment sizes from which each drive picks one. They are small, so that a short run
-/// fills, reuses and removes many segments. Below 128 KiB, a server's threshold for large writes
-/// would be lower than the manual says.
+/// fills, reuses and removes many segments.
 ///
-/// A server's reserve of free space is equally small, and may not hold one chunk. A cluster with
-/// such disks can therefore stay full until they are enlarged.
+/// Two things in a server scale with the segment size:
+///
+/// - The size from which a write counts as large, and so is refused first on a nearly full disk.
+///   With segments below 128 KiB, that size would be lower than the manual says.
+/// - The space that the server keeps in reserve for a full disk. With these segments, the reserve
+///   may not hold one chunk. A simulated cluster can therefore stay full until its disks are
+///   enlarged.
 const SEGMENT_BYTES: [u64; 3] = [128 << 10, 256 << 10, 1 << 20];
 
 /// A handle to a simulated disk.
@@ -58,7 +62,7 @@ struct State {
     locks: BTreeMap<PathBuf, Weak<()>>,
     /// The batch of log writes that is in flight, if any.
     batch: Option<DiskJob>,
-    /// The real folder for a state machine's database, which no fault touches.
+    /// A directory on the real disk, for a custom state machine's database. No fault affects it.
     database: Option<PathBuf>,
 }
 
@@ -71,9 +75,11 @@ enum Power {
 }
 
 impl Drive {
-    /// How long a batch of the log takes, unless a fault slows it down.
+    /// How long a batch of log writes takes, unless a fault slows it down.
     pub(crate) const LATENCY: Duration = Duration::from_millis(1);
-    /// The file whose text stands in for the executable, which is identified by its hash.
+    /// The path of a text file that stands in for the server's executable. A server identifies its
+    /// program by the executable's hash, so changing this text simulates installing another
+    /// program.
     pub(crate) const PROGRAM: &str = "/usr/bin/program";
 
     pub(crate) fn new(mut rng: Rng, capacity: u64) -> Self {
@@ -92,7 +98,7 @@ impl Drive {
         })))
     }
 
-    /// Returns another drive with all that a process can read on this one.
+    /// Returns a new drive with a copy of this drive's files, including their unsynced writes.
     pub(crate) fn copy(&self, rng: Rng) -> Self {
         let from = self.state();
         let copy = Self::new(rng, 0);
@@ -120,7 +126,7 @@ impl Drive {
         self.state().database = Some(folder.to_owned());
     }
 
-    /// Durably writes a file of the operator, which only its owner may read.
+    /// Durably writes one of the operator's files, such as the settings. Its mode is `0600`.
     pub(crate) fn write_text(&self, path: &str, text: &str) {
         let mut state = self.state();
         let (content, version) = state.texts.entry(path.into()).or_default();
@@ -149,6 +155,7 @@ impl Drive {
         }
     }
 
+    /// Returns whether the power failure that `fail_after` has scheduled has happened.
     pub(crate) fn has_failed(&self) -> bool {
         self.state().power == Power::Off
     }
@@ -162,7 +169,7 @@ impl Drive {
         }
     }
 
-    /// Sets how long each further batch of the log takes.
+    /// Sets how long each further batch of log writes takes.
     pub(crate) fn set_latency(&self, latency: Duration) {
         self.state().latency = latency;
     }
@@ -198,7 +205,8 @@ impl Drive {
     /// calls, and the process can write nothing afterwards.
     fn end_process(&self) {
         let power = self.state().power;
-        // Most batches are a write and a sync. One that creates a file takes a dozen calls.
+        // Choose how many system calls still succeed. Most batches are a write and a sync, so one
+        // call stops them halfway. A batch that creates a file makes about a dozen calls.
         let calls = {
             let rng = &mut self.state().rng;
             if rng.chance(0.5) { 1 } else { rng.below(12) }
@@ -218,7 +226,7 @@ impl Drive {
         let mut state = self.state();
         let Some(batch) = state.batch.take() else { return };
         let latency = state.latency;
-        // The batch locks the state again for each system call.
+        // Release the lock, because the batch locks the state again for each system call.
         drop(state);
         batch(latency);
     }
@@ -242,7 +250,7 @@ impl State {
             return Err(io::Error::other("the process has ended"));
         }
         if let Power::FailsAfter(calls) = self.power {
-            self.power = calls.checked_sub(1).map_or(Power::Off, Power::FailsAfter);
+            self.power = if calls == 0 { Power::Off } else { Power::FailsAfter(calls - 1) };
         }
         if self.power == Power::Off { Err(io::Error::other("the power is off")) } else { Ok(()) }
     }

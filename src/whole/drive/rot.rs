@@ -16,7 +16,7 @@ use super::Drive;
 use super::file::File;
 use crate::random::Rng;
 
-/// A segment or a pack, and those of its sectors that may rot.
+/// A segment or a pack, with the byte ranges of the sectors that may be corrupted.
 struct Exposed {
     name: String,
     file: Arc<Mutex<File>>,
@@ -31,9 +31,10 @@ impl Drive {
         // File contents fill most sectors, so the structure at a file's start would seldom be hit
         // by chance. Sometimes consider only the first sectors of each file.
         let per_file = *rng.pick(&[1, 16, usize::MAX, usize::MAX, usize::MAX]);
-        let sectors =
-            files.iter().flat_map(|it| it.sectors.iter().take(per_file).map(move |at| (it, at)));
-        let sectors: Vec<_> = sectors.collect();
+        let sectors: Vec<_> = files
+            .iter()
+            .flat_map(|file| file.sectors.iter().take(per_file).map(move |sector| (file, sector)))
+            .collect();
         if sectors.is_empty() {
             return None;
         }
@@ -61,7 +62,8 @@ impl Drive {
             // Contents are random bytes, whereas the records around them have many zeros.
             let is_random =
                 |at: &Range<usize>| file.read(at).iter().filter(|it| **it == 0).count() < 8;
-            // Corrupt the middle of eight such sectors in a row.
+            // To stay clear of the records, look for eight random-looking sectors in a row, and
+            // corrupt the middle sector.
             for run in file.sectors.chunks_exact(8) {
                 if rng.chance(probability) && run.iter().all(is_random) {
                     corruptions.push(file.rot(&run[4], rng));
@@ -78,14 +80,17 @@ impl Drive {
         data: &Path,
         content: &[u8],
     ) -> Option<String> {
+        // Search for eight bytes from the middle of the content.
         let sample = content.get(content.len() / 2..)?.first_chunk::<8>()?;
         self.exposed(data)?.iter().rev().find_map(|file| {
             let has_sample = |at: &&Range<usize>| file.read(at).windows(8).any(|it| it == sample);
-            Some(file.rot(file.sectors.iter().find(has_sample)?, rng))
+            let sector = file.sectors.iter().find(has_sample)?;
+            Some(file.rot(sector, rng))
         })
     }
 
-    /// Changes every copy of a sample in the log of a data directory, and returns their number.
+    /// Overwrites every occurrence of the bytes `sample` with `changed`, in the segments and packs
+    /// of a data directory. Returns the number of occurrences.
     pub(crate) fn change_copies(&self, data: &Path, sample: &[u8], changed: &[u8]) -> usize {
         let mut count = 0;
         for (_, file) in self.log_files(data).unwrap_or_default() {
@@ -135,10 +140,12 @@ impl Drive {
     /// cannot be inspected, or has unsynced writes.
     fn exposed(&self, data: &Path) -> Option<Vec<Exposed>> {
         // Find the file and the offset of the last sync mark.
-        let mut mark = (String::new(), 0);
+        let mut mark_file = String::new();
+        let mut mark_offset = 0;
         let inspected = self.locate(data).inspect(|line| {
             if line.kind == "mark" {
-                mark = (line.file.to_string(), line.at as usize);
+                mark_file = line.file.to_string();
+                mark_offset = line.at as usize;
             }
         });
         inspected.ok()?;
@@ -150,7 +157,7 @@ impl Drive {
                 return None;
             }
             let is_exposed = |sector: &Range<usize>| {
-                let is_before_mark = (&name, sector.end) <= (&mark.0, mark.1);
+                let is_before_mark = (&name, sector.end) <= (&mark_file, mark_offset);
                 name.ends_with(".pack") || (name.ends_with(".log") && is_before_mark)
             };
             let sectors = lock(&file).written_sectors().filter(is_exposed).collect();

@@ -23,6 +23,7 @@ pub(crate) async fn slow_links(cluster: &Cluster, rng: &mut Rng) -> Check {
     let delay = rng.millis(0..200);
     let bytes_per_ms = *rng.pick(&[100, 1000, 100_000]);
     disturb_links(cluster, rng, Effect::Slow { delay, bytes_per_ms }).await?;
+    // The fault is over only when the delayed bytes have arrived, which may take seconds.
     cluster.network.drain().await;
     Ok(())
 }
@@ -36,25 +37,26 @@ pub(crate) async fn reset_connections(cluster: &Cluster, rng: &mut Rng) -> Check
 /// or both.
 async fn disturb_links(cluster: &Cluster, rng: &mut Rng, effect: Effect) -> Check {
     let servers: Hosts = cluster.machines().iter().map(|it| it.host()).collect();
-    let one = cluster.any_machine(rng).host();
+    let single = cluster.any_machine(rng).host();
     let clients = Hosts::only(CLIENTS);
-    // `Hosts` is a bit set, so this is a random subset of the servers that includes `one`.
-    let some = Hosts((servers.0 & rng.seed()) | one.0);
+    // `Hosts` is a bit set, so this is a random subset of the servers that includes `single`.
+    let subset = Hosts((servers.0 & rng.seed()) | single.0);
     let (mut from, mut to) = *rng.pick(&[
-        (one, servers.without(one)),
-        (one, some.without(one)),
-        (some, servers.without(some)),
-        (some, clients),
+        (single, servers.without(single)),
+        (single, subset.without(single)),
+        (subset, servers.without(subset)),
+        (subset, clients),
         (servers, clients),
     ]);
     if rng.chance(0.5) {
         (from, to) = (to, from);
     }
+
     let time = duration(rng);
     let network = &cluster.network;
     // Each effect lasts until its guard is dropped.
     let _forth = network.one_way(from, to, effect);
-    let back = rng.chance(0.6).then(|| network.one_way(to, from, effect));
+    let back = if rng.chance(0.6) { Some(network.one_way(to, from, effect)) } else { None };
     let arrow = if back.is_some() { "<->" } else { "->" };
     cluster.note(format_args!("{from} {arrow} {to}: {effect:?} for {time:?}"));
     sleep(time).await;
@@ -97,8 +99,9 @@ pub(crate) async fn interrupt_write(cluster: &Cluster, rng: &mut Rng) -> Check {
     if rng.chance(0.5) {
         machine.stop(Signal::Kill).await;
     }
+
+    // Schedule the power failure after a few more operations, and wait up to a second for it.
     machine.drive.fail_after(rng.below(30));
-    // Wait up to a second for the drive to reach that operation.
     for _ in 0..200 {
         if !machine.drive.has_failed() {
             sleep(Duration::from_millis(5)).await;

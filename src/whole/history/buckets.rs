@@ -7,20 +7,22 @@ use super::{State, Transition};
 use crate::violation::{Check, ensure};
 
 impl State {
-    /// Whether the state's feature level supports tags, ACLs and bucket settings.
+    /// Returns whether the state's feature level supports tags, ACLs and bucket settings.
     pub(crate) fn has_settings(&self) -> bool {
         self.level >= FeatureLevel::BUCKET_SETTINGS
     }
 
-    /// Returns the settings of a bucket, without the original wording that an S3 client used for
-    /// them.
+    /// Returns the settings of a bucket, or the defaults if it has none. The store also remembers
+    /// how an S3 client phrased the settings. That is left out, so that only their meaning is
+    /// compared.
     pub(crate) fn settings(&self, bucket: &str) -> BucketSettings {
         let mut settings = self.buckets.get(bucket).cloned().unwrap_or_default();
         settings.s3_wording.clear();
         settings
     }
 
-    /// Whether `added` more bytes would exceed the quota of the bucket that contains `path`.
+    /// Returns whether `added` more bytes would exceed the quota of the bucket that contains
+    /// `path`.
     pub(crate) fn exceeds_quota(&self, path: &str, added: u64) -> bool {
         let bucket = path.split('/').next().unwrap_or(path);
         let quota = self.buckets.get(bucket).map_or(0, |it| it.quota);
@@ -37,7 +39,8 @@ impl State {
 }
 
 impl Transition {
-    /// Whether the transition has made this change to a bucket's settings, and has changed no file.
+    /// Returns whether the transition has changed a bucket's settings exactly as `change` does, and
+    /// has changed no file.
     pub(crate) fn configures(&self, bucket: &str, change: impl Fn(&mut BucketSettings)) -> bool {
         let mut expected = self.before.settings(bucket);
         change(&mut expected);
@@ -56,16 +59,18 @@ impl Transition {
             ensure!(fits, "quota_holds", "`{bucket}` grows beyond its quota in {self}");
         }
 
+        // If the entry applied the expiry rules, `names` are the files that it has deleted.
         let Some(now) = after.expired_by else { return Ok(()) };
         for name in names {
             let (bucket, key) = name.split_once('/').unwrap_or_default();
             let file = before.file(name).filter(|it| it.lock.is_none());
             // The simulated clients create only rules with a date, a prefix and at most one tag.
             let selects = |rule: &ExpiryRule| {
-                rule.date.is_some_and(|date| date <= now.seconds())
+                let Some(file) = file else { return false };
+                let has_date_passed = rule.date.is_some_and(|date| date <= now.seconds());
+                has_date_passed
                     && key.starts_with(&rule.prefix)
-                    && file
-                        .is_some_and(|it| rule.tags.is_empty() || it.attributes.tags() == rule.tags)
+                    && (rule.tags.is_empty() || file.attributes.tags() == rule.tags)
             };
             let is_due = before.settings(bucket).expiry.iter().any(selects);
             ensure!(is_due, "expires_by_a_rule", "no rule selects `{name}` in {self}");

@@ -2,9 +2,16 @@
 //! Its methods check the outcome against the `History`.
 //!
 //! The *window* of a call consists of the store's state at its beginning and every state since. A
-//! *transition* is the change that one log entry makes, and a call *claims* the transitions that it
-//! may have caused. A call is judged as soon as it has ended. A call that claims no transition must
-//! have had no effect.
+//! *transition* is the change that one log entry makes. As soon as a call has ended, the simulated
+//! client uses the method that fits the outcome:
+//!
+//! - `saw` for a read or a refusal, which must match a state in the window.
+//! - `changed` for an acknowledged write, which must match a transition in the window.
+//! - `may_change` for a write with an unknown outcome, and `may_change_many` for a tool.
+//!
+//! The methods for writes record a *claim*: the transitions that the call may have caused. At the
+//! end of the run, each change in the log must be matched with a claim. So a call that claims no
+//! transition must have had no effect.
 
 use std::fmt::{Debug, Write as _};
 use std::rc::Rc;
@@ -21,7 +28,7 @@ pub(crate) struct Call<'a> {
     pub(super) history: &'a History,
     /// A description of the call, for messages.
     pub(crate) what: String,
-    /// The last index that was committed when it began.
+    /// The last index that was committed when the call began.
     pub(crate) began: u64,
 }
 
@@ -36,7 +43,8 @@ impl Call<'_> {
         self.history.states_since(self.began)
     }
 
-    /// Checks that a state in the window explains the answer to a read, or a refusal.
+    /// Checks the response to a read, or a refusal: `explains` must return true for some state in
+    /// the window. `answer` is used only in the message of a violation.
     pub(crate) fn saw(&self, answer: impl Debug, explains: impl Fn(&State) -> bool) -> Check {
         if self.states().iter().any(|state| explains(state)) {
             return Ok(());
@@ -70,8 +78,9 @@ impl Call<'_> {
     }
 
     /// Claims any number of transitions, for a tool such as `sync` that changes many files.
-    /// `is_allowed` gets each changed name, with its file before and after. Unless the tool
-    /// `is_done`, the transitions may also come after the window.
+    /// A transition fits if `is_allowed` accepts each name that it changes, given the file before
+    /// and after. If `is_done` is false, some of the tool's writes may still take effect, so
+    /// transitions after the window fit too.
     pub(crate) fn may_change_many(
         &self,
         is_done: bool,
@@ -91,6 +100,7 @@ impl Call<'_> {
         if let Err(cause) = self.history.check_log() {
             return cause;
         }
+
         let what = &self.what;
         let began = self.began;
         let ended = self.history.committed();
@@ -98,8 +108,9 @@ impl Call<'_> {
         let mut text = format!(
             "{what} got {answer:.1000}, which nothing explains from index {began} to {ended}"
         );
+
+        // List some transitions of the window, beginning with those whose files the call mentions.
         let mut window = self.history.transitions_since(began);
-        // The changes of the call's own files come first.
         window.sort_by_key(|it| !it.names.iter().any(|name| what.contains(name)));
         for transition in window.iter().filter(|it| !it.names.is_empty()).take(SHOWN) {
             let _ = write!(text, "\n  {transition}");

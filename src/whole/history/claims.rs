@@ -2,9 +2,14 @@
 //! the changes that log entries have made to the store. Each call has left a [`Claim`] on the
 //! transitions that it may have caused.
 //!
-//! Equal calls may fit the same transitions, so this is a bipartite matching. It must cover every
-//! acknowledged call and every change of a file. If each of the two sets is covered by some
-//! matching, one matching covers both (Mendelsohn and Dulmage), so they are checked separately.
+//! A claim can fit several transitions, for example if two clients write the same content to the
+//! same file. So the checker needs a bipartite matching between calls and transitions, in which:
+//!
+//! 1. every acknowledged call has a transition, and
+//! 2. every change of a file has a call.
+//!
+//! The two conditions are checked separately. That is enough, by the Mendelsohn-Dulmage theorem: if
+//! each condition is met by some matching, then a single matching meets both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,9 +35,9 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
     // Each acknowledged call needs a transition of its own.
     let mut calls = Matching::default();
     for claim in claims {
-        if let Claim::One { call, indexes } = claim
-            && !calls.add(indexes.clone())
-        {
+        let Claim::One { call, indexes } = claim else { continue };
+        let is_matched = calls.add(indexes.clone());
+        if !is_matched {
             let text = format!("{call} fits only the entries {indexes:?}, which other calls made");
             return Err(Violation::new("acknowledged_change_is_made", text));
         }
@@ -45,7 +50,8 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
         if fitting.iter().any(|(_, claim)| matches!(claim, Claim::Any(_))) {
             continue;
         }
-        if !changes.add(fitting.iter().map(|(number, _)| *number).collect()) {
+        let is_matched = changes.add(fitting.iter().map(|(number, _)| *number).collect());
+        if !is_matched {
             let reason = if fitting.is_empty() {
                 "no call meant this, or its caller was told that it had failed"
             } else {
@@ -60,7 +66,9 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
     Ok(())
 }
 
-/// Whether only a call can have caused a transition. Files also expire by themselves.
+/// Returns whether a client's call must account for a transition. That holds for any change of
+/// files or bucket settings, except for the expiry of locks and files, which the cluster does by
+/// itself.
 fn needs_call(Transition { before, after, names }: &Transition) -> bool {
     let is_expiry = after.is_expiry || after.expired_by.is_some();
     let changes_files = !names.is_empty() && !is_expiry;
@@ -96,8 +104,16 @@ impl Matching {
     /// holds the vertices on the right that this search has already tried.
     fn augment(&mut self, left: usize, visited: &mut BTreeSet<u64>) -> bool {
         for right in self.neighbours[left].clone() {
+            let is_first_visit = visited.insert(right);
+            if !is_first_visit {
+                continue;
+            }
+
+            // `right` is available if it has no partner, or if its partner can be matched
+            // elsewhere.
             let partner = self.partners.get(&right).copied();
-            if visited.insert(right) && partner.is_none_or(|other| self.augment(other, visited)) {
+            let is_available = partner.is_none_or(|other| self.augment(other, visited));
+            if is_available {
                 self.partners.insert(right, left);
                 return true;
             }

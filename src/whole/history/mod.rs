@@ -1,13 +1,14 @@
 //! Checks that the calls of all clients in the whole-server simulation, through all interfaces,
 //! form one linearizable history.
 //!
-//! A search for an order of the calls would not scale to tools that change many files, nor to
-//! unknown outcomes. So the committed log serves as the witness of the order. An entry takes effect
-//! at the moment when the first server learns that it is committed. It is then applied to a
-//! [reference] store, which yields a timeline of plain [states](State).
+//! A general linearizability checker searches for a valid order of the calls. That would not scale
+//! to tools that change many files, nor to calls with unknown outcomes. So this checker takes the
+//! order from the committed log instead. An entry takes effect at the moment when the first server
+//! learns that it is committed. It is then applied to a [reference] store, which yields a timeline
+//! of plain [states](State).
 //!
-//! The log only proposes the order. Whether the calls fit it is judged by each call's intended
-//! effect:
+//! The log is not trusted beyond that. Each simulated client describes the effect that its call was
+//! meant to have, and the checker verifies these rules:
 //!
 //! - No two servers commit different entries at one index.
 //! - Each read and each refusal matches a state between the beginning and the end of its [`Call`].
@@ -47,16 +48,18 @@ pub(crate) struct History(Rc<RefCell<Timeline>>);
 
 struct Timeline {
     reference: Reference,
+    /// The state with which the history begins: empty, or else the snapshot of a salvage.
     first: Rc<State>,
     /// The committed entries after the first state, by index.
     log: BTreeMap<u64, Entry>,
-    /// What those entries did that changed the state.
+    /// The effect of each entry in `log` that has changed the state, in order.
     transitions: Vec<Rc<Transition>>,
+    /// For each call that may have changed the store, the transitions that it may have caused.
     claims: Vec<Claim>,
     /// For each server process, the last index that it may have learned from a snapshot, without
     /// applying the entry.
     restored: Vec<u64>,
-    /// How a server first disagreed with the log.
+    /// A description of the first commit by a server that contradicted `log`, if any.
     divergence: Option<String>,
     /// The files that a salvage has found corrupted, each with the index of its last change.
     corrupted: BTreeMap<String, u64>,
@@ -77,7 +80,8 @@ impl History {
         // possible one.
         self.0.borrow_mut().restored.push(committed);
 
-        // Note each snapshot that the process installs later.
+        // Note each snapshot that the process installs later. The event of a repair has no index,
+        // so assume the newest possible snapshot in that case too.
         let history = self.clone();
         events.watch(move |event| {
             let index = match event.kind {
@@ -89,14 +93,14 @@ impl History {
             history.0.borrow_mut().restored[process] = index;
         });
 
-        // Add the entries that it commits to the timeline.
+        // Add the entries that the process commits to the timeline.
         let history = self.clone();
-        let mut next = 0;
+        let mut next_index = 0;
         events.watch_committed(move |first, entries| {
             let timeline = &mut *history.0.borrow_mut();
             // A gap before these entries means that the process has loaded a snapshot.
-            let has_gap = first.0 != next;
-            next = first.0 + entries.len() as u64;
+            let has_gap = first.0 != next_index;
+            next_index = first.0 + entries.len() as u64;
             if has_gap {
                 timeline.restored[process] = first.0 - 1;
             }
@@ -128,13 +132,14 @@ impl History {
         self.0.borrow().first.index
     }
 
-    /// Returns how many files the rules of buckets have deleted.
+    /// Returns how many files the expiry rules of buckets have deleted.
     pub(crate) fn expired_files(&self) -> usize {
         let all = self.transitions_since(0);
         all.iter().filter(|it| it.after.expired_by.is_some()).map(|it| it.names.len()).sum()
     }
 
-    /// Whether the last change of this file was its expiry, by a lifecycle rule or as a lock.
+    /// Returns whether the last change of this file was its expiry: either a bucket's expiry rule
+    /// has deleted it, or it was a lock whose TTL ran out.
     pub(crate) fn has_expired(&self, name: &str) -> bool {
         let all = self.transitions_since(self.first_index());
         let last = all.iter().rfind(|it| it.names.contains(name));
@@ -181,7 +186,9 @@ impl History {
         divergence.map_or(Ok(()), |text| Err(Violation::new("one_committed_log", text)))
     }
 
-    /// Checks that the calls and the transitions account for each other. No call may be open.
+    /// Runs the final checks: the servers agree on the log, the buckets' rules hold, each
+    /// acknowledged write has a transition, and each change has a call. Call this only when all
+    /// calls have ended.
     pub(crate) fn check(&self) -> Check {
         self.check_log()?;
         let timeline = self.0.borrow();
@@ -226,16 +233,17 @@ impl Timeline {
             Some(known) if known == entry => return,
             Some(known) => format!("{} was committed there", self.reference.describe(known)),
         };
-        let entry = self.reference.describe(entry);
+        let description = self.reference.describe(entry);
         self.divergence
-            .get_or_insert(format!("{server} commits {entry} at {index}, but {conflict}"));
+            .get_or_insert(format!("{server} commits {description} at {index}, but {conflict}"));
     }
 
     fn append(&mut self, entry: &Entry) {
         let index = self.committed() + 1;
         self.log.insert(index, entry.clone());
-        if let Payload::Command(command) = &entry.payload {
-            self.transitions.extend(self.reference.apply(index, command).map(Rc::new));
+        let Payload::Command(command) = &entry.payload else { return };
+        if let Some(transition) = self.reference.apply(index, command) {
+            self.transitions.push(Rc::new(transition));
         }
     }
 }

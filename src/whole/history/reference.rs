@@ -26,14 +26,15 @@ pub(super) struct Reference {
 
 /// Returns the store that the servers and the reference begin with.
 ///
-/// A production store leaves a file without a hash only if it would have to rehash more than 64 MiB
-/// of misplaced parts. No simulation run can afford such files, so the limit is lowered to 64
-/// bytes.
+/// If the parts of a multipart upload were sent with wrong offsets, the store has to hash them
+/// again. A production store does that for up to 64 MiB, and otherwise leaves the file without a
+/// hash. No simulation run can afford such large files, so the limit is lowered to 64 bytes, in
+/// order to test files without a hash.
 pub(crate) fn empty_store() -> FileStore {
     FileStore::default().with_max_rehash(64)
 }
 
-/// Returns the content of the answer to a query that the store cannot refuse.
+/// Runs a query that the store cannot refuse, and unwraps the `Answer` variant `$answer`.
 macro_rules! ask {
     ($store:expr, $query:expr, $answer:path) => {
         match Answer::decode(&$store.query(&$query.encode())) {
@@ -46,6 +47,7 @@ macro_rules! ask {
 impl Reference {
     /// Begins with a store that has applied the entries up to `index`.
     pub(super) fn new(store: FileStore, index: u64) -> Self {
+        // Read all files, one page of the listing at a time.
         let mut files = BTreeMap::new();
         let mut selection = Selection::new("");
         loop {
@@ -75,7 +77,8 @@ impl Reference {
     pub(super) fn apply(&mut self, index: u64, command: &Bytes) -> Option<Transition> {
         self.store.apply_without_reply(index, command);
 
-        // Read again the files that the command has touched.
+        // Read again the files that the command has touched. The map is copied on write, so it
+        // stays shared with the previous state if there are no such files.
         let mut files = Rc::clone(&self.state.files);
         for name in self.names_touched_at(index) {
             let query = Query::Get { file: format!("/{name}"), span: Span::From(0), limit: 0 };
@@ -124,6 +127,8 @@ impl Reference {
     }
 }
 
+/// Returns the state of a store that has applied the entry at `index`. The caller supplies the
+/// `files`, and the rest is read from the store.
 fn state_of(store: &FileStore, index: u64, files: Rc<BTreeMap<String, Rc<File>>>) -> State {
     let mut changes: Vec<_> = store.changes_since(index.saturating_sub(1)).cloned().collect();
     changes.reverse();

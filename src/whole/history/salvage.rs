@@ -19,7 +19,8 @@ use crate::violation::{Check, Violation, ensure};
 
 const PROPERTY: &str = "salvage_reports_its_losses";
 
-/// A copy of the chunks of a snapshot, which outlasts the disk. A lost chunk has no bytes.
+/// An in-memory copy of a snapshot's chunks, so that the reference store does not depend on the
+/// disk. A lost chunk is `None`.
 struct Chunks(BTreeMap<ContentHash, Option<Bytes>>);
 
 impl ChunkStore for Chunks {
@@ -53,17 +54,20 @@ impl History {
         let inherited = timeline.committed();
         self.0.replace(timeline);
         self.claim(Claim::Any(Box::new(move |it| it.after.index <= inherited)));
+        // Allow one deletion of each corrupted file.
         for name in corruption.files.clone() {
             self.claim(Claim::AtMostOne(Box::new(move |it| it.deletes(name.as_str()).is_some())));
         }
 
+        // Remember which version of each file is corrupted, by the index of its last change.
         let kept = self.latest();
         let version = |name: &FileName| Some((name.to_string(), kept.file(name.as_str())?.index));
         self.0.borrow_mut().corrupted = corruption.files.iter().filter_map(version).collect();
         old.explains(&kept, salvage, corruption)
     }
 
-    /// Whether a salvage has found this version of a file corrupted. Its content is unknown then.
+    /// Returns whether a salvage has found this version of a file corrupted. Its content is unknown
+    /// then.
     pub(crate) fn is_corrupted(&self, name: &str, file: &File) -> bool {
         self.0.borrow().corrupted.get(name) == Some(&file.index)
     }
@@ -71,36 +75,40 @@ impl History {
     /// Checks that the salvaged state `kept` differs from this history only as `corruption`
     /// reports.
     fn explains(&self, kept: &State, salvage: &Salvage, corruption: &Corruption) -> Check {
-        // The salvaged entries after the snapshot may never have been committed, and have other
-        // effects if files are missing. In those cases, compare with the state at the snapshot, and
-        // only the files that those entries have not changed.
-        let last = self.0.borrow().log.get(&salvage.last.index.0).map(|entry| entry.term);
-        let is_exact = last == Some(salvage.last.term)
-            && corruption.missing_files + corruption.lost_entries == 0;
+        // Choose the old state to compare with. If the salvaged log was committed up to its last
+        // entry, and no file or entry is lost, the result must be exactly the state at that entry.
+        // Otherwise, the entries after the snapshot may have had other effects than in the old
+        // cluster. Then use the state at the snapshot, and compare only the files that those
+        // entries have not changed.
+        let committed_term = self.0.borrow().log.get(&salvage.last.index.0).map(|entry| entry.term);
+        let is_last_committed = committed_term == Some(salvage.last.term);
+        let is_exact = is_last_committed && corruption.missing_files + corruption.lost_entries == 0;
         let index = if is_exact { salvage.last.index.0 } else { salvage.snapshot.index.0 };
         let expected = self.state_at(index);
 
-        // A salvage applies entries with the shipped limit, and so may give more files a hash.
+        // Ignore the hashes. The simulated servers rehash only very small multipart uploads,
+        // whereas a salvage uses the production limit, and so may give more files a hash.
         let unhashed = |file: &File| File { hash: None, ..file.clone() };
         for name in expected.files.keys().chain(kept.files.keys()) {
-            let was = expected.file(name);
-            let is = kept.file(name);
+            let before = expected.file(name);
+            let after = kept.file(name);
             let is_comparable =
-                is_exact || is.is_some_and(|it| it.index <= index && it.lock.is_none());
+                is_exact || after.is_some_and(|it| it.index <= index && it.lock.is_none());
             let is_named = corruption
                 .files
                 .iter()
                 .chain(&corruption.uncertain_files)
                 .any(|it| it.as_str() == name);
-            // An uncertain refusal excuses any file that is absent, or was changed after the
-            // snapshot.
+            // The salvage may have refused an entry that originally succeeded, because it depends
+            // on lost data. If it reports such refusals, accept a difference in any file that the
+            // old cluster did not have, or has changed after the snapshot.
             let may_be_refused = !corruption.uncertain_refusals.is_empty()
-                && was.is_none_or(|it| it.index > salvage.snapshot.index.0);
+                && before.is_none_or(|it| it.index > salvage.snapshot.index.0);
             let is_reported = is_named || may_be_refused;
             ensure!(
-                was.map(unhashed) == is.map(unhashed) || is_reported || !is_comparable,
+                before.map(unhashed) == after.map(unhashed) || is_reported || !is_comparable,
                 PROPERTY,
-                "`{name}` was {was:?} at index {index}, and is {is:?} after the salvage"
+                "`{name}` was {before:?} at index {index}, and is {after:?} after the salvage"
             );
         }
 
@@ -108,21 +116,23 @@ impl History {
         // uploads and bucket settings must match.
         let is_certain = corruption.uncertain_writes + corruption.lost_entries == 0;
         let missing = expected.files.keys().filter(|name| kept.file(name).is_none()).count() as u64;
+        let can_count_missing = is_certain && index >= salvage.last.index.0;
         ensure!(
-            missing == corruption.missing_files || index < salvage.last.index.0 || !is_certain,
+            missing == corruption.missing_files || !can_count_missing,
             PROPERTY,
             "{missing} files are missing, but {} were reported",
             corruption.missing_files
         );
+
+        let must_match = is_exact && is_certain;
+        let reports_lost_uploads = corruption.missing_uploads + corruption.missing_parts > 0;
         ensure!(
-            expected.uploads == kept.uploads
-                || corruption.missing_uploads + corruption.missing_parts > 0
-                || !(is_exact && is_certain),
+            expected.uploads == kept.uploads || reports_lost_uploads || !must_match,
             PROPERTY,
             "the uploads after the salvage are not those at index {index}"
         );
         ensure!(
-            expected.buckets == kept.buckets || !(is_exact && is_certain),
+            expected.buckets == kept.buckets || !must_match,
             PROPERTY,
             "the settings of buckets after the salvage are not those at index {index}"
         );
@@ -136,15 +146,20 @@ fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
     let Some(snapshot) = storage.snapshot().filter(|it| !it.chunks.is_empty()) else {
         return Ok(Reference::new(store, 0));
     };
+
+    // Copy the snapshot's chunks, in order.
     let mut walk = ChunkWalk::new(snapshot.chunks.clone());
     let mut chunks = Vec::new();
     while let Some(id) = walk.next_leaf(storage) {
         chunks.push((ContentHash(id.0), storage.chunk(&id)));
     }
     store.set_chunk_store(Box::new(Chunks(chunks.iter().cloned().collect())));
+
+    // A piece of content can be skipped, because the store reads it from the copy on demand.
     let mut restore = store.restore();
     for (id, bytes) in chunks {
-        if !restore.skip(id)? {
+        let is_skipped = restore.skip(id)?;
+        if !is_skipped {
             restore.feed(id, &bytes.unwrap_or_default())?;
         }
     }
@@ -152,6 +167,7 @@ fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
     Ok(Reference::new(restore.finish(index)?, index))
 }
 
-/// The states before this index have corrupted files, whose contents the history does not know.
+/// The log index by which the operator had removed the corrupted files after a salvage. The history
+/// does not know the contents of those files, so simulated clients do not read earlier states.
 #[derive(Default)]
 pub(crate) struct CorruptedBefore(pub(crate) Cell<u64>);

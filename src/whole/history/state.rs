@@ -24,8 +24,8 @@ pub(crate) struct State {
     pub(crate) at: Instant,
     /// What the entry did, as a watch reports it.
     pub(crate) changes: Vec<Change>,
-    /// Whether the entry was a command for the TTLs of locks. Any file that such an entry deleted
-    /// was an expired lock.
+    /// Whether the entry only concerned the TTLs of locks: it renewed locks, reported their ages,
+    /// or expired them. Any file that such an entry deleted was an expired lock.
     pub(crate) is_expiry: bool,
     /// If the entry applied the expiry rules of buckets, the date that it compared them with.
     pub(crate) expired_by: Option<Timestamp>,
@@ -47,7 +47,8 @@ pub(crate) struct File {
     /// The log index of its last change.
     pub(crate) index: u64,
     pub(crate) content: Bytes,
-    /// The hash of `content`, unless the store has none for it.
+    /// The hash of `content`, or `None` if the store does not know it, as after some multipart
+    /// uploads.
     pub(super) hash: Option<blake3::Hash>,
     pub(crate) attributes: Attributes,
     /// The parts of the multipart upload that created the file. Empty for any other file.
@@ -117,7 +118,8 @@ impl Transition {
         self.names == names.into_iter().map(|name| name.as_ref().to_owned()).collect()
     }
 
-    /// Returns the new file, if the only change is that a new file with this content got this name.
+    /// Returns the written file if the entry created or overwrote `name` with `content`, and
+    /// changed no other file.
     pub(crate) fn writes(&self, name: &str, content: &[u8]) -> Option<&File> {
         let file = self.after.file(name)?;
         let is_match =
@@ -125,7 +127,7 @@ impl Transition {
         is_match.then_some(file)
     }
 
-    /// Returns the deleted file, if the only change is that the file with this name is gone.
+    /// Returns the deleted file if the entry deleted `name`, and changed no other file.
     pub(crate) fn deletes(&self, name: &str) -> Option<&File> {
         let is_gone = self.changes_exactly([name]) && self.after.file(name).is_none();
         if is_gone { self.before.file(name) } else { None }

@@ -1,6 +1,6 @@
-//! This is the HTTP server of `jangada browse`. It keeps the operator's token from the browser, and
-//! passes the page's requests on to the cluster. Under the secret URL prefix, it serves these
-//! paths:
+//! This is the HTTP server of `jangada browse`. It forwards the page's requests to the cluster
+//! with the operator's token, so that the browser never sees the token. Under the secret URL
+//! prefix, it serves these paths:
 //!
 //! | path | what it is |
 //! |---|---|
@@ -32,9 +32,11 @@ use uuid::Uuid;
 use self::past::Past;
 use super::{PAGE, guard, refuse, respond_with_file, serve};
 
+/// The name and the text of each file of the page, embedded by the build script.
 const BROWSE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/browse.rs"));
 
-/// The routes that are passed on. The page has no way to change the members or to inject a fault.
+/// The routes under `/v1/` that are forwarded to the cluster. The others are left out on purpose,
+/// so that the page cannot change the members or inject a fault.
 const ROUTES: [&str; 12] = [
     "buckets", "delete", "files", "keys", "links", "locks", "overview", "plan", "size", "tags",
     "upload", "uploads",
@@ -58,7 +60,7 @@ struct Site {
     client: Client,
     /// The archive, if there is one.
     past: Option<Past>,
-    /// The first segment of every path.
+    /// A random token that must be the first segment of every path.
     secret: String,
     /// A one-time substitute for the secret.
     ticket: String,
@@ -68,20 +70,18 @@ struct Site {
 }
 
 impl StorePage {
-    /// Takes a listener on the loopback interface.
+    /// Creates the server from a listener, which must be bound to the loopback interface.
     pub fn new(
         client: Client,
         archive: Option<Archive>,
         listener: TcpListener,
     ) -> io::Result<Self> {
         let random_token = || Uuid::new_v4().simple().to_string();
-        let secret = random_token();
-        let ticket = random_token();
         let site = Site {
             client,
             past: archive.map(Past::new),
-            secret,
-            ticket,
+            secret: random_token(),
+            ticket: random_token(),
             is_ticket_used: false.into(),
             bodies: Semaphore::new(MAX_BODIES),
         };
@@ -108,13 +108,9 @@ impl StorePage {
 async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpResponse {
     // A request needs the secret prefix. The ticket stands in for it once, and only leads to a
     // redirect to the page.
-    let has_ticket = || {
-        guard::check(&request, &site.ticket).is_ok()
-            && !site.is_ticket_used.swap(true, Ordering::Relaxed)
-    };
     let path = match guard::check(&request, &site.secret) {
         Ok(path) => path,
-        Err(_) if has_ticket() => "",
+        Err(_) if redeem_ticket(&request, &site) => "",
         Err(why) => return refuse(StatusCode::FORBIDDEN, why),
     };
 
@@ -125,8 +121,8 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
             forward(&site, &request, path, body).await
         }
         ["archive", route] => match &site.past {
-            // Change the error's kind, because the page would take `unavailable` to be about the
-            // cluster, and show its own message.
+            // Report every archive error as a bad request. If the code were `unavailable`, the page
+            // would blame the cluster, and replace the error's message with its own.
             Some(past) => past
                 .respond(client, request.method(), route, query)
                 .await
@@ -149,6 +145,16 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
     answer.unwrap_or_else(|error| problem(&error))
 }
 
+/// Returns whether the request carries the one-time ticket for the first time, and marks the ticket
+/// as used if so.
+fn redeem_ticket(request: &HttpRequest, site: &Site) -> bool {
+    if guard::check(request, &site.ticket).is_err() {
+        return false;
+    }
+    let was_used = site.is_ticket_used.swap(true, Ordering::Relaxed);
+    !was_used
+}
+
 /// Forwards a request to the cluster's HTTP API, with the operator's token.
 async fn forward(
     site: &Site,
@@ -156,15 +162,17 @@ async fn forward(
     path: &str,
     body: Payload,
 ) -> Result<HttpResponse, Error> {
-    let (_permit, most) = match *request.method() {
+    // Read the body into memory. A GET may not have a body, so it does not wait for a permit.
+    let (_permit, max_bytes) = match *request.method() {
         Method::GET => (None, 0),
         _ => (site.bodies.acquire().await.ok(), MAX_BODY),
     };
-    let Ok(Ok(body)) = body.to_bytes_limited(most).await else {
+    let Ok(Ok(body)) = body.to_bytes_limited(max_bytes).await else {
         return Err(Error::InvalidRequest(format!(
-            "the request body is incomplete, or has more than {most} bytes"
+            "the request body is incomplete, or has more than {max_bytes} bytes"
         )));
     };
+
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
     let target = format!("{path}?{}", request.query_string());
     let forwarded = Forwarded {
@@ -178,6 +186,7 @@ async fn forward(
     Ok(HttpResponse::build(status_of(status)).content_type("application/json").body(text))
 }
 
+/// Responds with the status of each endpoint, or with the error that prevented reading it.
 async fn servers(client: &Client) -> HttpResponse {
     let servers = client.statuses().await.into_iter().map(|(endpoint, status)| match status {
         Ok(status) => json!({ "endpoint": endpoint.to_string(), "status": status }),

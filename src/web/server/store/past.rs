@@ -25,7 +25,7 @@ use super::streams::{Pieces, attachment, parse};
 /// request to an object store may cost money.
 const POINTS_LIFETIME: Duration = Duration::from_secs(10);
 /// The number of entries in one page of a listing.
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 
 /// An archive, with caches of what was last read from it.
 pub(super) struct Past {
@@ -36,12 +36,17 @@ pub(super) struct Past {
     open: Mutex<Option<(String, Arc<Files>)>>,
 }
 
+/// The query parameters of the archive routes.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Parameters {
+    /// The ID of a restore point.
     point: String,
+    /// A file, or a folder with a trailing slash. The empty name stands for all files.
     name: String,
+    /// The last entry on the previous page of a listing.
     after: String,
+    /// Whether a restore may replace files that have changed in the cluster.
     replace: bool,
 }
 
@@ -50,6 +55,7 @@ impl Past {
         Self { archive, points: Mutex::default(), open: Mutex::default() }
     }
 
+    /// Handles a request whose path is `archive/` followed by `route`.
     pub(super) async fn respond(
         &self,
         client: &Client,
@@ -81,19 +87,22 @@ impl Past {
 
     /// Returns the restore points, from the cache if it is fresh.
     async fn points(&self) -> Result<Arc<Points>, Error> {
-        let mut known = self.points.lock().await;
-        if let Some((_, points)) = known.as_ref().filter(|it| it.0.elapsed() < POINTS_LIFETIME) {
+        let mut cache = self.points.lock().await;
+        if let Some((read_at, points)) = &*cache
+            && read_at.elapsed() < POINTS_LIFETIME
+        {
             return Ok(points.clone());
         }
         let points = Arc::new(self.archive.points().await?);
-        *known = Some((Instant::now(), points.clone()));
+        *cache = Some((Instant::now(), points.clone()));
         Ok(points)
     }
 
     /// Returns the files of a restore point, from the cache if it is the one that was opened last.
     async fn files(&self, id: String) -> Result<Arc<Files>, Error> {
         let mut open = self.open.lock().await;
-        open.take_if(|(other, _)| *other != id);
+        // Free the files of another restore point before loading these.
+        open.take_if(|(cached_id, _)| *cached_id != id);
         if let Some((_, files)) = &*open {
             return Ok(files.clone());
         }
@@ -110,9 +119,11 @@ impl Past {
     }
 }
 
-/// Returns one page of the files and folders that are directly in a folder.
+/// Returns one page of the files and folders that are directly in `folder`. The page begins behind
+/// the entry named `after`.
 fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -> Value {
-    // Describe the data loss in the restore point, or else that in this folder.
+    // If the archive is corrupted, warn about it. `loss` is a message about the whole restore
+    // point. If there is none, describe the `lost` files in this folder.
     let mut lost = lost.iter().filter(|(name, _)| name.starts_with(folder));
     let loss = loss.clone().or_else(|| {
         let (name, why) = lost.next()?;
@@ -124,13 +135,15 @@ fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -
     let mut rest = &files[start..];
     let mut entries: Vec<Value> = Vec::new();
     while let Some(first) = rest.first().map(|it| &it.details)
-        && let Some(inner) = first.info.name.as_str().strip_prefix(folder)
+        && let Some(relative_name) = first.info.name.as_str().strip_prefix(folder)
     {
-        if entries.len() == PAGE {
-            return json!({ "entries": entries, "next": entries[PAGE - 1]["name"], "loss": loss });
+        if entries.len() == PAGE_SIZE {
+            let last_name = &entries[PAGE_SIZE - 1]["name"];
+            return json!({ "entries": entries, "next": last_name, "loss": loss });
         }
 
-        let name = format!("{folder}{}", inner.split_inclusive('/').next().unwrap_or_default());
+        let first_component = relative_name.split_inclusive('/').next().unwrap_or_default();
+        let name = format!("{folder}{first_component}");
         let is_folder = name.ends_with('/');
         let count = if is_folder {
             rest.partition_point(|it| it.details.info.name.as_str().starts_with(&name))
@@ -141,7 +154,8 @@ fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -
         let modified = first.attributes.modified.filter(|_| !is_folder).map(format_time);
         let mode = first.attributes.metadata.get("mode").filter(|_| !is_folder);
         let entry = json!({ "name": name, "size": size, "modified": modified, "mode": mode });
-        // The subfolder that ended the previous page sorts before its files, and so comes up again.
+        // If the previous page ended with the subfolder `a/`, then `a/x` sorts behind `after`, and
+        // yields the entry `a/` again. Skip that duplicate.
         if name != after {
             entries.push(entry);
         }
@@ -179,6 +193,7 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
     let (sender, pieces) = mpsc::channel(1);
     actix_rt::spawn(async move {
         let line = |value: Value| Ok(Bytes::from(format!("{value}\n")));
+        // Skip a progress line if the page has not read the previous one yet.
         let progress =
             |done, total| drop(sender.try_send(line(json!({ "done": done, "total": total }))));
         let loss = files.loss.clone();
@@ -190,7 +205,8 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
             let plan = client.plan_restore(&source, options).await?;
             Ok::<_, Error>(client.carry_out(plan, progress).await?.0)
         };
-        let mut last = tokio::select! {
+
+        let mut last_line = tokio::select! {
             biased;
             () = sender.closed() => return,
             done = work => match done {
@@ -198,8 +214,8 @@ fn restore(client: Client, files: Files, replace: bool) -> HttpResponse {
                 Err(error) => json!({ "error": error.to_string() }),
             },
         };
-        last["loss"] = loss.into();
-        drop(sender.send(line(last)).await);
+        last_line["loss"] = loss.into();
+        drop(sender.send(line(last_line)).await);
     });
     HttpResponse::Ok().content_type("application/jsonl").body(Pieces(BodySize::Stream, pieces))
 }

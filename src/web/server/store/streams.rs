@@ -29,9 +29,13 @@ const EVENT_INTERVAL: Duration = Duration::from_millis(400);
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Parameters {
+    /// The file to download.
     name: String,
+    /// The image subtype, such as `png`, if the page wants to display the file.
     picture: String,
+    /// How many bytes to send from the beginning of the file, if not all.
     first: Option<u64>,
+    /// The name prefix of the files to watch for changes.
     prefix: String,
 }
 
@@ -49,24 +53,26 @@ pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse
     actix_rt::spawn(async move {
         // Hold each piece back until the next has arrived. The hash is checked at the end, so the
         // browser never receives the whole of a corrupted file.
-        let mut held = Bytes::new();
-        let last = loop {
+        let mut held_back = Bytes::new();
+        let last_piece = loop {
             match download.next().await {
                 Ok(Some(piece)) => {
-                    let piece = std::mem::replace(&mut held, piece);
-                    if !piece.is_empty() && sender.send(Ok(piece)).await.is_err() {
+                    let previous = std::mem::replace(&mut held_back, piece);
+                    if !previous.is_empty() && sender.send(Ok(previous)).await.is_err() {
                         return;
                     }
                 }
-                end => break end.map(|_| held),
+                Ok(None) => break Ok(held_back),
+                Err(error) => break Err(error),
             }
         };
-        drop(sender.send(last).await);
+        drop(sender.send(last_piece).await);
     });
     Ok(attachment(&name, &picture, Pieces(size, pieces)))
 }
 
-/// Returns a file to download, which the page may also show if it is a `picture` of that subtype.
+/// Returns a response that offers `content` as a download. If `picture` is one of the `PICTURES`,
+/// the response has that image type, so that the page can also display the file.
 pub(super) fn attachment(name: &str, picture: &str, content: Pieces) -> HttpResponse {
     let mut response = HttpResponse::Ok();
     if PICTURES.contains(&picture) {
@@ -85,28 +91,31 @@ pub(super) async fn changes(client: &Client, query: &str) -> Result<HttpResponse
     let mut watch = client.watch(None, &parse::<Parameters>(query)?.prefix).await?;
     let (sender, pieces) = mpsc::channel(1);
     actix_rt::spawn(async move {
-        let has_news = Cell::new(true);
-        let follow = async {
+        let has_changed = Cell::new(true);
+        let receive_changes = async {
             while watch.next().await.is_ok() {
-                has_news.set(true);
+                has_changed.set(true);
             }
         };
-        let tell = async {
-            // Without news, send an SSE comment, which detects whether the page is still connected.
-            let next = || Bytes::from(if has_news.take() { "data: changed\n\n" } else { ":\n" });
-            while sender.send(Ok(next())).await.is_ok() {
+        let send_events = async {
+            // If nothing has changed, send a comment line (`:`). The browser ignores it, but the
+            // write fails if the page has disconnected, which ends this task.
+            let next_event =
+                || Bytes::from(if has_changed.take() { "data: changed\n\n" } else { ":\n" });
+            while sender.send(Ok(next_event())).await.is_ok() {
                 tokio::time::sleep(EVENT_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
-            () = tell => {}
-            () = follow => {}
+            () = send_events => {}
+            () = receive_changes => {}
         }
     });
     Ok(HttpResponse::Ok().content_type("text/event-stream").body(Pieces(BodySize::Stream, pieces)))
 }
 
+/// Parses the query string of a URL.
 pub(super) fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Error> {
     Query::from_query(query)
         .map(Query::into_inner)

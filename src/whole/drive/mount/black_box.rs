@@ -18,6 +18,7 @@ pub(super) struct Recording {
 /// An open file of the black box.
 struct Appender {
     file: Box<dyn VolumeFile>,
+    /// The offset at which the next bytes are appended.
     end: u64,
 }
 
@@ -28,12 +29,16 @@ impl Recording {
 }
 
 impl RingFolder for Recording {
+    /// Creates the folder if it is missing. Returns the number and the size of each file.
     fn open(&self) -> io::Result<Vec<(u64, u64)>> {
         let Ok(names) = self.mount.read_dir(&self.folder) else {
-            return self.mount.create_dir(&self.folder).map(|()| Vec::new());
+            self.mount.create_dir(&self.folder)?;
+            return Ok(Vec::new());
         };
         let numbers = names.iter().filter_map(|name| name.to_str()?.parse().ok());
-        numbers.map(|it| Ok((it, self.mount.metadata(&self.path_of(it))?.bytes))).collect()
+        numbers
+            .map(|number| Ok((number, self.mount.metadata(&self.path_of(number))?.bytes)))
+            .collect()
     }
 
     fn create(&self, number: u64) -> io::Result<Box<dyn RingFile>> {

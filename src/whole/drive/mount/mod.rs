@@ -53,7 +53,8 @@ impl Mount {
         self.drive.state().root.find(path)
     }
 
-    /// Begins a system call that changes something.
+    /// Begins a system call that changes something, and returns the drive's locked state. Fails if
+    /// the process has ended, or the drive has lost its power.
     fn change(&self) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.drive.state();
         state.admit_change(self.process)?;
@@ -69,14 +70,19 @@ impl Mount {
 impl FileSystem for Mount {
     fn read_text(&self, path: &Path, limit: u64) -> Result<String, String> {
         // Look among the operator's files first, and then in the file system.
-        let text = self.drive.state().texts.get(path).map(|(text, _)| text.clone());
-        match text.map_or_else(|| self.locate(path).read_to_string(), Ok) {
+        let operator_text = self.drive.state().texts.get(path).map(|(text, _)| text.clone());
+        let read = match operator_text {
+            Some(text) => Ok(text),
+            None => self.locate(path).read_to_string(),
+        };
+        match read {
             Ok(text) if text.len() as u64 > limit => Err(format!("it has over {limit} bytes")),
             read => read.map_err(|error| error.to_string()),
         }
     }
 
     fn status(&self, path: &Path) -> Option<FileStatus> {
+        // Only the operator's files, such as the settings, have a version.
         let version = self.drive.state().texts.get(path).map(|(_, version)| *version);
         let is_file = version.is_some() || self.find(path).ok()?.file().is_ok();
         let mode = if is_file { 0o600 } else { 0o700 };
@@ -84,7 +90,9 @@ impl FileSystem for Mount {
     }
 
     fn append(&self, path: &Path, lines: &str) -> io::Result<()> {
-        self.drive.state().texts.entry(path.to_owned()).or_default().0.push_str(lines);
+        let mut state = self.drive.state();
+        let (text, _version) = state.texts.entry(path.to_owned()).or_default();
+        text.push_str(lines);
         Ok(())
     }
 
@@ -127,6 +135,7 @@ impl Simulator for Mount {
         self.drive.state().rng.seed() as u32
     }
 
+    /// Schedules a batch of log writes to run after the drive's latency.
     fn start(&self, job: DiskJob) {
         if self.has_ended() {
             // The process has ended, so run the job at once: its writes fail, and it reports that.
@@ -188,11 +197,14 @@ impl Volume for Mount {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (parent, name) = self.change()?.root.parent_of(from)?;
         // Only a rename within one directory is supported.
-        let to = to.file_name().filter(|_| to.parent() == from.parent());
-        lock(&parent).rename(name, to.ok_or(ErrorKind::CrossesDevices)?)
+        if to.parent() != from.parent() {
+            return Err(ErrorKind::CrossesDevices.into());
+        }
+        lock(&parent).rename(name, to.file_name().ok_or(ErrorKind::CrossesDevices)?)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        // Fail unless the path is a file. `remove_dir_all` removes a node of either kind.
         self.find(path)?.file()?;
         self.remove_dir_all(path)
     }
@@ -217,7 +229,8 @@ impl Volume for Mount {
     }
 
     fn holder(&self, directory: &Path) -> Option<Option<u32>> {
-        // A simulated holder has no process ID.
+        // `Some(None)` means that the directory is locked by a process whose ID is unknown.
+        // Simulated processes have no IDs.
         self.drive.state().locks.get(directory)?.upgrade().map(|_| None)
     }
 }

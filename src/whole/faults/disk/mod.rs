@@ -42,15 +42,17 @@ pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Another program takes all free space of some disks, or nearly all, and gives it back later.
+/// Simulates another program that takes all or nearly all free space of some disks, and gives it
+/// back later.
 pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let shortage = cluster.shared::<Shortage>();
     let Ok(_guard) = shortage.0.try_lock() else { return Ok(()) };
 
     let machines = one_or_all(cluster, rng);
     for machine in &machines {
-        let most = *rng.pick(&[1, 1, 256 << 10, 4 << 20]);
-        let free = rng.below(most);
+        // The bound is exclusive, so half of the disks have no free space at all.
+        let bound = *rng.pick(&[1, 1, 256 << 10, 4 << 20]);
+        let free = rng.below(bound);
         cluster.note(format_args!("the disk of {machine} has {free} bytes free"));
         machine.is_full.set(true);
         machine.drive.set_free(free);
@@ -71,7 +73,8 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     for machine in &machines {
         machine.drive.set_capacity(CAPACITY);
     }
-    // The servers take a moment to notice, and to tell each other.
+    // Keep tolerating failures for a moment, until the servers have noticed the free space and
+    // reported it to each other.
     sleep(Duration::from_secs(2)).await;
     for machine in &machines {
         machine.is_full.set(false);
@@ -83,7 +86,7 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
 pub(crate) async fn corrupt_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
     rot(cluster, rng, &machine);
-    // A server reads all of its log only when it starts.
+    // Sometimes restart the server, because it reads all of its log only when it starts.
     if rng.chance(0.5) {
         sleep(duration(rng)).await;
         machine.stop(Signal::Kill).await;
@@ -101,6 +104,8 @@ pub(crate) async fn corrupt_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check 
     let request = request.body(Bytes::new()).expect("invariant: the path is valid");
     _ = cluster.send_to(&machine, Port::Api, |_| request).await;
     sleep(rng.millis(100..1000)).await;
+
+    // Usually stop the server first, so that it has to start from the corrupted snapshot.
     let _downtime =
         if rng.chance(0.7) { Some(machine.stop(Signal::Terminate).await) } else { None };
     if let Some(corruption) = machine.drive.corrupt_last_pack(rng, machine.data) {
@@ -116,13 +121,16 @@ pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
     let corruptions = if rng.chance(0.5) {
         drive.corrupt_contents(rng, data)
     } else {
-        (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.corruption(rng, data)).collect()
+        let sector_count = *rng.pick(&[1, 1, 3, 8]);
+        (0..sector_count).filter_map(|_| drive.corruption(rng, data)).collect()
     };
     for corruption in &corruptions {
         note_corruption(cluster, machine, corruption);
     }
 }
 
+/// Marks a machine as corrupted, so that the checks tolerate its failures, and adds the corruption
+/// to the trace.
 fn note_corruption(cluster: &Cluster, machine: &Machine, corruption: &str) {
     machine.is_corrupted.set(true);
     machine.is_unreliable.set(true);

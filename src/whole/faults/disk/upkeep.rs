@@ -1,7 +1,7 @@
 //! These checks run at the end of a whole-server simulation, on a healthy cluster without files or
 //! clients. Its servers must reclaim space, refuse writes that do not fit, and repair corrupted
-//! data even if no client reads it. That takes megabytes of files, so each check stores its own,
-//! and runs for only some seeds.
+//! data even if no client reads it. These checks need megabytes of files, so each
+//! check stores its own files, called *ballast*, and runs for only some seeds.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ use crate::violation::{Check, Violation, ensure};
 const MIB: u64 = 1 << 20;
 /// The size of a production server's log segments.
 const REAL_SEGMENT: u64 = 16 * MIB;
-/// The free space that a production server withholds from large writes: its reserve, half a segment
-/// of slack, and the headroom for small writes.
+/// The free space that a production server withholds from large writes: one segment as its reserve,
+/// half a segment of slack, and 1 MiB of headroom for small writes.
 const REAL_MARGINS: u64 = REAL_SEGMENT + REAL_SEGMENT / 2 + MIB;
 /// On a large disk, the space of deleted contents is reclaimed once they add up to this much.
 const WORTH_FREEING: u64 = 16 * MIB;
@@ -54,8 +54,9 @@ pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 /// Fills all disks at once, as another program might. A write may then be accepted and wait for
-/// space. Its client must not be told that it has failed, because it takes effect when there is
-/// space again, and the history would then find a change without a call.
+/// space. The client must not get a definite failure for that write, because the write takes effect
+/// when there is space again. The history checker detects such a wrong response, as a change in the
+/// log that no call accounts for.
 async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks filled at once");
     let mut ballast = Ballast::new(cluster, rng);
@@ -63,7 +64,8 @@ async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     for machine in &cluster.machines() {
         machine.drive.set_free(0);
     }
-    while ballast.names.len() < 20 && ballast.put(rng.bytes(size)).await?.is_ok() {}
+    ballast.put_until_failure(20, size, rng).await?;
+
     for machine in &cluster.machines() {
         machine.drive.set_capacity(CAPACITY);
     }
@@ -71,25 +73,30 @@ async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     ballast.delete("space_returns").await
 }
 
-/// Deleted contents must leave the disks of an idle cluster.
+/// Checks that an idle cluster reclaims the space of a deleted file, even if its disks are not
+/// full.
 async fn check_large_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     const PROPERTY: &str = "space_returns";
     cluster.count("large deletions");
     let mut ballast = Ballast::new(cluster, rng);
-    // Store a single file. With several, the last ones might stay below the threshold after the
-    // others have been reclaimed.
+    // Store a single file. With several files, the servers might reclaim some of them early, and
+    // the rest would then add up to less than `WORTH_FREEING`.
     succeeds(PROPERTY, ballast.put(rng.bytes((WORTH_FREEING + MIB) as usize)).await?)?;
-    // Wait until every server has the whole file. With only a part, it would stay below the
-    // threshold.
+    // Wait until every server has the whole file. A server with only a part of the file would have
+    // less than `WORTH_FREEING` to reclaim.
     for machine in cluster.machines() {
         catch_up(cluster, &machine).await?;
     }
+
     ballast.delete(PROPERTY).await?;
     within(FREEING_TIME, PROPERTY, || {
         cluster.machines().iter().try_for_each(|machine| {
-            // The log keeps entries for servers that lag, and entries may fill only two thirds of
-            // such small segments. Eight more segments are allowed: the log's two partly used ones,
-            // the reserve, three spares and two packs. The snapshot's sessions come on top of that.
+            // An empty server may still use space for:
+            // - The entries that the log keeps for lagging servers. They may fill only two thirds
+            //   of such small segments, and so take up 3/2 of their size.
+            // - Eight more segments: two that are partly used, the reserve, three spares and two
+            //   packs.
+            // - The sessions in the snapshot, for which half a MiB is allowed.
             let kept = Limits::default().kept_bytes / 2 * 3;
             let limit = kept + 8 * machine.drive.segment_bytes();
             let used = machine.drive.used(machine.data);
@@ -111,8 +118,8 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
 
     // Restart each server with segments of the real size, and a few MiB to spare.
     for machine in cluster.machines() {
-        // A server's margins of free space are proportional to its segments. With small segments,
-        // they would be less than one chunk of a file.
+        // The free space that a server withholds from large writes is proportional to its segment
+        // size. With the simulation's usual small segments, it would be less than one chunk.
         let _downtime = machine.stop(Signal::Terminate).await;
         let drive = &machine.drive;
         drive.set_free(REAL_MARGINS + rng.range(4 * MIB..5 * MIB) - drive.segment_bytes());
@@ -140,7 +147,7 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
         for machine in &cluster.machines() {
             machine.drive.set_free(0);
         }
-        while ballast.names.len() < 100 && ballast.put(rng.bytes(15_000)).await?.is_ok() {}
+        ballast.put_until_failure(100, 15_000, rng).await?;
         ballast.delete("full_disks_take_deletions").await?;
         for machine in &cluster.machines() {
             machine.drive.set_capacity(CAPACITY);
@@ -162,8 +169,9 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     ballast.delete(PROPERTY).await
 }
 
-/// Checks that corrupted content is repaired within about the period of the setting `scrub`, even
-/// if no client reads it, and however many files share another content.
+/// Checks the *scrub*, a server's periodic verification of its stored data. Corrupted content must
+/// be repaired within about the period of the setting `scrub`, even if no client reads it. Many
+/// files that share some other content must not delay the repair.
 pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     const PROPERTY: &str = "scrub_repairs";
     if !cluster.setup.scrubs_often() || !rng.chance(0.2) {
@@ -174,9 +182,10 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
 
     // Store many files with one content and a single file with another, and take a snapshot.
     let mut ballast = Ballast::new(cluster, rng);
-    let copied = rng.bytes(20_000);
-    let content = rng.bytes(20_000);
-    for content in std::iter::repeat_n(&copied, rng.below(30) as usize).chain([&content]) {
+    let shared_content = rng.bytes(20_000);
+    let unique_content = rng.bytes(20_000);
+    let copies = rng.below(30) as usize;
+    for content in std::iter::repeat_n(&shared_content, copies).chain([&unique_content]) {
         succeeds(PROPERTY, ballast.put(content.clone()).await?)?;
     }
     sleep(SECOND).await;
@@ -184,7 +193,7 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(SECOND).await;
 
     // Corrupt the content of the single file, and wait for the scrub to repair it.
-    if let Some(corruption) = machine.drive.corrupt_content(rng, machine.data, &content) {
+    if let Some(corruption) = machine.drive.corrupt_content(rng, machine.data, &unique_content) {
         note_corruption(cluster, &machine, &corruption);
         if has_all_chunks(cluster, &machine).is_err() {
             within(2 * FREQUENT_SCRUB, PROPERTY, || has_all_chunks(cluster, &machine)).await?;
@@ -213,7 +222,8 @@ impl<'a> Ballast<'a> {
         Self { cluster, client: cluster.client(rng), names: Vec::new() }
     }
 
-    /// Stores one more file, and records the call in the history. The inner result is the client's.
+    /// Stores one more file, and records the call in the history. The outer error is a violation.
+    /// The inner error is the failure that the client got, which may be legitimate.
     async fn put(&mut self, content: Bytes) -> Check<Result<(), Error>> {
         let name = format!("ballast-{}", self.names.len());
         let call = self.cluster.history.begin(format!("PUT {name}"));
@@ -227,6 +237,17 @@ impl<'a> Ballast<'a> {
             call.may_change(move |it| it.writes(&name, &content).is_some());
         }
         Ok(put)
+    }
+
+    /// Stores files of `size` bytes until a write fails, or there are `max_files` files.
+    async fn put_until_failure(&mut self, max_files: usize, size: usize, rng: &mut Rng) -> Check {
+        while self.names.len() < max_files {
+            let put = self.put(rng.bytes(size)).await?;
+            if put.is_err() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Deletes all the files, which must succeed.
@@ -245,18 +266,18 @@ fn succeeds<T>(property: &'static str, result: Result<T, Error>) -> Check<T> {
     result.map_err(|error| Violation::new(property, format!("a change fails: {error}")))
 }
 
-/// Calls `look` every second until it succeeds. Failing for longer than `time` violates the
+/// Calls `check` every second until it succeeds. Failing for longer than `time` violates the
 /// property.
 async fn within(
     time: Duration,
     property: &'static str,
-    look: impl Fn() -> Result<(), String>,
+    check: impl Fn() -> Result<(), String>,
 ) -> Check {
     for _ in 0..time.as_secs() {
-        if look().is_ok() {
+        if check().is_ok() {
             return Ok(());
         }
         sleep(SECOND).await;
     }
-    look().map_err(|why| Violation::new(property, format!("after {time:?}: {why}")))
+    check().map_err(|why| Violation::new(property, format!("after {time:?}: {why}")))
 }
