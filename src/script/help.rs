@@ -1,4 +1,5 @@
-//! The texts that `help` prints are generated here, from the tables of keywords and the glossary.
+//! The texts that the console's `help` prints are generated here, from the tables of keywords and
+//! from the console's glossary of Raft terms.
 
 use jangada_engine::OrderError;
 use jangada_engine::internal::has_student_servers;
@@ -12,7 +13,8 @@ use crate::grammar::keywords;
 use crate::grammar::keywords::{Keyword, SECTIONS};
 use crate::grammar::machine::JSON_HELP;
 
-/// The width of the column of usages. After a longer usage, the explanation is on the next line.
+/// The width of the left column of a list of keywords, which holds their usages. If a usage is
+/// longer than this, its summary goes on the next line.
 const COLUMN: usize = 34;
 
 /// Returns the text of a plain `help`: the names of all keywords by section, short enough to fit a
@@ -38,7 +40,8 @@ fn indented(text: &str) -> String {
     const WIDTH: usize = 79;
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {
-        match lines.last_mut().filter(|line| line.len() + 1 + word.len() <= WIDTH) {
+        let line_with_room = lines.last_mut().filter(|line| line.len() + 1 + word.len() <= WIDTH);
+        match line_with_room {
             Some(line) => line.extend([" ", word]),
             None => lines.push(format!("  {word}")),
         }
@@ -53,7 +56,7 @@ fn help_for_all() -> String {
         text.push_str(title);
         text.push('\n');
         for word in *words {
-            text.push_str(&entry(word));
+            text.push_str(&summary_row(word));
         }
         text.push('\n');
     }
@@ -75,7 +78,7 @@ fn help_for_all() -> String {
 /// # Errors
 /// If the topic is unknown. The message suggests the nearest known one.
 pub fn help_for(topic: &str) -> Result<String, String> {
-    // Three topics are lists.
+    // The topics `all`, `bugs` and `words` print lists.
     if topic.eq_ignore_ascii_case("all") {
         return Ok(help_for_all());
     }
@@ -94,19 +97,26 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         return Ok(format!("`help WORD` explains each of these:\n{}", indented(&words.join(", "))));
     }
 
-    // Look the topic up as a command, then in the glossary, then as a bare expectation.
-    let (command, rest) = topic.split_once(' ').unwrap_or((topic, ""));
-    let expectation = |topic: &str| {
+    // Finds the expectation that `text` names. Its name is the whole text, as in `no leader`, or
+    // else the first word.
+    let find_expectation = |text: &str| {
         let find = |name| keywords::find(EXPECTATIONS, name);
-        find(topic).or_else(|| find(topic.split_once(' ')?.0))
+        find(text).or_else(|| find(text.split_once(' ')?.0))
     };
-    let asked = if command.eq_ignore_ascii_case("expect") { expectation(rest) } else { None };
+
+    // Look the topic up as `expect ...` or as another command, and also in the glossary. If it is
+    // in neither place, try it as an expectation without the word `expect`.
+    let (command, rest) = topic.split_once(' ').unwrap_or((topic, ""));
+    let expectation =
+        if command.eq_ignore_ascii_case("expect") { find_expectation(rest) } else { None };
     let definition = glossary::find(topic).or_else(|| glossary::find(command)).map(define);
-    let mut word = asked.or_else(|| keywords::find(keywords::all(), command));
-    if word.is_none() && definition.is_none() {
-        word = expectation(topic);
+    let mut keyword = expectation.or_else(|| keywords::find(keywords::all(), command));
+    if keyword.is_none() && definition.is_none() {
+        keyword = find_expectation(topic);
     }
-    let Some(word) = word else {
+
+    // If the topic is no keyword, return its glossary entry alone, or else an error.
+    let Some(keyword) = keyword else {
         return definition.ok_or_else(|| {
             let known = keywords::names(keywords::all()).chain(glossary::names());
             let advice = match keywords::suggestion(command, known) {
@@ -118,7 +128,7 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     };
 
     // Describe the keyword, followed by its glossary entry if it has one.
-    Ok(describe_keyword(word) + &definition.unwrap_or_default())
+    Ok(describe_keyword(keyword) + &definition.unwrap_or_default())
 }
 
 /// Returns the full help for one keyword: its usage, an example, its aliases and any notes.
@@ -138,8 +148,8 @@ fn describe_keyword(word: &Keyword) -> String {
         );
     }
     if word.name() == "expect" {
-        for word in EXPECTATIONS {
-            text.push_str(&entry(word));
+        for expectation in EXPECTATIONS {
+            text.push_str(&summary_row(expectation));
         }
         text.push_str(
             "COMPARISON is =, !=, <, <=, > or >= and a number. `within DURATION` waits for the \
@@ -161,13 +171,13 @@ fn define(Definition { names, text, section }: &Definition) -> String {
     format!("{}{source}\n{}", names.join(", "), indented(text))
 }
 
-/// Returns the usage of a keyword or an alias; `None` if there is no such word.
+/// Returns the usage of a keyword or an alias, or `None` if there is no such word.
 pub fn usage(word: &str) -> Option<&'static str> {
     keywords::find(keywords::all(), word).map(|word| word.usage)
 }
 
 /// Formats a keyword's usage and summary as a row of a two-column list.
-fn entry(word: &Keyword) -> String {
+fn summary_row(word: &Keyword) -> String {
     let Keyword { usage, help, .. } = word;
     if usage.len() <= COLUMN {
         format!("  {usage:COLUMN$}  {help}\n")

@@ -7,8 +7,8 @@
 //!
 //! # Words, quotes, comments
 //!
-//! - A bare word ends at whitespace. Only variables are expanded in it; even a backslash is literal,
-//!   so that the paths of every system can be typed.
+//! - A bare word ends at whitespace. Only variables are expanded in it; even a backslash is
+//!   literal, so that the paths of every system can be typed.
 //! - `"double quotes"` may contain spaces, variables and the escapes `\n \r \t \\ \" \$ \xNN`.
 //! - `'single quotes'` may contain anything but a single quote, and all of it is literal.
 //! - Quotes are special only at the start of a word: `don't.txt` is a plain name.
@@ -18,14 +18,18 @@
 //!
 //! The text of `append FILE TEXT`, `write NAME TEXT` and `expect content FILE TEXT` is the rest of
 //! the line after the spaces that follow FILE, byte for byte, including trailing spaces, `#` and
-//! `$`. If it starts with a double quote, it is a quoted text as above; if it starts with `@`, it
-//! is the path of a host file that holds the content. Anything after a quoted text or a path, such
-//! as `if revision 3`, is not part of it. Before a condition, and in a `batch`, whose commands are
-//! separated by `;`, a text must be quoted.
+//! `$`. There are two exceptions:
 //!
-//! `propose`, `query` and `expect reply` take JSON, in which none of this is special. A bare word
-//! is a string, or a variant if a value follows it, and parentheses are as in Rust:
-//! `Deposit(ada, 5)` is `{"Deposit":["ada",5]}`.
+//! - If TEXT starts with a double quote, it is a quoted text as above.
+//! - If TEXT starts with `@`, it is the path of a host file that holds the content.
+//!
+//! In these two cases, the line may continue with other words, such as the condition
+//! `if revision 3`. A text must therefore be quoted before a condition, and also in a `batch`,
+//! whose commands are separated by `;`.
+//!
+//! `propose`, `query` and `expect reply` take JSON, to which the rules above do not apply. The JSON
+//! may also be written in the style of Rust. A bare word is a string or, if a value follows it, an
+//! enum variant, and parentheses enclose the fields: `Deposit(ada, 5)` is `{"Deposit":["ada",5]}`.
 //!
 //! # Files
 //!

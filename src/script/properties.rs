@@ -10,7 +10,7 @@ use super::*;
 use crate::grammar::value::{CONSISTENCIES, MAX_DURATION, ROLES};
 use crate::internal::*;
 
-/// Statements in which each word in capitals stands for a random argument.
+/// Templates of statements. Each word in capitals is a placeholder for a random argument.
 const STATEMENTS: &[&str] = &[
     "crash SERVERS",
     "try remove SERVERS",
@@ -115,7 +115,7 @@ const STATEMENTS: &[&str] = &[
     "snapshots every NUMBER keep NUMBER",
 ];
 
-/// File commands, and what may precede each of them.
+/// Templates of file commands, in the same notation as `STATEMENTS`.
 const FILE_COMMANDS: &[&str] = &[
     "load NAME as NAME replace if revision NUMBER",
     "write NAME TEXT if revision NUMBER",
@@ -141,6 +141,8 @@ const FILE_COMMANDS: &[&str] = &[
     "propose JSON",
     "query JSON READING",
 ];
+
+/// Templates of the words that may precede any of the `FILE_COMMANDS`.
 const PREFIXES: &[&str] = &[
     "",
     "&",
@@ -151,9 +153,10 @@ const PREFIXES: &[&str] = &[
     "expect refused because NAME",
 ];
 
-/// Returns what a word in capitals may stand for. Any other word stands for itself.
+/// Returns the strategy for one word of a template. It generates random arguments for a placeholder
+/// such as `TIME`, and leaves any other word as it is.
 fn argument(word: &str) -> BoxedStrategy<String> {
-    let longest = MAX_DURATION.as_nanos() as u64;
+    let max_nanos = MAX_DURATION.as_nanos() as u64;
     match word {
         "NUMBER" => (1..=u64::MAX).prop_map(|number| number.to_string()).boxed(),
         "COUNT" => (1..=32_u64).prop_map(|count| count.to_string()).boxed(),
@@ -174,12 +177,12 @@ fn argument(word: &str) -> BoxedStrategy<String> {
             .prop_map(|(from, arrow, to)| format!("{from} {arrow} {to}"))
             .boxed(),
         "TIME" => prop_oneof![
-            (1..=longest).prop_map(|time| format!("{time}ns")),
-            (1..=longest / 1_000_000).prop_map(|time| format!("{time}ms")),
-            (1..=longest / 1_000_000_000).prop_map(|time| format!("{time}s")),
+            (1..=max_nanos).prop_map(|time| format!("{time}ns")),
+            (1..=max_nanos / 1_000_000).prop_map(|time| format!("{time}ms")),
+            (1..=max_nanos / 1_000_000_000).prop_map(|time| format!("{time}s")),
         ]
         .boxed(),
-        "TIMES" => (1..=longest, 1..=longest)
+        "TIMES" => (1..=max_nanos, 1..=max_nanos)
             .prop_map(|(a, b)| format!("{}ns..{}ns", a.min(b), a.max(b)))
             .boxed(),
         "RANGE" => {
@@ -199,7 +202,7 @@ fn argument(word: &str) -> BoxedStrategy<String> {
     }
 }
 
-/// Names and paths of arbitrary characters, and some that look like keywords.
+/// Generates names and paths: arbitrary characters, and some names that look like keywords.
 fn name() -> impl Strategy<Value = String> {
     prop_oneof![
         "\\PC{1,12}",
@@ -209,10 +212,13 @@ fn name() -> impl Strategy<Value = String> {
     ]
 }
 
-/// JSON, and what may be typed in its place.
+/// Generates JSON, including the Rust-like forms that the language accepts, such as `Variant(1)`.
 fn json() -> impl Strategy<Value = String> {
+    // A quoted string of up to eight printable characters, symbols of the language or escapes.
     let string = || r#""([^"\\\pC]|[#&$;' \t]|\\["\\n]){0,8}""#;
     let leaf = prop_oneof![string(), "-?[0-9]{1,5}", "true|null", "[A-K][a-z]{0,5}"];
+
+    // Nest up to 4 levels deep, and aim for 20 values in total and 3 in each collection.
     leaf.prop_recursive(4, 20, 3, move |value| {
         let list = vec(value.clone(), 0..3).prop_map(|values| values.join(" , "));
         let member = (prop_oneof![string(), "[a-z]{1,3}"], value.clone());
@@ -232,7 +238,7 @@ fn escaped(text: &[u8]) -> String {
     format!("\"{bytes}\"")
 }
 
-/// Returns one of these lines, with random arguments.
+/// Generates a line by choosing one of these templates and filling in random arguments.
 fn filled(lines: &'static [&'static str]) -> impl Strategy<Value = String> {
     select(lines).prop_flat_map(|line| {
         let words: Vec<_> = line.split(' ').map(argument).collect();
@@ -240,14 +246,15 @@ fn filled(lines: &'static [&'static str]) -> impl Strategy<Value = String> {
     })
 }
 
-/// Valid lines with random arguments. `tests.rs` parses an example of every keyword.
+/// Generates valid lines with random arguments. The templates need not cover every keyword, because
+/// `tests.rs` parses an example of each.
 fn valid_line() -> impl Strategy<Value = String> {
     let calls = (filled(PREFIXES), filled(FILE_COMMANDS));
     let calls = calls.prop_map(|(prefix, command)| format!("{prefix} {command}"));
     prop_oneof![filled(STATEMENTS), calls]
 }
 
-/// Lines of words and symbols of the language, in random order.
+/// Generates mostly invalid lines, from words and symbols of the language in random order.
 fn plausible_line() -> impl Strategy<Value = String> {
     let words: Vec<&'static str> = all_keywords()
         .flat_map(|word| word.example.split(' '))

@@ -1,5 +1,10 @@
 //! A scenario is a file of settings and statements. It is checked as a whole before its first
 //! statement runs, and all mistakes are reported with their line numbers.
+//!
+//! The *settings* at the top, such as `servers 3`, configure the cluster. Every other statement is
+//! a *step*. A step is stored as text, because its variables get their values only when the
+//! scenario runs. To check a step before that, this module parses it with *placeholders* for those
+//! values.
 
 use std::fmt::{self, Display, Formatter};
 use std::rc::Rc;
@@ -22,7 +27,7 @@ use crate::grammar::value::pluralize;
 /// The longest scenario, in bytes.
 pub const MAX_BYTES: usize = 4 * 1024 * 1024;
 
-/// The most mistakes that are kept; further ones are only counted.
+/// The maximum number of mistakes that a `ScenarioError` stores. Further mistakes are only counted.
 const MAX_ERRORS: usize = 20;
 
 /// A scenario whose lines all parse.
@@ -47,9 +52,9 @@ pub struct Scenario {
 pub struct Step {
     /// The line's number in its file, from 1.
     pub number: usize,
-    /// The line.
+    /// The text of the line.
     pub text: String,
-    /// The comment lines above it.
+    /// The comment lines between the previous step and this line.
     pub comment: String,
 }
 
@@ -58,9 +63,9 @@ pub struct Step {
 pub struct LineError {
     /// The line's number in the file, from 1.
     pub number: usize,
-    /// The line.
+    /// The text of the line.
     pub text: String,
-    /// What is wrong with it.
+    /// What is wrong with the line.
     pub error: ParseError,
 }
 
@@ -69,7 +74,7 @@ pub struct LineError {
 pub struct ScenarioError {
     /// The first 20 mistakes.
     pub errors: Vec<LineError>,
-    /// How many more there are.
+    /// The number of further mistakes, which are not in `errors`.
     pub more: usize,
 }
 
@@ -95,8 +100,10 @@ impl Scenario {
             options.announces_exits = true;
             options.raft.leases = false;
         }
-        // The feature level is the first step and not a setting, because a new field in `Scenario`
-        // would break the programs that construct one.
+
+        // If the first step, not counting `machine`, is `level N`, start the file store at that
+        // feature level. This is a step and not a setting, because a new field in the public
+        // `Scenario` would break the programs that construct it.
         let mut statements = self.steps.iter().map(|step| step.statement(&Variables::new()));
         let first = statements.find(|statement| !matches!(statement, Ok(Statement::Machine(_))));
         if let Some(Ok(Statement::Level(level))) = first {
@@ -131,7 +138,8 @@ impl Scenario {
             reader.error.push(1, String::new(), ParseError::new(0..0, message));
             return Err(reader.error);
         }
-        // Set no limit on a line here: the parser enforces one, with a better message.
+
+        // Do not limit the length of a line here. The parser does that, with a better message.
         for line in Lines::new(file, Limits { bytes: u64::MAX, line: usize::MAX }) {
             match line {
                 Ok(line) => reader.line(&line),
@@ -145,28 +153,31 @@ impl Scenario {
     }
 }
 
-/// The methods of [`Scenario`] that are for the other crates, and not for programs.
+/// The methods of [`Scenario`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(ScenarioExt)]
 pub impl Scenario {
     /// Creates a scenario of these settings and statements, one per line.
     fn new(settings: &[Setting], statements: &[Statement]) -> Self {
         let mut scenario = Self::default();
         for setting in settings {
-            // If there are two of a kind, the last one counts.
+            // If a setting is given twice, the later value wins.
             scenario.set(*setting);
         }
-        let numbers = scenario.settings().len() + 1..;
+
+        // In the file, each setting takes one line, and the steps follow the settings.
+        let line_numbers = scenario.settings().len() + 1..;
         let step = |(number, statement): (usize, &Statement)| Step {
             number,
             text: statement.to_string(),
             comment: String::new(),
         };
-        scenario.steps = numbers.zip(statements).map(step).collect();
+        scenario.steps = line_numbers.zip(statements).map(step).collect();
         scenario
     }
 
-    /// Returns the steps with their statements, in which placeholders stand for the values of
-    /// variables.
+    /// Parses the steps, and returns each with its statement. Variables get placeholder values,
+    /// because their real values are known only at run time. Steps that do not parse are left out.
     fn statements(&self) -> Vec<(&Step, Statement)> {
         let mut variables = Variables::new();
         let mut statements = Vec::new();
@@ -201,7 +212,7 @@ pub impl Scenario {
         if mistakes.errors.is_empty() { Ok(()) } else { Err(mistakes) }
     }
 
-    /// Returns the settings, as they stand at the top of the file.
+    /// Returns the settings that are set, in the order in which `Display` writes them.
     fn settings(&self) -> Vec<Setting> {
         let servers = self.servers.map(Setting::Servers);
         let seed = self.seed.map(Setting::Seed);
@@ -216,24 +227,31 @@ impl Display for Scenario {
     /// Writes the scenario as a file, without the blank lines and comment lines it may have been
     /// read from.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        self.settings().iter().try_for_each(|setting| writeln!(f, "{setting}"))?;
-        self.steps.iter().try_for_each(|step| writeln!(f, "{}", step.text))
+        for setting in self.settings() {
+            writeln!(f, "{setting}")?;
+        }
+        for step in &self.steps {
+            writeln!(f, "{}", step.text)?;
+        }
+        Ok(())
     }
 }
 
 impl Default for Snapshots {
-    /// The defaults of the sandbox.
+    /// Returns the snapshot settings of a default sandbox.
     fn default() -> Self {
         let SandboxOptions { snapshots, raft, .. } = SandboxOptions::default();
         Self { every: snapshots.entries, keep: raft.limits.kept_entries }
     }
 }
 
-/// The methods of [`Step`] that are for the other crates, and not for programs.
+/// The methods of [`Step`] that only jangada's own crates use. They are not part of the public API.
 #[ext(StepExt)]
 pub impl Step {
-    /// Parses the statement with the current values of the variables. They can make it wrong: a
-    /// server may be in two groups of a partition.
+    /// Parses the step with the current values of the variables.
+    ///
+    /// This can fail even though the scenario was checked beforehand. For example, `partition $a |
+    /// $b` is an error if both variables turn out to be the same server.
     fn statement(&self, variables: &Variables) -> Result<Statement, LineError> {
         let line_error = |error| LineError { number: self.number, text: self.text.clone(), error };
         match parse(&self.text, variables) {
@@ -246,15 +264,16 @@ pub impl Step {
     }
 }
 
-/// Binds the variable of a `let` to a placeholder. `number` is the number of the line.
-fn bind_placeholder(variables: &mut Variables, statement: &Statement, number: usize) {
+/// If `statement` is a `let`, binds its variable to a placeholder value, so that the later lines
+/// that use the variable can be parsed before the scenario runs.
+fn bind_placeholder(variables: &mut Variables, statement: &Statement, line_number: usize) {
     if let Statement::Let { name, binding } = statement {
         let value = match binding {
             Binding::Load(_) => Value::File(Uuid::nil()),
-            // The placeholder differs for each line, so that two variables never look like one
-            // server.
+            // Use a different server for each line. If two variables had the same placeholder,
+            // `partition $a | $b` would be rejected for naming a server twice.
             Binding::Leader | Binding::Follower => {
-                Value::Server(ServerId(u64::MAX - number as u64))
+                Value::Server(ServerId(u64::MAX - line_number as u64))
             }
         };
         variables.insert(name.clone(), value);
@@ -269,8 +288,10 @@ struct Reader {
     comment: String,
     /// Placeholders for the values that the variables will have.
     variables: Variables,
-    /// Whether the first step is `machine`, which may stand among the settings.
+    /// Whether a `machine` line has been read. It becomes the first step, but settings may still
+    /// follow it.
     names_machine: bool,
+    /// The mistakes so far.
     error: ScenarioError,
 }
 
@@ -279,8 +300,11 @@ impl Reader {
     fn line(&mut self, line: &Line) {
         let number = line.number;
         let text = line.text.as_str();
-        let encoding = if line.guessed { check_guess(text) } else { Ok(()) };
-        match encoding.and_then(|()| parse(text, &self.variables)) {
+
+        // A line that is not UTF-8 was decoded with a guessed encoding. Accept it only if the guess
+        // does not affect its meaning.
+        let encoding_check = if line.guessed { check_guess(text) } else { Ok(()) };
+        match encoding_check.and_then(|()| parse(text, &self.variables)) {
             Ok(None) if trim(text).is_empty() => {}
             Ok(None) => self.comment.push_str(&format!("{}\n", trim(text))),
             Ok(Some(statement)) => {
@@ -299,29 +323,26 @@ impl Reader {
     /// Checks that a statement is allowed at this place in a scenario. Applies it if it is a
     /// setting, and binds its variable if it is a `let`.
     fn accept(&mut self, number: usize, statement: &Statement) -> Result<(), &'static str> {
-        // The `machine` line is stored as a step, but counts as a setting.
-        let has_begun = self.scenario.steps.len() > usize::from(self.names_machine);
+        // The settings end at the first step. A `machine` line is stored as a step, but counts as a
+        // setting, so it does not end them.
+        let machine_steps = usize::from(self.names_machine);
+        let is_past_settings = self.scenario.steps.len() > machine_steps;
         match statement {
-            Statement::Machine(_) if has_begun => {
+            Statement::Machine(_) if is_past_settings => {
                 Err("`machine` must be at the top of a scenario, among the settings")
             }
+            Statement::Machine(_) if self.names_machine => Err("this setting is given twice"),
             Statement::Machine(_) => {
-                if std::mem::replace(&mut self.names_machine, true) {
-                    Err("this setting is given twice")
-                } else {
-                    Ok(())
-                }
+                self.names_machine = true;
+                Ok(())
             }
-            Statement::Setting(_) if has_begun => {
+            Statement::Setting(_) if is_past_settings => {
                 Err("`servers`, `seed`, `disks`, `snapshots` and `failover` must be at the top of \
                      a scenario, before all other lines")
             }
             Statement::Setting(setting) => {
-                if self.scenario.set(*setting) {
-                    Err("this setting is given twice")
-                } else {
-                    Ok(())
-                }
+                let is_repeated = self.scenario.set(*setting);
+                if is_repeated { Err("this setting is given twice") } else { Ok(()) }
             }
             Statement::Why(_) | Statement::WhyFailed => Err(
                 "`why` is not allowed in a scenario: use it at the prompt of `jangada replay`, or \
@@ -356,7 +377,8 @@ impl ScenarioError {
         }
     }
 
-    /// The reports of all mistakes.
+    /// Formats each stored mistake as `LineError::report` does, followed by the number of further
+    /// mistakes. `file` is the name of the scenario's file.
     pub fn report(&self, file: &str) -> String {
         let mut text: String =
             self.errors.iter().map(|line_error| line_error.report(file)).collect();

@@ -1,8 +1,11 @@
 //! These functions corrupt the data on a simulated disk, as a flipped bit, a lost write or a
 //! misdirected write would. They choose only places where the server can notice the corruption.
 //!
-//! In the log, those places are the *protected* records: a later record states that they were
-//! fsynced. Recovery would mistake corruption in any other record for a write torn by a crash.
+//! In the log, those places are the *protected* records. A record is protected once a later record
+//! states that it was fsynced. Recovery would mistake corruption in any other record for a write
+//! torn by a crash. In the snapshot, the targets are the chunks of which the disk has only one
+//! copy.
+//!
 //! `disk.below(n)` draws a random number below `n` from the disk's seeded generator.
 
 use super::segments::{LogFiles, Record, single_copy_chunks};
@@ -15,25 +18,29 @@ pub(super) fn can_corrupt(disk: &SimulatedDisk, identity: &Identity, fault: Disk
     if fault == DiskFault::Rot {
         return single_copy_chunks(disk, identity).is_ok_and(|chunks| !chunks.is_empty());
     }
+
+    // A bit flip can hit any record. A lost or misdirected write needs a data record: a vote,
+    // entries or a snapshot.
     let is_target =
         |(_, record): &(FileId, Record)| fault == DiskFault::Flip || record.kind.is_data();
     protected(disk, identity).is_ok_and(|records| records.iter().any(is_target))
 }
 
-/// Corrupts a log where recovery will notice, if there is such a place. Faults that do not corrupt
-/// data are ignored.
+/// Applies `fault` at a place where the server can notice it. Does nothing if there is no such
+/// place, or if the fault is not one that corrupts data.
 pub(super) fn corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFault) {
     let Ok(mut records) = protected(disk, identity) else { return };
     match fault {
         DiskFault::Rot => {
             for (file, record) in single_copy_chunks(disk, identity).unwrap_or_default() {
-                // This byte belongs to the chunk: at most seven bytes of padding follow it.
+                // A record ends with at most seven bytes of padding, so the eighth byte from its
+                // end still belongs to the chunk.
                 disk.corrupt(file, |bytes| bytes[record.end - 8] ^= 1);
             }
         }
         DiskFault::Flip => {
-            // The snapshot has few chunks compared to the log's records, so choose a chunk half of
-            // the time.
+            // Hit a chunk instead of a log record half of the time. There are far fewer chunks than
+            // log records, so a uniform choice would rarely hit a chunk.
             let chunks = single_copy_chunks(disk, identity).unwrap_or_default();
             if !chunks.is_empty() && disk.below(2) == 0 {
                 records = chunks;
@@ -47,18 +54,19 @@ pub(super) fn corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFaul
             disk.corrupt(file, |bytes| bytes[record.at + bit / 8] ^= 1 << (bit % 8));
         }
         DiskFault::Lose | DiskFault::Misdirect => {
-            // Undo the write of the last data record. A misdirected write also lands elsewhere.
+            // Erase the last data record, as if its write had never reached its place. For a
+            // misdirected write, also put the record's bytes somewhere else.
             let last = records.iter().rfind(|(_, record)| record.kind.is_data());
             let Some((file, record)) = last else { return };
-            let mut bytes = Vec::new();
+            let mut erased = Vec::new();
             disk.corrupt(*file, |contents| {
                 let record_bytes = &mut contents[record.at..record.end];
-                bytes = record_bytes.to_vec();
+                erased = record_bytes.to_vec();
                 // Most often, these bytes were zeros before the write.
                 record_bytes.fill(0);
             });
             if fault == DiskFault::Misdirect {
-                misdirect(disk, &records, (*file, record.at), &bytes);
+                misdirect(disk, &records, (*file, record.at), &erased);
             }
         }
         _ => {}
@@ -74,6 +82,7 @@ fn protected(
     let mut records = Vec::new();
     let end = LogFiles::read(disk, identity)?.walk(|file, _, record| {
         records.push((file, *record));
+        // Report the record as decodable, so that the walk continues.
         true
     })?;
     records.retain(|(_, record)| record.sequence <= end.synced);
@@ -81,7 +90,8 @@ fn protected(
 }
 
 /// Writes `bytes`, which belong at the file and offset `intended`, over a random earlier record.
-/// The later records stay intact, because they reveal the loss.
+/// The records after `intended` must stay intact, because recovery needs them to notice that a
+/// fsynced record is missing.
 fn misdirect(
     disk: &SimulatedDisk,
     records: &[(FileId, Record)],
@@ -94,9 +104,10 @@ fn misdirect(
     if places.is_empty() {
         return;
     }
+
     let (file, record) = places[disk.below(places.len())];
-    disk.corrupt(*file, |all| {
-        let end = all.len().min(record.at + bytes.len());
-        all[record.at..end].copy_from_slice(&bytes[..end - record.at]);
+    disk.corrupt(*file, |contents| {
+        let end = contents.len().min(record.at + bytes.len());
+        contents[record.at..end].copy_from_slice(&bytes[..end - record.at]);
     });
 }

@@ -17,8 +17,8 @@ use std::{fmt, io};
 use bytes::Bytes;
 use jangada_raft::{Position, Time};
 
-/// A file on a disk. The numbers of each kind ascend from 1, and none is reused while the file that
-/// had it may still exist.
+/// Identifies a file on a disk. Segments and packs are numbered separately, each from 1 upwards. A
+/// number is not reused while the file that had it may still exist.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileId {
     /// A segment of the log.
@@ -33,9 +33,10 @@ pub(crate) enum Change {
     /// Creates a file of this many bytes, with its space allocated. If the file is `urgent`, it may
     /// take its space from the disk's reserve.
     ///
-    /// The file holds zeros. A segment may instead hold the contents of a segment that was removed
-    /// since the disk was opened. No file number is reused in that time, so none of the old records
-    /// is valid in the new file.
+    /// The new file holds zeros. However, a disk may recycle a segment that was removed
+    /// since the disk was opened, and the new segment then holds the old contents. That is safe: a
+    /// record's checksum depends on its file's number, and no number is reused while the disk is
+    /// open, so none of the old records is valid in the new file.
     ///
     /// The file is durable before a later change of the batch begins. A crash leaves either the
     /// whole file or none, never a shorter one.
@@ -96,11 +97,12 @@ pub(crate) enum Outcome {
     /// The whole batch is durable, including directory entries, and so is everything written
     /// before.
     Done,
-    /// There was no space. Any part of the batch may be on the disk, and it may be retried as it
-    /// is.
+    /// There was no space. Any part of the batch may be on the disk. The batch is handed back, and
+    /// may be retried unchanged.
     Full(Vec<Change>),
-    /// Any part of the batch may be on the disk. It must not be retried: the operating system may
-    /// have discarded what it could not write, and report the next sync as a success.
+    /// The disk failed. Any part of the batch may be on the disk. The batch must not be retried:
+    /// the operating system may have discarded what it could not write, and report the next sync as
+    /// a success.
     Failed(DiskError),
 }
 
@@ -114,7 +116,7 @@ pub enum DiskError {
     /// A file no longer exists.
     #[error("{0} is missing on its disk")]
     Gone(FileId),
-    /// The disk does not return part of a file.
+    /// Reading a part of a file failed.
     #[error("{file} cannot be read at byte {at}: {error}")]
     Unreadable {
         /// The file.
@@ -147,11 +149,11 @@ impl DiskError {
 
 /// The read-only half of a [`Disk`].
 pub(crate) trait DiskFiles {
-    /// Lists the files: those of the log, then the packs, each ordered by number.
+    /// Lists the files: first the segments, then the packs, each ordered by number.
     fn files(&self) -> Result<Vec<FileId>, DiskError>;
 
-    /// Reads a whole file. What it returns is durable: a disk of files first syncs what an earlier
-    /// process left unsynced.
+    /// Reads a whole file. The returned bytes are durable: a real disk first fsyncs whatever an
+    /// earlier process left unsynced.
     fn read(&self, file: FileId) -> Result<Bytes, DiskError>;
 
     /// Reads the first `length` bytes of a file, or fewer if it is shorter. What it returns is as
@@ -161,6 +163,7 @@ pub(crate) trait DiskFiles {
         Ok(bytes.slice(..length.min(bytes.len())))
     }
 
+    /// Returns the size of a file in bytes.
     fn size(&self, file: FileId) -> Result<u64, DiskError> {
         Ok(self.read(file)?.len() as u64)
     }
@@ -169,7 +172,8 @@ pub(crate) trait DiskFiles {
     fn read_range(&self, file: FileId, at: u64, length: usize) -> Result<Bytes, DiskError>;
 }
 
-/// Returns whether all bytes are zero. Compares blocks, because most of a segment may be blank.
+/// Returns whether all bytes are zero. For speed, it compares whole blocks instead of single bytes,
+/// because most of a segment may be zeros.
 pub(super) fn is_zeroed(bytes: &[u8]) -> bool {
     const ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
@@ -180,10 +184,12 @@ pub(crate) trait Disk: DiskFiles {
     /// Begins to apply a batch in order, and to sync it. No other batch may be in flight.
     fn submit(&mut self, changes: Vec<Change>, now: Time);
 
-    /// Returns the outcome of the batch in flight, once, when it has ended.
+    /// Returns the outcome of the submitted batch if the batch has ended, without blocking. Each
+    /// outcome is returned only once.
     fn poll(&mut self, now: Time) -> Option<Outcome>;
 
-    /// Blocks until the batch in flight has ended. There must be one.
+    /// Blocks until the submitted batch has ended, and returns its outcome. Must be called only
+    /// while a batch is in flight.
     fn wait(&mut self) -> Outcome;
 
     /// Returns when the batch in flight ends, if the disk knows in advance.
@@ -191,7 +197,8 @@ pub(crate) trait Disk: DiskFiles {
         None
     }
 
-    /// Says whether what is streamed to the disk from now on is likely to be read soon.
+    /// Tells the disk whether the large payloads that are written from now on are likely to be read
+    /// soon. If not, it need not keep them in the page cache.
     fn expect_reads(&mut self, _is_likely: bool) {}
 
     /// Returns how many bytes are left of the disk's reserve, if it keeps one. A full reserve has
@@ -201,8 +208,8 @@ pub(crate) trait Disk: DiskFiles {
         None
     }
 
-    /// Returns how many bytes are free for new segments, and the size of the whole disk, if it
-    /// knows.
+    /// Returns the bytes that are free for new segments and the total bytes of the disk, or `None`
+    /// if they are unknown.
     fn space(&self) -> Option<(u64, u64)> {
         None
     }
@@ -218,6 +225,8 @@ impl FileId {
             "pack" => Self::Pack(number),
             _ => return None,
         };
+
+        // Accept only the exact spelling, such as `00000001.log`, and not `1.log`.
         (number > 0 && id.to_string() == name).then_some(id)
     }
 }
@@ -234,9 +243,11 @@ impl fmt::Display for FileId {
 /// How much space a storage takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskUsage {
-    /// The bytes of the log: of its files or, if there are no files, of its payloads.
+    /// The size of the log's files. For a storage without files, it is the size of the entries'
+    /// payloads.
     pub log_bytes: u64,
-    /// The last entry that the latest snapshot covers; index 0 of term 0 if there is none.
+    /// The last entry that the latest snapshot covers, or index 0 of term 0 if there is no
+    /// snapshot.
     pub snapshot: Position,
     /// The bytes of the chunks, including those of unfinished snapshots.
     pub chunk_bytes: u64,

@@ -1,8 +1,8 @@
 //! A [`StorageError`] says why a server cannot start or continue with its disk. The messages are
 //! written for the operator who has to act on them.
 //!
-//! Scenarios match these messages with `expect refused because`, so a message that has been
-//! released may only be extended at its end.
+//! Users' scenarios may match the text of these messages, with `expect refused because TEXT`. So a
+//! message that has been released may only be extended at its end.
 
 use std::fmt;
 
@@ -24,10 +24,10 @@ pub enum StorageError {
          a backup into a new cluster"
     )]
     NotFormatted,
-    /// A log was to be created where there is one already.
+    /// The disk cannot be formatted, because it already has this file.
     #[error("its disk already has {0}; only an empty disk is formatted")]
     NotEmpty(FileId),
-    /// Data that was durable cannot be read.
+    /// A record of the log is corrupted or missing, although it had been fsynced.
     #[error(
         "{file} is corrupted at byte {at}: record {sequence} is missing, although another one shows \
          that it was fsynced. It may have held acknowledged data: the server must join again with \
@@ -39,10 +39,11 @@ pub enum StorageError {
         file: FileId,
         /// Where in the file, in bytes.
         at: u64,
-        /// The number of the record.
+        /// The sequence number of the missing record.
         sequence: u64,
     },
-    /// A file has lost its end, and nothing reveals what was there.
+    /// A file is shorter than it was created, and there is no way to tell what the missing part
+    /// held.
     #[error(
         "{file} is truncated: it has {bytes} bytes, but had more when it was created, and a crash \
          cannot shorten it. The missing part may have held acknowledged data: the server must join \
@@ -55,7 +56,7 @@ pub enum StorageError {
         /// How many bytes it has.
         bytes: u64,
     },
-    /// Part of the log that had been written can no longer be read.
+    /// A running server can no longer read entries that are in its log.
     #[error(
         "{file} cannot be read at byte {at}, where it has entries of the log. Restart the server: \
          it then reads its whole log, and reports what is corrupted"
@@ -66,14 +67,15 @@ pub enum StorageError {
         /// Where in the file, in bytes.
         at: u64,
     },
-    /// The disk does not return part of the log when the server starts.
+    /// The disk reported an error for a part of the log while the server was starting.
     #[error(
         "{0}. Check the disk, then start the server again. If that does not help, it must join \
          again with an empty disk, and get everything from the others. If there are none, salvage \
          it, or restore a backup into a new cluster"
     )]
     ReadFailed(DiskError),
-    /// The log is corrupted where a salvage needs it.
+    /// A salvage is not possible, because the log is corrupted where it may have held data that the
+    /// salvage needs.
     #[error("{file} is corrupted at byte {at}, where the log may have lost {what}")]
     #[non_exhaustive]
     RecordLost {
@@ -81,7 +83,7 @@ pub enum StorageError {
         file: FileId,
         /// Where in the file, in bytes.
         at: u64,
-        /// What may have been there, in words.
+        /// A description of the data that may have been lost.
         what: &'static str,
     },
     /// A chunk of the snapshot cannot be read.
@@ -105,7 +107,8 @@ pub enum StorageError {
          one with a new number, or start the binary that took the snapshot"
     )]
     Snapshot(String),
-    /// A majority of the servers agrees on a different state.
+    /// This server's state differs from the state that a majority of the servers agrees on, from
+    /// the entry at this index on.
     #[error(
         "its state differs from that of a majority from entry {0} on: its disk or its memory is \
          corrupted, or it runs another version. After a restart it applies its log again; if it \
@@ -146,7 +149,7 @@ pub enum StorageError {
         /// How many bytes are needed.
         bytes: u64,
     },
-    /// Too many bytes are waiting for the disk.
+    /// Too many bytes are waiting in memory to be written to the disk.
     #[error(
         "{bytes} bytes are waiting for its disk, and the limit is {limit}: the disk is full, or \
          hangs. Check the disk, then restart the server"
@@ -178,7 +181,8 @@ impl StorageError {
         self.is_corrupted_log() || matches!(self, Self::ChunkLost { .. })
     }
 
-    /// Returns whether the log itself has lost something, and not only a chunk of its snapshot.
+    /// Returns whether the log itself is missing or corrupted. The loss of a snapshot's chunk does
+    /// not count.
     pub(crate) fn is_corrupted_log(&self) -> bool {
         matches!(
             self,
@@ -191,18 +195,19 @@ impl StorageError {
     }
 }
 
-/// The methods of [`StorageError`] that are for the other crates, and not for programs.
+/// The methods of [`StorageError`] that only jangada's own crates use. They are not part of the
+/// public API.
 #[ext(StorageErrorExt)]
 pub impl StorageError {
-    /// Returns whether somebody should look at the server before it serves again: its data is
-    /// corrupted, or its state differs from that of the others.
+    /// Returns whether an operator should look at the server before it serves again: its data is
+    /// corrupted, or its state differs from the other servers' state.
     fn needs_operator(&self) -> bool {
         self.must_join_again() || matches!(self, Self::Snapshot(_) | Self::Diverged(_))
     }
 }
 
-/// The end of a log that was being written when the server stopped. No sync covered it, so it was
-/// never acknowledged, and recovery cuts it off.
+/// An incomplete write at the end of a log, left by a server that stopped while writing. No fsync
+/// covered the write, so it was never acknowledged, and recovery cuts it off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TornTail {
     /// The file.

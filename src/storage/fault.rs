@@ -10,7 +10,7 @@ pub enum DiskKind {
     /// wrong.
     #[default]
     Memory,
-    /// The segment log, as it runs on real disks, on simulated disks that can have faults.
+    /// Simulated disks that can have faults. They store the same segment log as real disks.
     Simulated,
 }
 
@@ -19,31 +19,32 @@ pub enum DiskKind {
 /// [`Flip`](Self::Flip), [`Rot`](Self::Rot), [`Lose`](Self::Lose) and
 /// [`Misdirect`](Self::Misdirect) corrupt data that is already on the disk and synced. This is
 /// equivalent to a write that went wrong in the first place. A server notices the corruption when
-/// it reads the data: when it starts, or when it needs data that is no longer in memory. Data that
-/// is compacted first is never read.
+/// it reads the data: when it starts, or when it needs data that is no longer in memory. If the
+/// data is compacted away before that, the corruption is never noticed.
 ///
 /// These faults corrupt only chunks of the snapshot and *protected* records. A record is protected
-/// once a later write or sync mark states that it was fsynced. In any other record, recovery could
+/// once a later record in the log states that it was fsynced. In any other record, recovery could
 /// not distinguish corruption from a write torn by a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskFault {
     /// The disk is full: writes wait.
     Full,
-    /// The disk has no free space except its reserve, as when another program has filled it. The
-    /// log can still write to the space that it has allocated, and may use the reserve to free
-    /// space.
+    /// The disk has no free space, as when another program has filled it, except for the *reserve*
+    /// that the log set aside for this case. The log can still write to the space that it has
+    /// allocated, and may use the reserve to free space.
     Low,
     /// The disk has space again.
     Free,
     /// The next sync fails, and each write that it was to cover is randomly lost or kept.
     FailSync,
     /// The next crash tears what is not synced: each write is randomly lost, kept, or kept in part.
-    /// Without this, all of it is lost.
+    /// Without this fault, a crash loses all unsynced writes.
     Tear,
     /// One bit flips in a record of the log or in a chunk of the snapshot.
     Flip,
     /// A bit flips in every chunk of the snapshot of which the disk has only one copy. The storage
-    /// still lists them, but cannot read them. The server can get them from the others.
+    /// still lists these chunks, but cannot read them. The server can fetch them from other
+    /// servers.
     Rot,
     /// The last protected write never reached the disk.
     Lose,
@@ -56,10 +57,11 @@ pub enum DiskFault {
     Mend,
 }
 
-/// The methods of [`DiskFault`] that are for the other crates, and not for programs.
+/// The methods of [`DiskFault`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(DiskFaultExt)]
 pub impl DiskFault {
-    /// Whether the fault may make a server fail, or lose what was written.
+    /// Returns whether the fault may make a server fail, or lose what was written.
     fn harms(self) -> bool {
         match self {
             Self::FailSync

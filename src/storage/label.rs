@@ -1,5 +1,9 @@
 //! The label of a disk names the state machine that its commands and snapshots are for. A server
 //! with another state machine refuses to start from that disk, with a [`MachineMismatch`].
+//!
+//! Two names are *reserved*: `files` for the file store, and `unnamed` for any custom state machine
+//! that gives no name. A state machine with any other name is a *named* one. A directory may also
+//! have no label at all, because release 0.1.0 records none.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +15,7 @@ use jangada_raft::internal::prelude::*;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MachineMismatch {
-    /// The directory has the name of another machine.
+    /// The directory records the name of another state machine.
     #[error(
         "{path} belongs to {}, but this binary runs {}: start the binary that it belongs to, or \
          give this binary another data directory. If the name is wrong, or the state machine was \
@@ -28,7 +32,8 @@ pub enum MachineMismatch {
         /// The machine that was to start.
         runs: MachineName,
     },
-    /// The directory has no name, and its data is that of another machine.
+    /// The directory records no name, but its contents show that it belongs to another state
+    /// machine.
     #[error(
         "{path} names no state machine, and its data is that of {}, but this binary runs {}: \
          start the binary that it belongs to, or give this binary another data directory. If the \
@@ -67,12 +72,12 @@ pub enum MachineMismatch {
     Unrecorded(String),
 }
 
-/// Where a disk keeps the name of its state machine.
+/// Reads and writes the name of the state machine that a disk belongs to.
 pub trait Label {
-    /// The path of the disk, for error messages.
+    /// Returns the path of the disk, for error messages.
     fn path(&self) -> &Path;
 
-    /// The name of the state machine, if the disk has one.
+    /// Returns the name of the state machine, if the disk has one.
     fn machine(&self) -> Option<MachineName>;
 
     /// Sets the name in memory only, until the disk is closed.
@@ -84,18 +89,21 @@ pub trait Label {
     /// If the name cannot be written.
     fn record(&self, machine: MachineName) -> Result<(), String>;
 
-    /// Whether snapshots may refer to payloads in the log instead of copying them. That is of no
-    /// use to a named custom state machine, whose snapshots are encoded separately from its
-    /// commands.
+    /// Returns whether snapshots may refer to payloads in the log instead of copying them.
+    ///
+    /// This is false only for a named custom state machine. Its snapshots are encoded separately
+    /// from its commands, so they have no payloads to share with the log.
     fn shares_payloads(&self) -> bool {
         self.machine().is_none_or(|it| it.is_reserved())
     }
 }
 
-/// The methods of [`MachineMismatch`] that are for the other crates, and not for programs.
+/// The methods of [`MachineMismatch`] that only jangada's own crates use. They are not part of the
+/// public API.
 #[ext(MachineMismatchExt)]
 pub impl MachineMismatch {
-    /// Compares the name in a directory with that of the machine that is to start from it.
+    /// Compares `found`, the name that the directory at `path` records, with `runs`, the name of
+    /// the machine that is to start from it.
     ///
     /// # Errors
     /// If the names differ.
@@ -109,7 +117,7 @@ pub impl MachineMismatch {
     }
 
     /// Returns the error for a directory that names no state machine. `found` is the machine that
-    /// its data belongs to, if that is known.
+    /// its data belongs to, if that is known, and `runs` is the machine that was to start.
     fn of_contents(path: &Path, found: Option<MachineName>, runs: MachineName) -> Self {
         let path = path.to_owned();
         match found {

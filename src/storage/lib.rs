@@ -4,20 +4,26 @@
 //! Writes are asynchronous. A server writes, requests an fsync and carries on; the storage reports
 //! later what is durable. A crash loses whatever was written but not fsynced.
 //!
-//! **Snapshots (section 7).** A [`Snapshot`] consists of metadata and a list of chunks: pieces of
-//! at most [`MAX_CHUNK_BYTES`], each identified by the hash of its bytes, so that data shared by
-//! two snapshots is written and stored once. To save a snapshot, a server puts the missing chunks,
-//! waits until they are durable, and then writes the snapshot itself, which is one write to the log
-//! of 32 bytes per chunk; a large file store names lists of chunks instead (`lists.rs`). Snapshots
-//! that a server has taken itself and those it has received from a leader are treated alike, except
-//! that a received one may replace the log (`keep_log`). The log up to the snapshot's last entry
-//! may then be [compacted](Storage::compact), immediately or later: a tail is kept for followers
-//! that lag.
+//! **Snapshots (section 7 of the Raft paper).** A [`Snapshot`] consists of metadata and a sequence
+//! of chunks. A chunk has at most [`MAX_CHUNK_BYTES`], and is identified by the hash of its bytes,
+//! so that data shared by two snapshots is written and stored once. A server saves a snapshot in
+//! three steps:
+//!
+//! 1. It stores the missing chunks with `put_chunk`, and waits until they are durable.
+//! 2. It writes the snapshot itself with `save_snapshot`. That is one write to the log, with a
+//!    32-byte ID for each chunk. The snapshot of a large file store has the IDs of *lists* instead,
+//!    which are chunks that refer to other chunks (`lists.rs`).
+//! 3. Immediately or later, it [compacts](Storage::compact) the log, at most up to the snapshot's
+//!    last entry. It keeps some entries for followers that lag.
+//!
+//! A snapshot from a leader is saved in the same way as the server's own, except that it may
+//! replace the whole log (see `keep_log` in `save_snapshot`). The *base* of the log is the position
+//! just before its first entry, and advances when the log is compacted or replaced.
 //!
 //! **Chunk retention.** The storage keeps the chunks of the latest snapshot and of the one before
-//! it, which may still be on its way to a peer. A transfer that two newer snapshots have overtaken
-//! is abandoned, and the next one needs only the chunks that differ. Chunks that no snapshot
-//! references yet are kept until another snapshot is durable or
+//! it, which may still be on its way to a peer. If two newer snapshots are saved during a transfer,
+//! the transfer is abandoned, and the next transfer needs to send only the chunks that differ.
+//! Chunks that no snapshot references yet are kept until another snapshot is durable or
 //! [`discard_chunks`](Storage::discard_chunks) is called, so that a transfer interrupted by a crash
 //! resumes where it stopped. Chunks of deleted files that are still being read are
 //! [pinned](Storage::pin_chunks).
@@ -35,11 +41,12 @@
 //! rules:
 //!
 //! - Term, vote and entries are records of one log, so one fsync covers them all.
-//! - Durable data is never overwritten while it is needed, and a record in the wrong place is
-//!   invalid.
+//! - Durable data is never overwritten while it is needed. A record's checksum includes its
+//!   location, so a record in the wrong place is invalid.
 //! - A torn end of the log is truncated. If there is corruption before the end, the server does not
-//!   start, unless it has only hit entries that a snapshot of the file store covers.
-//! - The contents of files are written once: a snapshot refers to slices of the log.
+//!   start, unless the corruption affects only entries that a snapshot of the file store covers.
+//! - The contents of the file store's files are written only once, to the log. A snapshot refers to
+//!   those slices of the log instead of copying them.
 //! - A snapshot is a tree of chunks, and shares whatever has not changed with the one before it.
 //! - A failed fsync stops the server, but a full disk does not.
 //! - A disk that has lost everything is refused, because a server with an empty log and its old ID
@@ -102,12 +109,13 @@ pub const MAX_CHUNK_BYTES: usize = 1 << 20;
 
 /// Reads the chunks of snapshots.
 pub trait ChunkReader {
-    /// Returns the bytes of a chunk. `None` if it is not stored, or if its data on the disk is
-    /// corrupted.
+    /// Returns the bytes of a chunk. Returns `None` if the chunk is not stored, or if its data on
+    /// the disk is corrupted.
     fn chunk(&self, id: &ChunkId) -> Option<Bytes>;
 
-    /// Reads part of a chunk, without verifying it against the chunk's hash. `None` if the bytes
-    /// are not stored, or if reading the whole chunk costs no more.
+    /// Reads a byte range of a chunk, without verifying it against the chunk's hash. Returns `None`
+    /// if the bytes are not stored, or if reading the whole chunk with `chunk` would be just as
+    /// cheap.
     fn chunk_range(&self, _id: &ChunkId, _place: Range<usize>) -> Option<Bytes> {
         None
     }
@@ -124,31 +132,35 @@ pub trait Storage: ChunkReader {
     /// Writes `current_term` and `voted_for`.
     fn save_vote(&mut self, term: Term, voted_for: Option<ServerId>) -> WriteId;
 
-    /// Writes that the server is not `recovering` any more.
+    /// Clears the flag `recovering`. While that flag is set, a server that joined with an empty
+    /// disk neither votes nor acknowledges entries.
     fn save_recovered(&mut self) -> WriteId;
 
     /// Removes every entry from `first` on and writes `entries` in their place, as one write.
     /// Entries that have been compacted cannot be replaced.
     fn append(&mut self, first: Index, entries: Entries) -> WriteId;
 
-    /// Returns the entries after `after`, up to and including `last`, whether durable or not: as
-    /// many as fit into `max_bytes` of payload, but at least one if there is any. Returns none if
-    /// `after` is before the log's base, because the log does not reach that far back. If the
-    /// entries on the disk are corrupted, fewer are returned, and [`durable`](Self::durable) fails
-    /// from then on.
+    /// Returns the entries after `after`, up to and including `last`, whether durable or not.
+    /// Returns as many entries as fit into `max_bytes` of payload, but at least one if there is
+    /// any.
+    ///
+    /// Returns no entries if `after` is before the log's base, because the log does not reach that
+    /// far back. If the entries on the disk are corrupted, fewer are returned, and
+    /// [`durable`](Self::durable) fails from then on.
     fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries;
 
     /// Allows entries up to `to` to be evicted from memory: they are committed, and only a server
     /// that lags will read them again.
     fn evict_entries(&mut self, _to: Index) {}
 
-    /// Says whether the large entries that are written from now on are likely to be read soon.
+    /// Tells the storage whether the large entries that are written from now on are likely to be
+    /// read soon. If not, it need not keep them in the page cache.
     #[doc(hidden)]
     fn expect_reads(&mut self, _is_likely: bool) {}
 
-    /// Stores a chunk whose bytes, at most [`MAX_CHUNK_BYTES`], have this hash. Writes nothing if
-    /// the chunk is already stored and can be read. Chunk writes have a sequence of their own, so
-    /// the log never waits for them.
+    /// Stores a chunk of at most [`MAX_CHUNK_BYTES`], whose hash must be `id`. Writes nothing if
+    /// the chunk is already stored and can be read. Chunk writes are numbered separately from the
+    /// log's writes, so the log never waits for them.
     fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite;
 
     /// Replaces a stored chunk that cannot be [read](ChunkReader::chunk). The bytes must have the
@@ -164,8 +176,8 @@ pub trait Storage: ChunkReader {
     }
 
     /// Makes a chunk that cannot be [read](ChunkReader::chunk) count as stored, so that snapshots
-    /// can refer to it. Whatever is left of it stays, because a read error may be temporary.
-    /// Returns `None` if the storage cannot do that.
+    /// can refer to it. Any remains of the chunk stay on the disk, because the read error may be
+    /// temporary. Returns `None` if the storage cannot do that.
     #[doc(hidden)]
     fn keep_lost_chunk(&mut self, _id: ChunkId) -> Option<ChunkWrite> {
         None
@@ -183,12 +195,15 @@ pub trait Storage: ChunkReader {
         StorageError::ChunkLost { chunk: id, unreadable: None }
     }
 
-    /// Replaces the log up to the snapshot's last entry with the snapshot, as one write. All its
-    /// chunks must be durable already. With `keep_log`, the snapshot's last entry must be in the
-    /// log, and the whole log is kept until it is [compacted](Self::compact). Without, the whole
-    /// log is dropped, and its base becomes the snapshot's last entry. Once this write is durable,
-    /// only this snapshot and the previous one are kept, and chunks that were put before this call
-    /// are dropped unless one of these two references them.
+    /// Saves a snapshot, which stands for the log up to its last entry, as one write. All its
+    /// chunks must be durable already.
+    ///
+    /// If `keep_log` is true, the snapshot's last entry must be in the
+    /// log, and the whole log is kept until it is [compacted](Self::compact). Otherwise the whole
+    /// log is dropped, and the snapshot's last entry becomes the log's base.
+    ///
+    /// Once this write is durable, only this snapshot and the previous one are kept. Chunks that
+    /// were put before this call are dropped unless one of these two references them.
     fn save_snapshot(&mut self, snapshot: Snapshot, keep_log: bool) -> WriteId;
 
     /// Returns the latest snapshot, whether durable or not, if one was ever saved.
@@ -200,21 +215,25 @@ pub trait Storage: ChunkReader {
     fn compact(&mut self, to: Index);
 
     /// Drops every chunk that neither a retained snapshot nor `except` references, including those
-    /// put for a snapshot that is not saved yet. `except` lists the chunks of a snapshot that is
-    /// being received from a leader. They are kept like referenced ones until the next call, or
-    /// until a snapshot replaces the log. A server calls this when it knows the chunks of a
-    /// leader's snapshot, and takes no snapshot of its own meanwhile, so at most one is in
-    /// progress.
+    /// put for a snapshot that is not saved yet.
+    ///
+    /// `except` lists the chunks of a snapshot that is being received from a leader. These chunks
+    /// are kept until the next call, or until a snapshot replaces the log.
+    ///
+    /// A server calls this once it knows which chunks a leader's snapshot has. It takes no snapshot
+    /// of its own while it receives that one, so at most one snapshot is in progress.
     fn discard_chunks(&mut self, except: BTreeSet<ChunkId>);
 
-    /// Keeps those of these chunks that are stored, even if no snapshot references them any more,
-    /// until the next call or a crash.
+    /// Keeps these chunks even if no snapshot references them any more,
+    /// until the next call or a crash. This does not store a chunk that is missing.
     fn pin_chunks(&mut self, _chunks: BTreeSet<ChunkId>) {}
 
     /// Returns how many IDs a list of chunks should have on average, or `None` if the storage does
-    /// not support lists. A storage that does keeps the chunks in a list for as long as the list
-    /// itself, and [reads](ChunkReader::chunk) lists from memory. A list is put after the chunks in
-    /// it.
+    /// not support lists.
+    ///
+    /// A storage that supports lists keeps every chunk that a list refers to for as long as it
+    /// keeps the list, and [reads](ChunkReader::chunk) lists from memory. The caller must put the
+    /// chunks first, and then the list that refers to them.
     #[doc(hidden)]
     fn list_length(&self) -> Option<usize> {
         None
@@ -226,8 +245,10 @@ pub trait Storage: ChunkReader {
         0
     }
 
-    /// Returns the next stored chunk or list after `cursor`, which may have any value, and advances
-    /// the cursor. Repeated calls cycle through all chunks, and return each once per cycle, however
+    /// Returns the next stored chunk or list after `cursor`, and advances the cursor. The cursor
+    /// may start at any value.
+    ///
+    /// Repeated calls cycle through all chunks, and return each once per cycle, however
     /// often it is referenced. Returns `None` if this call found no chunk to read, or if the
     /// storage does not support lists.
     #[doc(hidden)]
@@ -235,7 +256,7 @@ pub trait Storage: ChunkReader {
         None
     }
 
-    /// Returns the size of the files that are kept for their chunks.
+    /// Returns the total size of the files that are kept because they hold chunks.
     #[doc(hidden)]
     fn chunk_bytes(&self) -> u64 {
         0
@@ -269,15 +290,16 @@ pub trait Storage: ChunkReader {
         Reserve::None
     }
 
-    /// Returns how many bytes of the reserve are left, and how many it has when it is whole.
+    /// Returns the bytes that are left of the reserve and the reserve's full size, or `None` if the
+    /// disk has no reserve.
     #[doc(hidden)]
     fn reserve_bytes(&self) -> Option<(u64, u64)> {
         None
     }
 
-    /// Asks the disk how many bytes of large entries still fit, if it can tell. Some space is held
-    /// back for small entries. As a side effect, low space makes the storage collect garbage more
-    /// eagerly.
+    /// Returns how many bytes of large entries still fit on the disk, or `None` if the disk cannot
+    /// tell. This is less than the free space, because some space is held back for small entries.
+    /// As a side effect, finding little space makes the storage collect garbage more eagerly.
     #[doc(hidden)]
     fn measure_free_space(&mut self) -> Option<u64> {
         None
@@ -291,8 +313,8 @@ pub trait Storage: ChunkReader {
         false
     }
 
-    /// Allows all writes that are waiting for space to use up to three quarters of the reserve, or
-    /// more if they are small. Returns whether there is something to retry now.
+    /// Allows the writes that are waiting for space on a full disk to use up to three quarters of
+    /// the reserve, or more if they are small. Returns whether there are writes to retry now.
     fn use_reserve(&mut self) -> bool {
         false
     }
@@ -301,13 +323,14 @@ pub trait Storage: ChunkReader {
     /// knows in advance.
     fn deadline(&self) -> Option<Time>;
 
-    /// Returns a reader of the chunks for use outside the server. Without one, state machines keep
-    /// all their data in memory.
+    /// Returns a reader of the chunks for use outside the server, such as in its state machine. If
+    /// this is `None`, state machines keep all their data in memory.
     fn chunks(&self) -> Option<Box<dyn ChunkReader>> {
         None
     }
 
-    /// Returns where the storage keeps the name of its state machine, if it keeps one.
+    /// Returns the label, through which the name of the storage's state machine is read and
+    /// written. Returns `None` if the storage keeps no such name.
     #[doc(hidden)]
     fn label(&self) -> Option<Rc<dyn Label>> {
         None
@@ -334,11 +357,13 @@ pub struct Recovered {
     pub torn: Option<TornTail>,
 }
 
-/// The number of a write; later writes have higher numbers.
+/// The sequence number of a write of a vote, entries or a snapshot. Later writes have higher
+/// numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct WriteId(pub u64);
 
-/// The number of a chunk write; later ones have numbers that are no lower.
+/// The sequence number of a chunk write. The numbers never decrease, but may repeat, because
+/// putting a chunk that is already stored writes nothing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct ChunkWrite(pub u64);
 
@@ -347,11 +372,11 @@ pub struct ChunkWrite(pub u64);
 pub struct Durable {
     /// Every write up to this one is durable.
     pub write: WriteId,
-    /// The `current_term` at the time when the last of the durable entries were written, or the
-    /// snapshot that replaced them. A later vote does not raise this term, because a vote does not
-    /// show that any entry of its term is durable.
+    /// The server's `current_term` at the time of the last durable change to the log: an append, or
+    /// a snapshot that replaced the log. A later vote does not raise this term, because a vote does
+    /// not show that any entry of its term is durable.
     pub term: Term,
-    /// The last entry of the log as of that write, which may be one that the snapshot covers.
+    /// The index of the log's last entry as of `write`. The snapshot may cover that entry.
     pub last: Index,
     /// Every chunk write up to this one is durable.
     pub chunks: ChunkWrite,
@@ -386,7 +411,7 @@ impl<S: ChunkReader> ChunkReader for Rc<RefCell<S>> {
     }
 }
 
-/// A storage shared with an observer.
+/// Lets a server share its storage with another owner, such as the `DataDir` that reports on it.
 impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
     fn load(&self) -> Recovered {
         self.borrow().load()

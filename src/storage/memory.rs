@@ -1,6 +1,10 @@
 //! [`MemoryDisk`] is the default storage of a sandbox. It keeps everything in memory, but behaves
 //! like a real disk in a crash. An fsync takes time, may stall, and covers what was written before
 //! it began. A crash undoes whatever no fsync has covered.
+//!
+//! Each write changes the state at once, and records how to undo it. A completed fsync discards the
+//! undo records of the writes that it covers, and a crash applies the remaining ones in reverse
+//! order.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,17 +40,19 @@ struct Disk {
     snapshots: Snapshots,
     log: MemoryLog,
     chunks: BTreeMap<ChunkId, Chunk>,
-    /// `current_term` when the log last changed.
+    /// The server's `current_term` at the time when the log last changed.
     last_append_term: Term,
-    /// The last write of a vote, of entries or of a snapshot.
+    /// The number of the last write of a vote, of entries or of a snapshot.
     written: WriteId,
-    /// The last write of a chunk.
+    /// The number of the last write of a chunk.
     put: ChunkWrite,
+    /// What the completed syncs have covered.
     durable: Durable,
     /// How to undo each write that is not durable, oldest first.
     undo: VecDeque<Undo>,
     /// The sync in progress: what it covers, and when it began.
     syncing: Option<(Durable, Time)>,
+    /// Whether a sync was requested that has not begun yet.
     sync_requested: bool,
     speed: DiskSpeed,
 }
@@ -65,13 +71,14 @@ enum Undo {
     Vote(Vote),
     /// The entries from `first` on that the write replaced.
     Append { first: Index, removed: Entries },
-    /// The log before it was compacted, or replaced by a snapshot; `None` if a snapshot left it as
-    /// it was.
+    /// The log as it was before a compaction, or before a snapshot replaced it. This is `None` for
+    /// the write of a snapshot that left the log unchanged.
     Log(Option<MemoryLog>),
 }
 
 impl MemoryDisk {
-    /// Creates the disk of a new server, for an initial or a joining member.
+    /// Creates the disk of a new server. `founding` is the Raft state that it starts with, as an
+    /// initial or a joining member.
     pub fn new(founding: &PersistentState) -> Self {
         let PersistentState { current_term: term, voted_for, recovering, .. } = *founding;
         let snapshot = Snapshot { meta: founding.snapshot.clone(), ..Snapshot::default() };
@@ -96,7 +103,7 @@ impl MemoryDisk {
         self.0.borrow_mut().speed = speed;
     }
 
-    /// How long syncs take.
+    /// Returns how long syncs take.
     pub fn speed(&self) -> DiskSpeed {
         self.0.borrow().speed
     }
@@ -136,6 +143,7 @@ impl MemoryDisk {
             }
         }
 
+        // Drop the snapshots and chunks that were not durable, and rewind the write counters.
         let Durable { write, term, chunks, .. } = disk.durable;
         disk.snapshots.crash(write);
         disk.chunks.retain(|_, chunk| chunk.write <= chunks);
@@ -152,7 +160,8 @@ impl MemoryDisk {
     }
 }
 
-/// The methods of [`MemoryDisk`] that are for the other crates, and not for programs.
+/// The methods of [`MemoryDisk`] that only jangada's own crates use. They are not part of the
+/// public API.
 #[ext(MemoryDiskExt)]
 pub impl MemoryDisk {
     /// Loses the chunks for which `is_lost` returns true, and returns how many there were.
@@ -223,6 +232,8 @@ impl Storage for MemoryDisk {
         if let Some(chunk) = disk.chunks.get_mut(&id)
             && !is_placeholder(&id, &chunk.bytes)
         {
+            // The chunk is stored already. Only mark it as recently put, so that it is not
+            // collected as garbage before the next snapshot is saved.
             chunk.generation = generation;
         } else {
             disk.put = ChunkWrite(disk.put.0 + 1);
@@ -232,6 +243,7 @@ impl Storage for MemoryDisk {
     }
 
     fn keep_lost_chunk(&mut self, id: ChunkId) -> Option<ChunkWrite> {
+        // Store an empty placeholder: `has_chunk` then finds the chunk, but `chunk` returns `None`.
         Some(self.put_chunk(id, Bytes::new()))
     }
 
@@ -241,15 +253,19 @@ impl Storage for MemoryDisk {
             snapshot.chunks.iter().all(|id| disk.chunks.contains_key(id)),
             "invariant: every chunk was put before"
         );
+
         let last_included = snapshot.meta.last_included;
-        let replaced = if disk.log.survives_snapshot(last_included, keep_log) {
+        let replaced_log = if disk.log.survives_snapshot(last_included, keep_log) {
             None
         } else {
+            // A leader's snapshot replaces the log. That also ends the protection that
+            // `discard_chunks` gave to the incoming chunks.
             disk.last_append_term = disk.vote.term;
             disk.snapshots.set_incoming(BTreeSet::new());
             Some(std::mem::replace(&mut disk.log, MemoryLog::starting_after(last_included)))
         };
-        let write = disk.record_write(Undo::Log(replaced));
+
+        let write = disk.record_write(Undo::Log(replaced_log));
         let snapshot = disk.snapshots.prepare(snapshot);
         disk.snapshots.save(write, snapshot);
         write
@@ -317,9 +333,12 @@ impl Storage for MemoryDisk {
 impl Disk {
     /// Returns what would be durable if a sync covered every write so far.
     fn all_written(&self) -> Durable {
-        let write = self.written;
-        let chunks = self.put;
-        Durable { write, term: self.last_append_term, last: self.log.last.index, chunks }
+        Durable {
+            write: self.written,
+            term: self.last_append_term,
+            last: self.log.last.index,
+            chunks: self.put,
+        }
     }
 
     fn save_vote(&mut self, vote: Vote) -> WriteId {
@@ -327,6 +346,7 @@ impl Disk {
         self.record_write(Undo::Vote(before))
     }
 
+    /// Remembers how to undo a write that was just made, and returns the number of that write.
     fn record_write(&mut self, undo: Undo) -> WriteId {
         self.undo.push_back(undo);
         self.written = WriteId(self.written.0 + 1);
@@ -351,6 +371,7 @@ impl Disk {
         }
     }
 
+    /// Makes every write so far durable at once.
     fn finish_all(&mut self) {
         self.syncing = None;
         self.sync_requested = false;
@@ -359,7 +380,7 @@ impl Disk {
 
     /// Records what a sync has made durable, and drops chunks that are no longer referenced.
     fn finish(&mut self, covered: Durable) {
-        // Durable writes will never be undone.
+        // Discard the undo record of each write that has just become durable.
         for _ in self.durable.write.0..covered.write.0 {
             self.undo.pop_front();
         }

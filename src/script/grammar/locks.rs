@@ -1,5 +1,9 @@
 //! The language has statements about locks, and about the named clients that hold them. This module
 //! has their types, keywords, parsers and canonical text.
+//!
+//! A lock is a file of the file store that exists only as long as a client renews it within its
+//! TTL. A *holder* is a client that a script names, such as `ada` in `lock printer as ada`. It is
+//! called a holder even while it waits for the lock, and after it has lost the lock.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -15,13 +19,13 @@ use crate::grammar::display::MaybeQuoted;
 use crate::grammar::files::FileCommand;
 use crate::grammar::keywords::{Grammar, Keyword};
 
-/// The time to live of a lock, by default.
+/// The time to live of a lock whose statement has no `ttl` clause.
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
-/// A lock, and a client of the console that holds it, waits for it, or has lost it.
+/// The clause `NAME as HOLDER`: a lock, and a client that holds it, waits for it, or has lost it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Claim {
-    /// The name of the lock, which is that of its file.
+    /// The name of the lock, which is also the name of the lock's file.
     pub lock: String,
     /// The client's name, which is the content of the lock's file.
     pub holder: String,
@@ -38,17 +42,18 @@ pub struct Take {
     pub manner: Manner,
 }
 
-/// What a client does about a lock that another one holds.
+/// What a client does if another client holds the lock. There is one variant for each keyword.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Manner {
-    /// The client waits for a limited time, and so does its statement.
+    /// The client waits for the lock for a limited time. The statement blocks meanwhile.
     Lock {
         /// The longest time to wait.
         wait: Duration,
     },
-    /// The client waits in the background without a limit, and again whenever it loses the lock.
+    /// The client waits for the lock in the background, without a time limit. Whenever it loses the
+    /// lock, it starts waiting again.
     Elect,
-    /// The client takes the lock from its holder.
+    /// The client takes the lock away from the current holder.
     Announce,
 }
 
@@ -134,10 +139,12 @@ pub(crate) const LEVEL: Keyword = Keyword {
     grammar: Grammar::Statement(level),
 };
 
+/// Parses the name of a lock.
 pub(super) fn name(c: &mut Cursor<'_>) -> Result<String> {
     files::not_empty(c.next_word("the name of a lock")?, "the name of a lock")
 }
 
+/// Parses the name of a holder.
 pub(super) fn holder(c: &mut Cursor<'_>) -> Result<String> {
     files::not_empty(c.next_word("the name of a holder, such as ada")?, "the name of a holder")
 }
@@ -151,10 +158,12 @@ pub(super) fn claim(c: &mut Cursor<'_>) -> Result<Claim> {
     Ok(Claim { lock, holder: holder(c)? })
 }
 
-fn ttl(c: &mut Cursor<'_>) -> Result<Option<Duration>> {
+/// Parses `[ttl DURATION]`.
+fn ttl_clause(c: &mut Cursor<'_>) -> Result<Option<Duration>> {
     c.optional("ttl", time_to_live)
 }
 
+/// Parses the duration of a TTL, which must be at least `MIN_TTL`. A bare number means seconds.
 pub(super) fn time_to_live(c: &mut Cursor<'_>) -> Result<Duration> {
     let start = c.position();
     let ttl = value::duration(c, Some("s"))?;
@@ -165,6 +174,7 @@ pub(super) fn time_to_live(c: &mut Cursor<'_>) -> Result<Duration> {
     Ok(ttl)
 }
 
+/// Parses the feature level after `level`.
 fn level(c: &mut Cursor<'_>) -> Result<Statement> {
     let first = FeatureLevel::FIRST.get().into();
     let newest = FeatureLevel::NEWEST.get().into();
@@ -172,22 +182,26 @@ fn level(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Level(FeatureLevel::new(level as u32)))
 }
 
+/// Parses the arguments of `elect` or `announce`: `NAME as HOLDER [ttl DURATION]`.
 fn take(c: &mut Cursor<'_>, manner: Manner) -> Result<FileCommand> {
-    Ok(FileCommand::Take(Take { claim: claim(c)?, ttl: ttl(c)?.unwrap_or(DEFAULT_TTL), manner }))
+    let claim = claim(c)?;
+    let ttl = ttl_clause(c)?.unwrap_or(DEFAULT_TTL);
+    Ok(FileCommand::Take(Take { claim, ttl, manner }))
 }
 
 /// Parses the arguments of `lock`, among which `ttl` and `wait` may come in any order.
 fn lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let claim = claim(c)?;
-    let mut given_ttl = ttl(c)?;
+    let mut given_ttl = ttl_clause(c)?;
     let wait = c.optional("wait", |c| value::duration(c, Some("s")))?.unwrap_or_default();
     if given_ttl.is_none() {
-        given_ttl = ttl(c)?;
+        given_ttl = ttl_clause(c)?;
     }
     let ttl = given_ttl.unwrap_or(DEFAULT_TTL);
     Ok(FileCommand::Take(Take { claim, ttl, manner: Manner::Lock { wait } }))
 }
 
+/// Parses the arguments of `if-lock`: `NAME as HOLDER`, and then a single change or a `batch`.
 fn if_lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let claim = claim(c)?;
     let change = if c.eat_keyword("batch") {

@@ -1,5 +1,6 @@
-//! The grammar of the language: its statements, how they are parsed, and their canonical text.
-//! A statement can contain another one, as in `try crash 2`, so these modules use each other.
+//! The grammar of the language that the prompt and scenarios share: its statements, how they are
+//! parsed, and their canonical text, which is what `Display` writes. A statement can contain
+//! another one, as in `try crash 2`, so these modules use each other.
 //!
 //! Start at `parse.rs`, which looks the first word of a line up in `keywords/`.
 

@@ -2,9 +2,13 @@
 //! `members`. The table in `keywords/` maps each keyword to its function, which parses the rest of
 //! the line.
 //!
-//! Some orders also accept the syntax that is common in classroom Raft projects. Where a line has
-//! several readings, a function tries one on `ahead`, a copy of the cursor, and assigns the copy
-//! back only if that reading fits.
+//! Some orders also accept the syntax that is common in classroom Raft projects. Where a line can
+//! be read in several ways, a function tries one of them on `ahead`, a copy of the cursor `c`. Only
+//! if that succeeds does it consume the words, with `*c = ahead`.
+//!
+//! The servers of a list are separated by commas, as in `1,2`. If a line does not parse that way,
+//! the cursor parses it again in a mode that also accepts `1 2`. `Cursor::blanks_separate_servers`
+//! is true in that mode.
 
 use std::time::Duration;
 
@@ -33,8 +37,10 @@ pub(super) fn start(c: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// Parses the arguments of `speed`. The speed may come before the servers, as in classroom
-/// projects. A plain number of milliseconds may not, because it would look like a server.
+/// Parses the arguments of `speed`: servers and a latency, as in `speed 1 slow`.
+///
+/// The latency may also come first, as in classroom projects: `speed slow 1`. In that position, a
+/// number needs a unit, because a plain number would look like a server.
 pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut ahead = c.clone();
     let (servers, latency) = if let Ok(latency) = value::latency(&mut ahead, None) {
@@ -46,27 +52,30 @@ pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Order(Order::Speed { servers, latency }))
 }
 
-/// Parses the arguments of `throttle`. They are those of `speed`, except that the latency may be
-/// left out, which means `slow`, or be `off`, which means zero.
+/// Parses the arguments of `throttle`. It accepts everything that `speed` does, and two more forms:
+/// `throttle SERVERS` sets the latency `slow`, and `throttle SERVERS off` sets it to zero.
 pub(super) fn throttle(c: &mut Cursor<'_>) -> Result<Statement> {
-    // Try the form without a latency, first with commas between the servers and then with spaces.
+    // Try the two extra forms, first with commas between the servers and then with spaces.
     // With spaces, only single digits are servers: `throttle 1 2` names two servers, whereas
     // `throttle 1 200` names one server and a latency in milliseconds.
     let are_single_digits =
-        |it: &Servers| matches!(it, Servers::Only(ids) if ids.iter().all(|id| id.0 < 10));
+        |servers: &Servers| matches!(servers, Servers::Only(ids) if ids.iter().all(|id| id.0 < 10));
     let with_commas = c.clone();
     let with_spaces = c.with_blanks_between_servers();
     for (mut ahead, allows_spaces) in [(with_commas, false), (with_spaces, true)] {
         let Ok(servers) = value::servers(&mut ahead) else { continue };
         let latency = if ahead.eat_keyword("off") { Duration::ZERO } else { value::SLOW };
-        if ahead.at_end() && (!allows_spaces || are_single_digits(&servers)) {
+        let may_include_latency = allows_spaces && !are_single_digits(&servers);
+        if ahead.at_end() && !may_include_latency {
             *c = ahead;
             return Ok(Statement::Order(Order::Speed { servers, latency }));
         }
     }
+
     speed(c)
 }
 
+/// Parses the arguments of `disk`: servers, and then the latency of their disks or `stall`.
 pub(super) fn disk(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
     Ok(Statement::Order(match stall_or_latency(c)? {
@@ -75,11 +84,14 @@ pub(super) fn disk(c: &mut Cursor<'_>) -> Result<Statement> {
     }))
 }
 
+/// Parses the servers whose disks get `fault`.
 pub(super) fn disk_fault(c: &mut Cursor<'_>, fault: DiskFault) -> Result<Statement> {
     let servers = value::servers(c)?;
     Ok(Statement::Order(Order::DiskFault { servers, fault }))
 }
 
+/// Parses the arguments of `apply`: servers, and then the latency of their state machines or
+/// `stall`.
 pub(super) fn apply(c: &mut Cursor<'_>) -> Result<Statement> {
     let servers = value::servers(c)?;
     Ok(Statement::Order(match stall_or_latency(c)? {
@@ -102,23 +114,30 @@ fn stall_or_latency(c: &mut Cursor<'_>) -> Result<Option<Duration>> {
     value::duration(c, None).map(Some)
 }
 
+/// Parses the arguments of `partition`: groups of servers separated by `|`, as in `1,2 | 3,4`.
 pub(super) fn partition(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut groups = Vec::new();
-    let mut named = Vec::new();
+    let mut already_grouped = Vec::new();
     loop {
         let start = c.position();
         let group = value::servers(c)?;
-        // `1,2 3,4` is meant as two groups, and must not silently become one.
-        if c.blanks_separate_servers() && groups.is_empty() && c.at_end() && c.has_comma() {
+
+        // Whoever writes `partition 1,2 3,4` means two groups, and forgot the `|`. If blanks
+        // separate servers, that line would silently become a single group of four, so reject it.
+        let is_single_group_with_blanks =
+            c.blanks_separate_servers() && groups.is_empty() && c.at_end();
+        if is_single_group_with_blanks && c.has_comma() {
             return Err(c.expected("`|` between the groups"));
         }
+
         if let Servers::Only(numbers) = &group {
-            if let Some(twice) = numbers.iter().find(|server| named.contains(*server)) {
+            if let Some(twice) = numbers.iter().find(|server| already_grouped.contains(*server)) {
                 let message = format!("{twice} is in two groups");
                 return Err(ParseError::new(c.span_since(start), message));
             }
-            named.extend(numbers);
+            already_grouped.extend(numbers);
         }
+
         groups.push(group);
         if !c.eat_symbol("|") {
             return Ok(Statement::Order(Order::Partition(groups)));
@@ -126,7 +145,7 @@ pub(super) fn partition(c: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// Parses links in one direction, or in both.
+/// Parses network links: `SERVERS -> SERVERS` for one direction, or `SERVERS <-> SERVERS` for both.
 pub(super) fn links(c: &mut Cursor<'_>) -> Result<LinkSet> {
     let from = value::servers(c)?;
     let both_ways = c.eat_symbol("<->");
@@ -137,14 +156,14 @@ pub(super) fn links(c: &mut Cursor<'_>) -> Result<LinkSet> {
     Ok(LinkSet { from, to, both_ways })
 }
 
-/// Parses links; without any, all links are meant.
+/// Parses network links, or returns all links if the line ends here.
 pub(super) fn links_or_all(c: &mut Cursor<'_>) -> Result<LinkSet> {
     if c.at_end() { Ok(LinkSet::ALL) } else { links(c) }
 }
 
 /// Returns the statement that gives `order` for these links: once for `->`, or once in each
 /// direction for `<->`.
-fn on(links: LinkSet, order: impl Fn(Servers, Servers) -> Order) -> Statement {
+fn order_for_links(links: LinkSet, order: impl Fn(Servers, Servers) -> Order) -> Statement {
     if links.both_ways {
         let there = order(links.from.clone(), links.to.clone());
         Statement::BothWays { there, back: order(links.to, links.from) }
@@ -154,38 +173,40 @@ fn on(links: LinkSet, order: impl Fn(Servers, Servers) -> Order) -> Statement {
 }
 
 pub(super) fn cut(c: &mut Cursor<'_>) -> Result<Statement> {
-    Ok(on(links(c)?, |from, to| Order::Cut { from, to }))
+    Ok(order_for_links(links(c)?, |from, to| Order::Cut { from, to }))
 }
 
 pub(super) fn delay(c: &mut Cursor<'_>) -> Result<Statement> {
     let link = links(c)?;
     let latency = value::duration(c, None)?;
     let jitter = c.optional("jitter", |c| value::duration(c, None))?.unwrap_or_default();
-    Ok(on(link, |from, to| Order::Delay { from, to, latency, jitter }))
+    Ok(order_for_links(link, |from, to| Order::Delay { from, to, latency, jitter }))
 }
 
 pub(super) fn loss(c: &mut Cursor<'_>) -> Result<Statement> {
     let probability = value::probability(c)?;
-    Ok(on(links_or_all(c)?, |from, to| Order::Loss { from, to, probability }))
+    Ok(order_for_links(links_or_all(c)?, |from, to| Order::Loss { from, to, probability }))
 }
 
 pub(super) fn duplicate(c: &mut Cursor<'_>) -> Result<Statement> {
     let probability = value::probability(c)?;
-    Ok(on(links_or_all(c)?, |from, to| Order::Duplicate { from, to, probability }))
+    Ok(order_for_links(links_or_all(c)?, |from, to| Order::Duplicate { from, to, probability }))
 }
 
 pub(super) fn reorder(c: &mut Cursor<'_>) -> Result<Statement> {
     let probability = value::probability(c)?;
-    Ok(on(links_or_all(c)?, |from, to| Order::Reorder { from, to, probability }))
+    Ok(order_for_links(links_or_all(c)?, |from, to| Order::Reorder { from, to, probability }))
 }
 
+/// Parses the arguments of `add`: `NUMBER [learner]`.
 pub(super) fn add(c: &mut Cursor<'_>) -> Result<Statement> {
     let server = one_number(c)?;
     Ok(Statement::Order(Order::Add { server, learner: c.eat_keyword("learner") }))
 }
 
-/// Parses the arguments of `create`, which are those of `add` with any number of servers.
+/// Parses the arguments of `create`. It is like `add`, but may name no server or several servers.
 pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
+    // Try the form without a server's number, such as `create` or `create learner`.
     let mut ahead = c.clone();
     // Skip an optional noun, as in `create server`.
     let _ = ["server", "node"].iter().any(|noun| ahead.eat_keyword(noun));
@@ -194,6 +215,7 @@ pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
         *c = ahead;
         return Ok(Statement::Create { servers: Vec::new(), learner });
     }
+
     let servers = value::server_list(c)?;
     Ok(match servers[..] {
         [server] => Statement::Order(Order::Add { server, learner: c.eat_keyword("learner") }),
@@ -201,8 +223,11 @@ pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
     })
 }
 
-/// Parses the arguments of `remove`. `remove 1 2` removes both servers. `remove 1,2` is instead a
-/// single order, which the supervisor refuses; scenarios may rely on that refusal.
+/// Parses the arguments of `remove`.
+///
+/// With spaces, as in `remove 1 2`, the statement removes both servers. With commas, as in `remove
+/// 1,2`, it is a single order that names two servers, which the supervisor refuses. Scenarios may
+/// rely on that refusal.
 pub(super) fn remove(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(match value::servers(c)? {
         Servers::Only(list) if list.len() > 1 && c.blanks_separate_servers() => {
@@ -213,7 +238,7 @@ pub(super) fn remove(c: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 /// Parses the arguments of `members`. Without arguments, the statement shows the members. `list`,
-/// `set`, `add` and `remove` may come first, as on the command line.
+/// `set`, `add` or `remove` may come first, as they do on jangada's command line.
 pub(super) fn members(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.eat_keyword("add") {
         return add(c);
@@ -241,6 +266,7 @@ pub(super) fn priority(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Order(Order::Priority { servers, priority }))
 }
 
+/// Parses the optional server after `transfer`, which is to become the leader.
 pub(super) fn transfer(c: &mut Cursor<'_>) -> Result<Statement> {
     let to = if c.at_end() { None } else { Some(one_number(c)?) };
     Ok(Statement::Order(Order::Transfer(to)))
@@ -263,7 +289,7 @@ pub(super) fn heal(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.at_end() {
         return Ok(Statement::Order(Order::Heal));
     }
-    Ok(on(links(c)?, |from, to| Order::HealLinks { from, to }))
+    Ok(order_for_links(links(c)?, |from, to| Order::HealLinks { from, to }))
 }
 
 pub(super) fn clock_rate(c: &mut Cursor<'_>) -> Result<Statement> {

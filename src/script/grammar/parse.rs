@@ -1,6 +1,12 @@
 //! Parsing a line begins here. This module reads the prefixes and the keyword, and calls the parser
 //! that the table of keywords names. It also parses the settings, and general statements such as
 //! `let`, `wait` and `try`.
+//!
+//! A line has the form `[&] [at SERVER] KEYWORD ARGUMENTS`. The two *prefixes* apply to *file
+//! commands*, which are the calls to the state machine, such as `append` or `propose`.
+//!
+//! Each parser consumes words from the cursor `c`. To look ahead, it parses a copy of the cursor,
+//! `ahead`, and assigns that copy back to `c` if the words match.
 
 use std::time::Duration;
 
@@ -17,12 +23,13 @@ use crate::grammar::expect::EXPECTATIONS;
 use crate::grammar::keywords::{Grammar, Keyword};
 use crate::{ParseError, Snapshots};
 
-/// Parses one line; `None` if it is blank or only a comment.
+/// Parses one line. Returns `None` if the line is blank or only a comment.
 pub fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
-    Cursor::new(line, variables)?.read(self::line).map(|(statement, _)| statement)
+    let (statement, _remarks) = Cursor::new(line, variables)?.read(self::line)?;
+    Ok(statement)
 }
 
-/// Parses the line under the cursor; `None` if it has no statement.
+/// Parses the line under the cursor. Returns `None` if the line has no statement.
 pub(super) fn line(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
     if c.at_end() { Ok(None) } else { statement(c).map(Some) }
 }
@@ -32,33 +39,40 @@ pub(super) fn line(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
 struct Prefix {
     /// Whether the line has `&`, which runs the command in the background.
     background: bool,
-    /// The server after `at`, which is the only one that the command is sent to.
+    /// The server after `at`. The command is sent to this server only.
     at: Option<OneServer>,
-    /// The last prefix, for error messages.
+    /// The token of the last prefix, for error messages. It is `None` if the line has no prefix.
     last: Option<Token>,
 }
 
 impl Prefix {
+    /// Parses the prefixes at the start of a line. They may come in any order, but each only once.
     fn parse(c: &mut Cursor<'_>) -> Result<Self> {
         let mut prefix = Self::default();
         loop {
             let start = c.position();
-            let token = |text: &str| Token { text: text.into(), span: start..start + text.len() };
-            let (token, twice) = if c.eat_symbol("&") {
-                (token("&"), std::mem::replace(&mut prefix.background, true))
+            let (text, is_repeated) = if c.eat_symbol("&") {
+                let is_repeated = prefix.background;
+                prefix.background = true;
+                ("&", is_repeated)
             } else if c.eat_keyword("at") {
-                (token("at"), prefix.at.replace(asked_server(c)?).is_some())
+                let is_repeated = prefix.at.is_some();
+                prefix.at = Some(server_after_at(c)?);
+                ("at", is_repeated)
             } else {
                 return Ok(prefix);
             };
-            if twice {
+
+            let token = Token { text: text.into(), span: start..start + text.len() };
+            if is_repeated {
                 return Err(token.error(format!("`{}` is given twice", token.text)));
             }
             prefix.last = Some(token);
         }
     }
 
-    /// Fails if there is a prefix, because `word` is not a file command.
+    /// Fails if the line has any prefix. Called if the line's keyword, `word`, is not a file
+    /// command.
     fn reject_prefix(&self, word: &str) -> Result<()> {
         match &self.last {
             None => Ok(()),
@@ -72,7 +86,7 @@ impl Prefix {
 }
 
 /// Parses the server after `at`, and adds the usage of `at` to an error.
-fn asked_server(c: &mut Cursor<'_>) -> Result<OneServer> {
+fn server_after_at(c: &mut Cursor<'_>) -> Result<OneServer> {
     value::one_server(c).map_err(|error| match keywords::find(keywords::all(), "at") {
         Some(at) => error.with_usage(at),
         None => error,
@@ -85,8 +99,8 @@ fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
     let token = c.next_word("a word such as `status`; `help` lists them")?;
     let word = keyword(&token, keywords::all(), "help")?;
 
-    // Prefixes are for file commands, with two exceptions: `&` may also precede `expect unknown`,
-    // and `try` with a `propose` or a `query`.
+    // Only file commands may have prefixes, except that `&` is also allowed in
+    // `& expect unknown ...`, `& try propose ...` and `& try query ...`.
     let may_run_in_background = prefix.background && matches!(word.name(), "expect" | "try");
     let parsed = match word.grammar {
         Grammar::File(parse) => parse(c).map(|command| Statement::File {
@@ -111,12 +125,16 @@ fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
     finish(c, word, parsed)
 }
 
-/// Expects the end of the line, and adds the usage of the keyword to an error.
+/// Completes the parsing of the arguments of `word`: returns `parsed` if the line ends here. Adds
+/// the usage of `word` to any error.
 fn finish<T>(c: &mut Cursor<'_>, word: &Keyword, parsed: Result<T>) -> Result<T> {
     parsed.and_then(|value| c.expect_end().map(|()| value)).map_err(|error| error.with_usage(word))
 }
 
-/// Finds a keyword, or suggests the nearest one. `help` is the command that lists the valid ones.
+/// Looks `token` up among the keywords in `words`.
+///
+/// The error for an unknown word suggests the nearest keyword. If none is near, it refers the user
+/// to `help`, the command that lists `words`.
 fn keyword(
     token: &Token,
     words: impl IntoIterator<Item = &'static Keyword> + Clone,
@@ -133,7 +151,7 @@ fn keyword(
 
 /// Parses a file command inside another statement, with or without `at` before it.
 pub(super) fn file_call(c: &mut Cursor<'_>) -> Result<FileCall> {
-    let at = c.optional("at", asked_server)?;
+    let at = c.optional("at", server_after_at)?;
     let token = c.next_word("a file command, such as `append notes.txt hello`")?;
     let word = keyword(&token, keywords::all(), "help")?;
     let Grammar::File(parse) = word.grammar else {
@@ -143,7 +161,8 @@ pub(super) fn file_call(c: &mut Cursor<'_>) -> Result<FileCall> {
     finish(c, word, command).map(|command| FileCall { at, command })
 }
 
-/// Parses an order inside another statement, if one comes next.
+/// Parses an order inside another statement, as in `expect refused crash 2`. Returns `None`, and
+/// consumes nothing, if the next word is not the keyword of an order.
 pub(super) fn order(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
     let mut ahead = c.clone();
     let Ok(token) = ahead.next_word("an order") else { return Ok(None) };
@@ -152,6 +171,7 @@ pub(super) fn order(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
     else {
         return Ok(None);
     };
+
     *c = ahead;
     let parsed = parse(c);
     match finish(c, word, parsed)? {
@@ -163,6 +183,7 @@ pub(super) fn order(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
     }
 }
 
+/// Parses what follows `expect`: a keyword from the table `EXPECTATIONS`, and its arguments.
 pub(super) fn expect(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut token = c.next_word("what to expect; `help expect` lists it")?;
     // Some expectations have a keyword of two words, such as `no leader`.
@@ -171,6 +192,7 @@ pub(super) fn expect(c: &mut Cursor<'_>) -> Result<Statement> {
         token.text = format!("{} {}", token.text, second.text);
         token.span.end = second.span.end;
     }
+
     let word = keyword(&token, EXPECTATIONS, "help expect")?;
     let Grammar::Statement(parse) = word.grammar else {
         return Err(c.expected("an expectation"));
@@ -197,6 +219,7 @@ pub(super) fn binding(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Let { name, binding })
 }
 
+/// Parses what follows `wait`: `leader`, `members`, `jobs` or a duration.
 pub(super) fn wait(c: &mut Cursor<'_>) -> Result<Statement> {
     let within = |c: &mut Cursor<'_>| c.optional("within", |c| value::duration(c, None));
     let wait = if c.eat_keyword("leader") {
@@ -211,9 +234,11 @@ pub(super) fn wait(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Wait(wait))
 }
 
-/// Parses the order, the `propose` or the `query` after `try`; for file commands there is `expect
-/// refused`. The keyword is looked up here, not by a recursive call, so that a line of many `try`s
-/// cannot exhaust the stack.
+/// Parses what follows `try`: an order, a `propose`, a `query`, or `for TIME LINE`. Other file
+/// commands cannot follow `try` directly; a script uses `expect refused` for them.
+///
+/// This function looks the next keyword up itself instead of calling `statement`. With recursion, a
+/// line such as `try try try ...` could exhaust the stack.
 pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.eat_keyword("for") {
         return attempt_for(c);
@@ -221,7 +246,7 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
 
     // `try propose ...` or `try query ...`, perhaps with `at SERVER` before the call.
     let mut ahead = c.clone();
-    ahead.optional("at", asked_server)?;
+    ahead.optional("at", server_after_at)?;
     if ahead.eat_keyword("propose") || ahead.eat_keyword("query") {
         return file_call(c).map(|call| Statement::TryCall { call, background: false });
     }
@@ -246,7 +271,7 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
     Err(ParseError::new(c.span_since(start), message))
 }
 
-/// Parses what follows `try for`.
+/// Parses what follows `try for`: a duration, and the statement to try for that long.
 fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     let time = value::duration(c, None)?;
     let start = c.position();
@@ -255,14 +280,14 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     // stack.
     let mut ahead = c.clone();
     Prefix::parse(&mut ahead)?;
-    let line = if ahead.eat_keyword("try") {
+    let tried = if ahead.eat_keyword("try") {
         *c = ahead;
         None
     } else {
         Some(statement(c)?)
     };
 
-    match line {
+    match tried {
         // `None` stands for the nested `try`.
         None
         | Some(
@@ -282,7 +307,7 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// The average think time of a client, by default.
+/// The average time that a client waits between two commands, if `clients` has no `every` clause.
 const DEFAULT_THINK_TIME: Duration = Duration::from_millis(50);
 
 /// Parses what follows `clients`: `COUNT for DURATION`, and then the optional clauses, in a fixed
@@ -293,17 +318,22 @@ pub(super) fn clients(c: &mut Cursor<'_>) -> Result<Statement> {
         return Err(c.expected("`for` and a duration"));
     }
     let time = value::duration(c, Some("s"))?;
+
     let every = c.optional("every", |c| value::duration(c, Some("ms")))?;
     let at = c.optional("at", value::one_server)?;
     let reading = c.optional("reading", |c| {
         let reading = c.eat_one_of(&value::CONSISTENCIES);
         reading.ok_or_else(|| c.expected("linearizable, lease or stale"))
     })?;
-    let workload = match c.optional("locking", crate::grammar::locks::time_to_live)? {
-        Some(ttl) => Workload::Locks(ttl),
-        None if c.eat_keyword("using") => c.expect_keyword("all").map(|()| Workload::All)?,
-        None => Workload::Files,
+    let workload = if let Some(ttl) = c.optional("locking", crate::grammar::locks::time_to_live)? {
+        Workload::Locks(ttl)
+    } else if c.eat_keyword("using") {
+        c.expect_keyword("all")?;
+        Workload::All
+    } else {
+        Workload::Files
     };
+
     let every = every.unwrap_or(DEFAULT_THINK_TIME);
     let reading = reading.unwrap_or_default();
     Ok(Statement::Clients(Clients { count, time, every, at, reading, workload }))
@@ -318,8 +348,7 @@ pub(super) fn events(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.at_end() {
         return Ok(Statement::Events(None));
     }
-    let most = u64::from(u32::MAX);
-    let count = value::number(c, "a number of events", 1, most)?;
+    let count = value::number(c, "a number of events", 1, u64::from(u32::MAX))?;
     Ok(Statement::Events(usize::try_from(count).ok()))
 }
 
@@ -342,6 +371,7 @@ pub(super) fn disks_setting(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Setting(Setting::Disks(kind)))
 }
 
+/// Parses what follows `snapshots`: `every ENTRIES [keep ENTRIES]`.
 pub(super) fn snapshots_setting(c: &mut Cursor<'_>) -> Result<Statement> {
     c.expect_keyword("every")?;
     let every = value::number(c, "entries", 1, u64::MAX)?;

@@ -1,5 +1,9 @@
 //! A line can be valid and still not mean what its writer thought, as with a number without a unit
-//! or with typographic quotes. Remarks tell the writer how such a line was read.
+//! or with typographic quotes. A *remark* is a note that tells the writer how such a line was
+//! interpreted.
+//!
+//! The parsers call the `on_*` functions to create remarks, and the cursor collects them. This
+//! module also has the checks that turn similar mistakes into errors, or add a hint to an error.
 
 use std::time::Duration;
 
@@ -16,7 +20,7 @@ use crate::grammar::parse::parse;
 /// The characters that word processors and chat programs substitute for plain quotes.
 pub(crate) const TYPOGRAPHIC_QUOTES: [char; 9] = ['“', '”', '„', '‘', '’', '‚', '«', '»', '`'];
 
-/// How a part of a line was read.
+/// A note for the user on how the parser interpreted a part of a line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Remark {
     /// The sentence to show to the writer of the line.
@@ -35,16 +39,19 @@ enum Kind {
 }
 
 impl Remark {
+    /// Creates the remark that the text `typed` is read as `meant`, which is what most people mean.
     pub(crate) fn usual(typed: &str, meant: impl std::fmt::Display) -> Self {
         Self { text: format!("{} is read as {meant}", quoted(typed)), kind: Kind::Usual }
     }
 
+    /// Creates the same text as `usual`, but as a warning: the writer may have meant something
+    /// else.
     pub(crate) fn doubtful(typed: &str, meant: impl std::fmt::Display) -> Self {
         Self { kind: Kind::Doubtful, ..Self::usual(typed, meant) }
     }
 
-    /// Whether the remark should be shown even in a run that does not print the result of each
-    /// line.
+    /// Returns whether the remark should be shown even in a run that does not print the result of
+    /// each line.
     pub fn is_warning(&self) -> bool {
         self.kind != Kind::Usual
     }
@@ -59,10 +66,11 @@ pub fn remarks(line: &str, variables: &Variables) -> Vec<Remark> {
 /// Returns the statement on a line and its [`remarks`], or `None` if the line has no valid
 /// statement.
 pub fn with_remarks(line: &str, variables: &Variables) -> Option<(Statement, Vec<Remark>)> {
-    let read = Cursor::new(line, variables).and_then(|c| c.read(parse::line));
-    let Ok((Some(statement), mut remarks)) = read else { return None };
-    // Rounding does not matter here: `why` sets no timer, and if a `wait` takes too long, the next
-    // `wait` makes up for it.
+    let parsed = Cursor::new(line, variables).and_then(|c| c.read(parse::line));
+    let Ok((Some(statement), mut remarks)) = parsed else { return None };
+
+    // Drop the remarks about rounding to milliseconds where it does not matter. `why` sets no
+    // timer. If rounding makes a `wait` too long, the next `wait` is shortened to make up for it.
     if matches!(statement, Statement::Why(_) | Statement::Wait(Wait::Time(_))) {
         remarks.retain(|remark| remark.kind != Kind::Rounded);
     }
@@ -71,13 +79,13 @@ pub fn with_remarks(line: &str, variables: &Variables) -> Option<(Statement, Vec
 
 /// Returns a remark if a timer may round this duration up to whole milliseconds.
 pub(crate) fn on_time(time: Duration) -> Option<Remark> {
-    let whole = Duration::from_millis(time.as_nanos().div_ceil(1_000_000) as u64);
-    if whole == time {
+    let rounded = Duration::from_millis(time.as_nanos().div_ceil(1_000_000) as u64);
+    if rounded == time {
         return None;
     }
     let typed = Time(time);
     Some(Remark {
-        text: format!("timers count whole milliseconds, so {typed} can become {}", Time(whole)),
+        text: format!("timers count whole milliseconds, so {typed} can become {}", Time(rounded)),
         kind: Kind::Rounded,
     })
 }
@@ -92,8 +100,10 @@ pub(crate) fn on_bare_word(word: &str) -> Option<Remark> {
             format!("one word: the space in it is the special character U+{code:04X}"),
         ));
     }
-    let why = "a word with its quotes: only \" and ' enclose one";
-    word.starts_with(TYPOGRAPHIC_QUOTES).then(|| Remark::doubtful(word, why))
+    if word.starts_with(TYPOGRAPHIC_QUOTES) {
+        return Some(Remark::doubtful(word, "a word with its quotes: only \" and ' enclose one"));
+    }
+    None
 }
 
 /// Returns a remark if an unquoted text contains something that looks like syntax.
@@ -106,12 +116,14 @@ pub(crate) fn on_verbatim(text: &str, variables: &Variables) -> Option<Remark> {
         let rest = rest.strip_prefix('{').unwrap_or(rest);
         variables.contains_key(&rest[..name_length(rest)])
     };
-    let lower = text.to_lowercase();
-    let found = [
+    let lowercase = text.to_lowercase();
+
+    // Each row has a test for something that looks like syntax, and its name in the remark.
+    let checks = [
         (text.starts_with(is_quote) && text.matches(is_quote).count() > 1, "the quotes"),
         (words(text).any(|word| word.starts_with('#')), "the comment"),
         (
-            ["if rev", "if-rev", "if lock", "if-lock"].iter().any(|it| lower.contains(it)),
+            ["if rev", "if-rev", "if lock", "if-lock"].iter().any(|it| lowercase.contains(it)),
             "the condition",
         ),
         (text.split('$').skip(1).any(starts_with_variable), "the `$`"),
@@ -119,19 +131,25 @@ pub(crate) fn on_verbatim(text: &str, variables: &Variables) -> Option<Remark> {
         (words(text).last() == Some("&"), "the `&`"),
         (text.ends_with(is_blank), "the spaces at its end"),
     ];
-    let found: Vec<_> = found.iter().filter(|(has, _)| *has).map(|(_, what)| *what).collect();
+    let found: Vec<_> =
+        checks.iter().filter(|(is_present, _)| *is_present).map(|(_, name)| *name).collect();
+    if found.is_empty() {
+        return None;
+    }
+
     let meant = format!(
         "text, with {}: without double quotes, the text is the whole rest of the line",
         found.join(" and ")
     );
-    (!found.is_empty()).then(|| Remark::doubtful(text, meant))
+    Some(Remark::doubtful(text, meant))
 }
 
 /// Refuses an unquoted text that ends with `if revision N`. The writer probably meant a condition,
 /// and reading those words as text would make the change unconditional.
 pub(crate) fn refuse_condition(text: &Token) -> Result<()> {
     let words: Vec<_> = words(&text.text).collect();
-    let is_condition = |at: usize| match &words[at..] {
+    // Tests whether the words from `start` on are `if revision N`, followed by at most a comment.
+    let is_condition = |start: usize| match &words[start..] {
         [first, second, number, rest @ ..] => {
             first.eq_ignore_ascii_case("if")
                 && second.eq_ignore_ascii_case("revision")
@@ -164,9 +182,11 @@ pub(crate) fn blame_lookalike(line: &str, mut error: ParseError) -> ParseError {
     error
 }
 
-/// Checks a line that is not UTF-8, and whose non-ASCII characters were therefore guessed. The
-/// guess must not affect what the line does, so the line must parse to the same statement when
-/// those characters are replaced with ASCII ones.
+/// Checks a line that was not valid UTF-8 in its file, and was decoded as Latin-1 instead.
+///
+/// That encoding is only a guess, so the non-ASCII characters may be wrong. This is harmless in a
+/// comment, for example. The line is accepted if it parses to the same statement after those
+/// characters are replaced with ASCII characters.
 ///
 /// # Errors
 /// If a guessed character matters, as it does in a name or a text.
@@ -178,14 +198,15 @@ pub fn check_guess(line: &str) -> Result<()> {
         _ => '?',
     };
 
-    // Bind every variable that the line mentions. Any values will do, as long as they differ.
+    // An unbound variable would be a parse error, so bind every variable that the line mentions.
+    // Any values will do, as long as they differ.
     let names = line.split('$').skip(1).map(|rest| rest.trim_start_matches('{'));
     let names = names.map(|rest| rest[..name_length(rest)].to_owned());
     let values = (1..).map(|number| Value::Server(jangada_raft::ServerId(u64::MAX - number)));
-    let variables = names.zip(values).collect();
+    let variables: Variables = names.zip(values).collect();
 
-    let read = |line: &str| parse(line, &variables).ok();
-    if read(line) == read(&line.chars().map(to_ascii).collect::<String>()) {
+    let ascii_line: String = line.chars().map(to_ascii).collect();
+    if parse(line, &variables).ok() == parse(&ascii_line, &variables).ok() {
         return Ok(());
     }
 

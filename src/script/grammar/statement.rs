@@ -1,7 +1,10 @@
 //! A parsed line is a [`Statement`]. This module defines it and its parts, which the laboratory and
 //! the console execute.
 //!
-//! A *lock holder* is a client that a script names when it takes a lock, as in `lock a as ada`.
+//! - A *file command* is a call to the state machine, such as `append` or `propose`.
+//! - A *job* is a command or a group of clients that runs in the background.
+//! - A *lock holder* is a client that a script names when it takes a lock, as in `lock a as ada`.
+//! - A *session* here is a run of the console, and not a client's session in the cluster.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -25,53 +28,56 @@ use crate::grammar::locks::Claim;
 /// statement.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Statement {
-    /// An order to the supervisor. The statement fails if it is refused.
+    /// An order to the cluster's supervisor. The statement fails if the order is refused.
     Order(Order),
-    /// An order about links written with `<->`, which is given once for each direction.
+    /// An order about network links in both directions, as in `cut 1 <-> 2`. It consists of one
+    /// order for each direction.
     BothWays {
         /// The order for the links from left to right.
         there: Order,
         /// The order for the links from right to left.
         back: Order,
     },
-    /// `create` with no server number, or with several. Which orders it gives depends on the
-    /// cluster.
+    /// `create` with no server number, or with several. It is not a plain `Order`, because the
+    /// orders that it needs depend on the state of the cluster when it runs.
     Create {
-        /// The new servers. Without any, one server gets the next free number.
+        /// The new servers. If the list is empty, one server is created with the next free number.
         servers: Vec<ServerId>,
-        /// Whether the new server is a learner. Only a single one can be.
+        /// Whether the new server is a learner. Always false if several servers are created.
         learner: bool,
     },
     /// `remove` with several servers, separated by spaces.
     Remove(Vec<ServerId>),
-    /// An order that may be refused, in which case nothing happens.
+    /// An order after `try`. If the order is refused, nothing happens and the statement succeeds.
     Try(Order),
     /// An order that only a sandbox can carry out.
     Intervene(Intervention),
-    /// An order for a sandbox that may be refused, in which case nothing happens.
+    /// Like `Try`, for an order that only a sandbox can carry out.
     TryIntervene(Intervention),
-    /// Shows the messages in flight, or the one with this number.
+    /// Lists the messages in flight between servers, or shows only the message with this number.
     Messages(Option<u64>),
-    /// A line that may fail, and that is given up after this time.
+    /// `try for TIME LINE`: runs a statement for a limited time, and tolerates its failure.
     TryFor {
         /// How long the line may take.
         time: Duration,
         /// The statement to try.
         line: Box<Statement>,
     },
-    /// From here on, each line finishes as it would if it were typed at the prompt in virtual time.
-    /// The scenario then does not wait for its background jobs at the end.
+    /// `as-typed`: runs the remaining lines as if they were typed at the prompt in virtual time.
+    /// Each line then ends only once no task has anything left to do at the current virtual time,
+    /// and the scenario does not wait for its background jobs at the end.
     AsTyped,
     /// Starts simulated clients in the background.
     Clients(Clients),
-    /// A call to the state machine. The statement fails unless it is carried out.
+    /// A call to the state machine. The statement fails unless the call is carried out.
     File {
         /// The command, and the server to ask.
         call: FileCall,
         /// `&`: the script continues while the command runs, until `wait jobs`.
         background: bool,
     },
-    /// `& expect unknown`: a background command whose client must not learn whether it took effect.
+    /// `& expect unknown`: runs a file command in the background, and expects its outcome to be
+    /// unknown, which means that the client cannot tell whether the command took effect.
     ExpectUnknownInBackground(FileCall),
     /// A `propose` or a `query` after `try`, which succeeds whatever the outcome of the call.
     TryCall {
@@ -81,7 +87,8 @@ pub enum Statement {
         background: bool,
     },
     /// Names the state machine that a scenario is for. This is stored as the scenario's first step,
-    /// and not as a setting, because a new field in the public `Scenario` would break programs.
+    /// and not as a setting. A setting would need a new field in the public struct `Scenario`,
+    /// which would break the programs that construct it.
     Machine(String),
     /// Restarts servers with the old or the new program of an upgrade.
     Install {
@@ -106,9 +113,9 @@ pub enum Statement {
     Members,
     /// Shows the logs of these servers.
     Log(Servers),
-    /// Shows the latest events: this many, or a default number.
+    /// Shows this many of the latest events, or a default number of them for `None`.
     Events(Option<usize>),
-    /// Switches the live notices on or off.
+    /// Toggles whether the console prints events as they happen.
     Watch,
     /// Shows the changes of files as they are committed.
     WatchFiles(WatchFiles),
@@ -122,7 +129,7 @@ pub enum Statement {
     Quit,
     /// Asks for the cause of something.
     Why(AnyInquiry),
-    /// `why` alone, which is about whatever has gone wrong.
+    /// `why` without a question. Asks for the cause of a safety violation or of a failed call.
     WhyFailed,
     /// Moves the session in virtual time.
     TimeTravel(TimeTravel),
@@ -141,7 +148,7 @@ pub enum Statement {
     Setting(Setting),
 }
 
-/// One of the two programs of an upgrade.
+/// The old or the new version of a custom state machine, in a scenario that tests an upgrade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Program {
     /// The program that the cluster is upgraded from.
@@ -150,7 +157,10 @@ pub enum Program {
     New,
 }
 
-/// Clients with sessions of their own. Their commands are drawn from the seed; the answers are part
+/// The arguments of `clients`, which starts simulated clients, each with its own session in the
+/// cluster.
+///
+/// The clients choose random commands, based on the run's seed. The responses become part
 /// of the history that `expect linearizable` checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Clients {
@@ -158,45 +168,48 @@ pub struct Clients {
     pub count: u64,
     /// How long they run.
     pub time: Duration,
-    /// The average time that each waits before its next command.
+    /// The average time that a client waits before its next command.
     pub every: Duration,
     /// The only server that the clients contact, whether it leads or not. If this is set, every
     /// second client only reads. Without it, the clients ask any server that answers.
     pub at: Option<OneServer>,
-    /// The consistency of their reads. Stale reads are not part of the history; instead, what they
-    /// return is compared with the files at the index that they report, and `expect linearizable`
-    /// fails on a mismatch.
+    /// The consistency of the clients' reads.
+    ///
+    /// Stale reads are not part of the history. Instead, each stale read reports the log index that
+    /// it saw, and `expect linearizable` fails if the result of the read differs from the files at
+    /// that index.
     pub reading: Consistency,
     /// Which commands they use.
     pub workload: Workload,
 }
 
-/// What clients do.
+/// Which commands simulated clients send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Workload {
-    /// They write, read, rename and delete a few files.
+    /// The clients write, read, rename and delete a few files.
     Files,
-    /// They take locks with this TTL, and use only the files that the locks guard.
+    /// The clients take locks with this TTL, and use only the files that the locks guard.
     Locks(Duration),
-    /// They use every command and query on files of their own, and a model predicts each answer.
+    /// The clients use every command and query on files of their own. Each response is checked
+    /// against the prediction of a model.
     All,
 }
 
-/// Which file changes are shown: each once, in the order of the log.
+/// The arguments of `watch files`, which shows each change of a file once, in the order of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WatchFiles {
-    /// Changes from this index on; without it, from now on.
+    /// The log index from which changes are shown. `None` shows only future changes.
     pub from: Option<Index>,
-    /// For how long; without it, until interrupted.
+    /// How long to watch. `None` watches until the user interrupts.
     pub time: Option<Duration>,
 }
 
-/// A question, and the moment it is about.
+/// A `why` question, and the moment of the run that it asks about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Inquiry {
     /// What to explain.
     pub question: Question,
-    /// The time since the start; without it, now.
+    /// The moment to explain, as the time since the start of the run. `None` means now.
     pub at: Option<Duration>,
 }
 
@@ -216,28 +229,28 @@ pub enum Question {
 /// How to move in virtual time, at the prompt.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum TimeTravel {
-    /// Lets time pass: this much, or until interrupted.
+    /// Lets this much time pass. With `None`, time passes until the user interrupts.
     Play(Option<Duration>),
-    /// Sets the virtual seconds per second of real time; `None` is as many as possible.
+    /// Sets how many virtual seconds pass per second of real time. `None` runs as fast as possible.
     Pace(Option<f64>),
     /// Lets time pass until this many messages between servers have arrived.
     Step(u64),
-    /// Lets time pass until the next event worth a notice.
+    /// Lets time pass until the next event that is important enough for the console to print.
     StepEvent,
     /// Goes back by this much time.
     Rewind(Duration),
     /// Goes to this time since the start.
     Goto(Duration),
-    /// Discards what is recorded after this moment.
+    /// Discards the part of the recorded session that lies after the current virtual time.
     Fork,
     /// Shows the recorded steps.
     Timeline,
 }
 
-/// A file command, and the server to ask: only this one, or any that answers.
+/// A file command, and the server to send it to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileCall {
-    /// The only server to ask, if the line has `at`.
+    /// The only server to ask, if the line has `at`. Otherwise any server may respond.
     pub at: Option<OneServer>,
     /// What to ask for.
     pub command: FileCommand,
@@ -258,7 +271,7 @@ pub enum FileView {
     /// The whole current version.
     #[default]
     Whole,
-    /// The whole version that was current when this entry had been applied.
+    /// The whole version that was current right after the entry at this index was applied.
     At(Index),
     /// A range of bytes of a single revision, by default the current one.
     Bytes {
@@ -274,7 +287,7 @@ pub enum FileView {
 pub struct Load {
     /// The path of the file on the host.
     pub path: String,
-    /// The file's name; without one, the last component of the path.
+    /// The name of the file in the file store. It defaults to the last component of `path`.
     pub name: Option<String>,
     /// Whether to replace an existing file of this name; otherwise the command is refused.
     pub replace: bool,
@@ -300,53 +313,55 @@ impl Content {
     }
 }
 
-/// Something that a statement refers to.
+/// A file name or path inside a statement. It is borrowed mutably, so that a visitor can rewrite
+/// it.
 pub enum Reference<'a> {
-    /// A replicated file: its name, its uuid or the beginning of it.
+    /// A file in the file store, given by its name, its UUID or a prefix of its UUID.
     File(&'a mut String),
     /// A path on the host.
     Path(&'a mut String),
-    /// A path on the host that is written.
+    /// A path on the host that the statement writes to.
     Output(&'a mut String),
 }
 
 /// What a `wait` statement waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Wait {
-    /// This much time.
+    /// Waits for this much time.
     Time(Duration),
-    /// A leader that a majority follows, for at most this long.
+    /// Waits until there is a leader that a majority follows. The field is the timeout, if it is
+    /// not the default.
     Leader(Option<Duration>),
-    /// Exactly these voters, with no membership change in progress.
+    /// Waits until exactly these servers are the voters, and no membership change is in progress.
     Members {
         /// The voters that the cluster must have.
         voters: Vec<ServerId>,
         /// The longest time to wait, if it is not the default.
         within: Option<Duration>,
     },
-    /// All commands and clients in the background.
+    /// Waits until all commands and clients that run in the background have finished.
     Jobs,
 }
 
 /// The value that `let` binds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Binding {
-    /// The uuid of the file that this loads.
+    /// Loads a host file into the file store, and binds the UUID of the stored file.
     Load(Load),
     /// The server that leads now.
     Leader,
-    /// The follower that is up and has the lowest number.
+    /// The lowest-numbered follower that is up.
     Follower,
 }
 
 /// What an `expect` statement asserts.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Expectation {
-    /// The cluster is in this state, or will be within some time; zero means now.
+    /// The cluster is in this state, or reaches it within a time limit.
     State {
         /// The state to reach.
         state: ClusterState,
-        /// The longest time to wait for it.
+        /// The longest time to wait for the state. If this is zero, the state must hold now.
         within: Duration,
     },
     /// The cluster reaches this state within `within`, and then stays in it for `time`. If the
@@ -354,17 +369,17 @@ pub enum Expectation {
     Lasting {
         /// The state to stay in.
         state: ClusterState,
-        /// The longest time to wait for it to begin.
+        /// The longest time to wait for the state to begin.
         within: Duration,
-        /// How long it must last.
+        /// How long the state must last.
         time: Duration,
     },
-    /// This expectation, which is not about a state, does not hold.
+    /// The inner expectation does not hold. Expectations about a state of the cluster are negated
+    /// with `ClusterState::Not` instead.
     Not(Box<Expectation>),
-    /// The order, a [`Statement::Order`] or the like, is refused for a reason that contains this
-    /// text.
+    /// An order is refused. The order is a [`Statement::Order`] or the like.
     RefusedOrder {
-        /// A part of the reason. Without it, any reason will do.
+        /// A text that the reason for the refusal must contain. With `None`, any reason will do.
         because: Option<String>,
         /// The order to give.
         order: Box<Statement>,
@@ -376,18 +391,19 @@ pub enum Expectation {
         /// The time limit for both together.
         within: Duration,
     },
-    /// Within 5 s, no alarm of a custom state machine is overdue by the leader's clock.
+    /// A custom state machine can set an alarm, to be woken at a given time. This expects that,
+    /// within 5 s, no alarm is overdue according to the leader's clock.
     Woken,
-    /// The command is refused, for a reason that contains this text.
+    /// A file command is refused.
     Refused {
-        /// A part of the reason. Without it, any reason will do.
+        /// A text that the reason for the refusal must contain. With `None`, any reason will do.
         because: Option<String>,
         /// The call to make.
         call: FileCall,
     },
-    /// Whether the command took effect is unknown to the client.
+    /// The client of this file command cannot tell whether the command took effect.
     Unknown(FileCall),
-    /// A `propose` has this reply, or a `query` this answer.
+    /// A `propose` or a `query` returns the expected value.
     Reply {
         /// The expected reply or answer.
         reply: Json,
@@ -408,20 +424,21 @@ pub enum Expectation {
 /// A state of the cluster that may take time to reach.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClusterState {
-    /// There is a leader that a majority follows: this one, if it is given.
+    /// There is a leader that a majority follows. If a server is given, it must be that leader.
     Leader(Option<ServerId>),
     /// There is no leader that a majority follows.
     NoLeader,
-    /// Exactly these servers are voters, the leader knows this to be committed, and no membership
-    /// change is in progress.
+    /// Exactly these servers are voters, the leader knows that this membership is committed, and no
+    /// membership change is in progress.
     Members(Vec<ServerId>),
-    /// Exactly these members are learners, and the leader knows this to be committed.
+    /// Exactly these members are learners, and the leader knows that this membership is committed.
     Learners(Vec<ServerId>),
-    /// Each of these servers has a snapshot, or one whose last index is within this bound.
+    /// Each of these servers has a snapshot.
     Snapshot {
         /// The servers to check.
         servers: Servers,
-        /// The bound on the snapshot's last index.
+        /// The bound that the snapshot's last index must satisfy. With `None`, any snapshot will
+        /// do.
         index: Option<Bound>,
     },
     /// All servers that are up hold the same files with the same contents.
@@ -451,7 +468,7 @@ pub enum ClusterState {
         /// The bound on the current term.
         term: Bound,
     },
-    /// This many servers believe that they lead.
+    /// The number of servers that consider themselves leader is within this bound.
     Leaders(Bound),
     /// Each of these servers has this entry.
     HasEntry {
@@ -472,9 +489,10 @@ pub enum ClusterState {
     RepeatedCommand,
     /// A read has missed a change that was acknowledged before it began.
     StaleRead,
-    /// This property was violated, or any.
+    /// This safety property was violated. With `None`, a violation of any property will do.
     Violated(Option<Property>),
-    /// The cluster is not in this state. If it is about several servers, none of them is.
+    /// The cluster is not in the inner state. If that state names several servers, it must be false
+    /// for each of them: `expect not role 1,2 leader` means that neither server leads.
     Not(Box<ClusterState>),
     /// Each of these servers has applied all that the leader has committed.
     CaughtUp(Servers),
@@ -498,8 +516,8 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// The comparison operators. Each comes before its own prefixes, so that `>=` is not read as
-    /// `>`.
+    /// The comparison operators. The parser tries them in this order, so the two-character
+    /// operators come first. Otherwise `>=` would be read as `>`.
     pub(crate) const SIGNS: [&str; 6] = [">=", "<=", "!=", ">", "<", "="];
 
     /// Returns the bound `>= number`.
@@ -507,26 +525,27 @@ impl Bound {
         Self { sign: ">=", number }
     }
 
-    /// Whether this number is within the bound.
+    /// Returns whether `number` satisfies the comparison.
     pub fn admits(self, number: u64) -> bool {
         match number.cmp(&self.number) {
-            Ordering::Less => self.sign.starts_with(['<', '!']),
+            Ordering::Less => matches!(self.sign, "<" | "<=" | "!="),
             Ordering::Equal => matches!(self.sign, ">=" | "<=" | "="),
-            Ordering::Greater => self.sign.starts_with(['>', '!']),
+            Ordering::Greater => matches!(self.sign, ">" | ">=" | "!="),
         }
     }
 }
 
 impl Statement {
-    /// Whether the statement expects a safety property to be violated. A violation then does not
-    /// fail the run.
+    /// Returns whether the statement expects a safety property to be violated. A violation then
+    /// does not fail the run.
     pub fn expects_violation(&self) -> bool {
         use Expectation::{Lasting, State};
         let Self::Expect(State { state, .. } | Lasting { state, .. }) = self else { return false };
         matches!(state, ClusterState::Violated(_))
     }
 
-    /// Whether the statement works only in a sandbox, and not on a cluster of real processes.
+    /// Returns whether the statement works only in a sandbox, and not on a cluster of real
+    /// processes.
     pub fn needs_sandbox(&self) -> bool {
         use Expectation::{Lasting, RefusedOrder, State};
         match self {
@@ -554,7 +573,8 @@ impl ClusterState {
         }
     }
 
-    /// Whether the state is about past events that only the invariant monitor of a sandbox records.
+    /// Returns whether the state is about past events that only the invariant monitor of a sandbox
+    /// records.
     fn needs_monitor(&self) -> bool {
         match self {
             Self::Committed(_)
@@ -568,7 +588,7 @@ impl ClusterState {
         }
     }
 
-    /// Expects this state within some time.
+    /// Returns the expectation that the cluster reaches this state within the given time.
     pub fn within(self, within: Duration) -> Expectation {
         Expectation::State { state: self, within }
     }
@@ -577,17 +597,17 @@ impl ClusterState {
 /// The role or condition of a server, as expectations name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It follows a leader, or waits to hear from one.
+    /// The server follows a leader, or waits to hear from one.
     Follower,
-    /// It asks for pre-votes.
+    /// The server asks for pre-votes.
     PreCandidate,
-    /// It asks for votes. A pre-candidate also satisfies an expectation of this role.
+    /// The server asks for votes. A pre-candidate also satisfies an expectation of this role.
     Candidate,
-    /// It leads, and no other server leads a later term.
+    /// The server leads, and no other server leads a later term.
     Leader,
-    /// It believes that it leads, but another server leads a later term.
+    /// The server believes that it leads, but another server leads a later term.
     Stale,
-    /// It is down: crashed or stopped.
+    /// The server is down: crashed or stopped.
     Dead,
 }
 
@@ -624,5 +644,6 @@ pub enum Value {
     Server(ServerId),
 }
 
-/// The variables by name. Each line of a scenario binds at most one, which bounds their number.
+/// The variables by name. The map needs no size limit of its own, because each line of a scenario
+/// adds at most one variable.
 pub type Variables = BTreeMap<String, Value>;

@@ -1,5 +1,5 @@
-//! These functions parse the statements that move a session in virtual time: `play`, `pace`,
-//! `step`, `rewind` and `goto`.
+//! These functions parse the statements that move a console session in virtual time: `play`,
+//! `pace`, `step`, `rewind` and `goto`.
 
 use super::value;
 use crate::grammar::cursor::{Cursor, Result};
@@ -8,7 +8,7 @@ use crate::grammar::statement::{Statement, TimeTravel};
 
 /// The most messages that one `step` delivers.
 const MAX_STEP: u64 = 100_000;
-/// The slowest and the fastest pace that can be set.
+/// The paces that can be set. A *pace* is the number of virtual seconds per second of real time.
 const PACES: std::ops::RangeInclusive<f64> = 0.001..=1000.0;
 
 pub(super) fn play(c: &mut Cursor<'_>) -> Result<Statement> {
@@ -25,10 +25,10 @@ pub(super) fn pace(c: &mut Cursor<'_>) -> Result<Statement> {
         Some(factor) => Ok(Statement::TimeTravel(TimeTravel::Pace(Some(factor)))),
         None => {
             let found = quoted(&token.text);
-            let slow = PACES.start();
-            let fast = PACES.end();
+            let slowest = PACES.start();
+            let fastest = PACES.end();
             Err(token.error(format!(
-                "{found} is not a pace: expected {slow} to {fast} times real time, or max"
+                "{found} is not a pace: expected {slowest} to {fastest} times real time, or max"
             )))
         }
     }

@@ -1,5 +1,9 @@
 //! These functions parse the values that many statements share: durations, probabilities, counts
 //! and servers. `jangada-engine` has the code that formats them.
+//!
+//! A parameter named `what` describes the expected value for error messages, as in "a seed". Some
+//! parsers also record a *remark* in the cursor: a note that tells the user how an ambiguous value
+//! was interpreted.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -27,25 +31,29 @@ pub(crate) const MAX_SERVERS: u64 = MAX_MEMBERS as u64;
 /// Parses a duration. A number without a unit is read in `unit`, or is an error if `unit` is
 /// `None`.
 pub(crate) fn duration(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration> {
-    let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let is_bare_number =
+        |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let (time, token) = c.value("a duration, such as 200ms or 2s", |text| match unit {
-        Some(unit) if is_plain(text) => parse_duration(&format!("{text}{unit}")),
+        Some(unit) if is_bare_number(text) => parse_duration(&format!("{text}{unit}")),
         _ => parse_duration(text),
     })?;
+
     if let Some(unit) = unit
-        && is_plain(&token.text)
+        && is_bare_number(&token.text)
         && !time.is_zero()
     {
         // Tell the writer which unit was assumed. People mostly mean seconds, so any other unit
         // gets a warning.
-        let remark = if unit == "s" { Remark::usual } else { Remark::doubtful };
-        c.remark(Some(remark(&token.text, format!("{} {unit}", token.text))));
+        let new_remark = if unit == "s" { Remark::usual } else { Remark::doubtful };
+        c.remark(Some(new_remark(&token.text, format!("{} {unit}", token.text))));
     }
+
+    // Warn if a timer would round the duration up to whole milliseconds.
     c.remark(remark::on_time(time));
     Ok(time)
 }
 
-/// Parses a range of durations, such as `150ms..300ms`.
+/// Parses a range of durations, such as `150ms..300ms`, and returns its two ends.
 pub(crate) fn duration_range(c: &mut Cursor<'_>) -> Result<(Duration, Duration)> {
     let parse = |text: &str| {
         let (min, max) = jangada_text::duration_range(text)?;
@@ -68,7 +76,11 @@ fn at_most_a_day(time: Duration) -> std::result::Result<Duration, String> {
     if time <= MAX_DURATION { Ok(time) } else { Err("a duration can be at most 24h".to_owned()) }
 }
 
-/// Parses `fast`, `normal`, `slow` (in classroom projects `high`, `medium`, `low`) or a duration.
+/// Parses a latency: `fast`, `normal`, `slow` or a duration. `unit` is the unit of a bare number,
+/// as for `duration`.
+///
+/// Classroom Raft projects call the three speeds `high`, `medium` and `low`, so these words are
+/// accepted too.
 pub(crate) fn latency(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration> {
     let start = c.clone();
     let token = c.next_word("fast, normal, slow or a duration")?;
@@ -77,6 +89,7 @@ pub(crate) fn latency(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration
         "normal" | "medium" => Ok(NORMAL),
         "slow" | "low" => Ok(SLOW),
         text if text.starts_with(|c: char| c.is_ascii_digit() || c == '.') => {
+            // Go back, and parse the word again as a duration.
             *c = start;
             duration(c, unit)
         }
@@ -96,9 +109,10 @@ pub(crate) fn probability(c: &mut Cursor<'_>) -> Result<f64> {
     };
     let (probability, token) = c.value("a probability, such as 10%", parse)?;
     if probability > 0.0 && !token.text.ends_with('%') {
-        // The writer of a plain `1` may have meant 1%.
-        let remark = if probability == 1.0 { Remark::doubtful } else { Remark::usual };
-        c.remark(Some(remark(&token.text, Percent(probability))));
+        // Show the number as a percentage. A plain `1` is 100%, but its writer may have meant 1%,
+        // so it gets a warning.
+        let new_remark = if probability == 1.0 { Remark::doubtful } else { Remark::usual };
+        c.remark(Some(new_remark(&token.text, Percent(probability))));
     }
     Ok(probability)
 }
@@ -108,8 +122,9 @@ fn parse_probability(text: &str) -> Option<f64> {
     if !number.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
         return None;
     }
-    // Apply the exponent in the text, instead of dividing by 100, so that the number is rounded
-    // only once: `7%` then equals `0.07` exactly.
+
+    // Parse `7%` as `7e-2`, so that it equals `0.07` exactly. Parsing the number and then dividing
+    // it by 100 would round twice, and could give a different `f64`.
     let exponent = if text.ends_with('%') { "e-2" } else { "e0" };
     let probability: f64 = format!("{number}{exponent}").parse().ok()?;
     (0.0..=1.0).contains(&probability).then_some(probability)
@@ -138,7 +153,7 @@ pub(crate) fn rate(c: &mut Cursor<'_>) -> Result<f64> {
     })
 }
 
-/// Parses a whole number in this range.
+/// Parses a whole number in `min..=max`.
 pub(crate) fn number(c: &mut Cursor<'_>, what: &str, min: u64, max: u64) -> Result<u64> {
     let token = c.next_word(what)?;
     let number = plain_number(&token.text).filter(|number| (min..=max).contains(number));
@@ -155,9 +170,11 @@ pub(crate) fn index(c: &mut Cursor<'_>) -> Result<Index> {
     number(c, "an index", 0, u64::MAX).map(Index)
 }
 
+/// How an error message describes what `servers` expects.
 const SERVERS: &str = "servers: a number, a list such as 1,2, `all`, `leader` or `followers`";
 
-/// Parses servers: `3`, `S3`, `1,2`, `all`, `leader`, `followers`, with variables.
+/// Parses a set of servers: `3`, `S3`, `1,2`, `all`, `leader` or `followers`. A variable may stand
+/// for a server's number.
 pub(crate) fn servers(c: &mut Cursor<'_>) -> Result<Servers> {
     let first = element(c, SERVERS)?;
     let group = match first.text.to_ascii_lowercase().as_str() {
@@ -166,15 +183,17 @@ pub(crate) fn servers(c: &mut Cursor<'_>) -> Result<Servers> {
         "followers" => Some(Servers::Followers),
         _ => None,
     };
-    match group {
-        Some(group) if !c.eat_symbol(",") => Ok(group),
-        Some(_) => {
-            let found = quoted(&first.text);
-            Err(first
-                .error(format!("{found} is not allowed in a list; use the numbers of servers")))
-        }
-        None => list(c, server(&first, SERVERS)?).map(Servers::Only),
+    let Some(group) = group else {
+        return list(c, server(&first, SERVERS)?).map(Servers::Only);
+    };
+
+    // The name of a group must stand alone: `leader,2` is an error.
+    if c.eat_symbol(",") {
+        let found = quoted(&first.text);
+        let message = format!("{found} is not allowed in a list; use the numbers of servers");
+        return Err(first.error(message));
     }
+    Ok(group)
 }
 
 /// Parses a list of server numbers, such as `1,2`.
@@ -186,6 +205,8 @@ pub(crate) fn server_list(c: &mut Cursor<'_>) -> Result<Vec<ServerId>> {
 /// Parses the rest of a list of servers that begins with `first`, and drops duplicates.
 fn list(c: &mut Cursor<'_>, first: ServerId) -> Result<Vec<ServerId>> {
     let mut list = vec![first];
+    // The list continues after a comma. If the cursor allows lists such as `1 2`, it also continues
+    // wherever another server follows.
     while c.eat_symbol(",") || (c.blanks_separate_servers() && is_server_next(c)) {
         let next = server_number(c, "another server number after the comma")?;
         if !list.contains(&next) {
@@ -195,15 +216,21 @@ fn list(c: &mut Cursor<'_>, first: ServerId) -> Result<Vec<ServerId>> {
     Ok(list)
 }
 
-/// Whether a server comes next, and not a value such as `0.5`, `10%` or `200 ms`.
+/// Returns whether a server comes next, and not a value such as `0.5`, `10%` or `200 ms`.
 fn is_server_next(c: &Cursor<'_>) -> bool {
     let mut ahead = c.clone();
-    server_number(&mut ahead, "").is_ok()
-        && !ahead.eat_symbol(".")
-        && !ahead.eat_symbol("%")
-        && !ahead.next_word("").is_ok_and(|word| jangada_text::is_unit_of_time(&word.text))
+    // Errors are discarded here, so the descriptions of the expected values are empty.
+    if server_number(&mut ahead, "").is_err() {
+        return false;
+    }
+
+    let is_start_of_value = ahead.eat_symbol(".")
+        || ahead.eat_symbol("%")
+        || ahead.next_word("").is_ok_and(|word| jangada_text::is_unit_of_time(&word.text));
+    !is_start_of_value
 }
 
+/// Parses the number of one server, such as `3` or `S3`.
 pub(crate) fn server_number(c: &mut Cursor<'_>, what: &str) -> Result<ServerId> {
     let token = element(c, what)?;
     server(&token, what)
@@ -238,7 +265,7 @@ fn server(token: &Token, what: &str) -> Result<ServerId> {
     }
 }
 
-/// The words for the roles. The first one of each role is canonical.
+/// The words for the roles. If a role has several words, the first is used to format it.
 pub(crate) const ROLES: [(&str, Role); 9] = [
     ("follower", Role::Follower),
     ("pre-candidate", Role::PreCandidate),

@@ -14,18 +14,19 @@ use crate::grammar::value;
 use crate::grammar::value::Time;
 use crate::{Inquiry, ParseError, Question};
 
-/// A question and the moment it is about. Unlike [`Inquiry`], it can hold any question of the
-/// language.
+/// A question and the moment that it asks about. Unlike the public [`Inquiry`], this type can hold
+/// every question of the language, including `AnyQuestion::Overwritten`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AnyInquiry {
     /// What to explain.
     pub question: AnyQuestion,
-    /// The time since the start; without it, now.
+    /// The moment to explain, as the time since the start of the run. `None` means now.
     pub at: Option<Duration>,
 }
 
-/// Any question of the language. This type exists because [`Question`] is public and exhaustive, so
-/// a new variant there would break programs.
+/// Any question of the language: the variants of [`Question`], and `Overwritten`. This type exists
+/// because `Question` is public and exhaustive, so a new variant there would break the programs
+/// that match on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AnyQuestion {
     /// Why there is no leader that a majority follows.
@@ -36,13 +37,15 @@ pub enum AnyQuestion {
     NotCommitted(Index),
     /// Why this server last refused a candidate its vote or pre-vote.
     RefusedVote(ServerId),
-    /// Why an entry at this index was overwritten: the entry of this term or, without a term, the
-    /// entry that was overwritten last.
+    /// Why an entry at this index was overwritten. Entries of several terms may have been
+    /// overwritten there, and the term selects one of them. Without a term, the question is about
+    /// the entry that was overwritten last.
     Overwritten(Index, Option<Term>),
 }
 
 impl AnyQuestion {
-    /// Whether it is about something that has happened, and not about a state.
+    /// Returns whether the question is about a past event, such as a refused vote, and not about a
+    /// lasting state, such as having no leader.
     pub fn is_about_event(self) -> bool {
         !matches!(self, Self::NoLeader | Self::NotCommitted(_))
     }
@@ -67,7 +70,7 @@ impl Inquiry {
     /// Parses a question, such as `why no-leader at 2s`.
     ///
     /// # Errors
-    /// If it is not a [`Question`].
+    /// If the text is not one of the questions that [`Question`] can represent.
     pub fn parse(question: &str) -> Result<Self> {
         let inquiry = AnyInquiry::parse(question)?;
         let question = match inquiry.question {
@@ -114,10 +117,14 @@ impl Display for AnyInquiry {
                 write!(f, "why {index}@{term} was overwritten")
             }
         }?;
-        self.at.map_or(Ok(()), |at| write!(f, " at {}", Time(at)))
+        if let Some(at) = self.at {
+            write!(f, " at {}", Time(at))?;
+        }
+        Ok(())
     }
 }
 
+/// Parses what follows `why`: nothing, or a question and an optional `at TIME`.
 pub(super) fn why(c: &mut Cursor<'_>) -> Result<Statement> {
     c.ignore_question_mark();
     if c.at_end() {
@@ -128,6 +135,7 @@ pub(super) fn why(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Why(AnyInquiry { question, at }))
 }
 
+/// Parses a question, such as `no-leader`, `2 lost leadership` or `4 is not committed`.
 fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
     if c.eat_keyword("no-leader") {
         return Ok(AnyQuestion::NoLeader);
@@ -139,28 +147,34 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
     }
 
     // The verb may come first: `why was entry 4 overwritten?`
-    let has_verb = eat_verb(c);
+    let has_leading_verb = eat_verb(c);
     let has_noun = c.eat_keyword("entry");
 
     // The subject is a server (`S2`), an index (`4`), or an index with its term (`4@1`).
     let token = c.next_word("`no-leader`, a server or an index")?;
-    let number = |digits: &str| digits.parse::<u64>().ok().filter(|number| *number > 0);
-    let numbers = match token.text.split_once('@') {
-        Some((index, term)) => match (number(index), number(term)) {
+    let parse_positive = |digits: &str| digits.parse::<u64>().ok().filter(|number| *number > 0);
+    let subject = match token.text.split_once('@') {
+        Some((index, term)) => match (parse_positive(index), parse_positive(term)) {
             (Some(index), Some(term)) => Some((index, Some(Term(term)))),
             _ => None,
         },
-        None => number(token.text.trim_start_matches(['s', 'S'])).map(|number| (number, None)),
+        None => {
+            parse_positive(token.text.trim_start_matches(['s', 'S'])).map(|number| (number, None))
+        }
     };
-    let Some((number, term)) = numbers else {
+    let Some((number, term)) = subject else {
         let found = quoted(&token.text);
         return Err(token.error(format!(
             "{found} is neither `no-leader` nor a server nor an entry, such as 4 or 4@1"
         )));
     };
 
-    // The remaining words decide whether a bare number is an entry or a server.
-    let is_entry = has_verb || eat_verb(c) || has_noun || term.is_some();
+    // If the verb did not precede the subject, it may follow it: `why 4 was overwritten`.
+    let has_verb = has_leading_verb || eat_verb(c);
+
+    // Only questions about an entry have such a verb, the noun `entry`, or a term. Without any of
+    // these, the remaining words decide whether the number is an index or a server.
+    let is_entry = has_verb || has_noun || term.is_some();
     if c.eat_keyword("overwritten") {
         Ok(AnyQuestion::Overwritten(Index(number), term))
     } else if c.eat_keyword("not") {
@@ -187,12 +201,13 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
     }
 }
 
+/// Consumes `is`, `was` or `got`, and returns whether one of them came next.
 fn eat_verb(c: &mut Cursor<'_>) -> bool {
     ["is", "was", "got"].iter().any(|verb| c.eat_keyword(verb))
 }
 
-/// Returns the words that tab completion offers after these words of a question, separated by `/`.
-/// `NUMBERS` stands for the numbers of the servers.
+/// Returns what tab completion offers next, given the `words` that were typed after `why`. The
+/// alternatives are separated by `/`, and `NUMBERS` stands for the numbers of the servers.
 pub(crate) fn arguments_after(words: &[&str]) -> &'static str {
     match words {
         [] => "no-leader/entry/NUMBERS",

@@ -1,9 +1,18 @@
 //! This module creates data directories. It also replaces the corrupted log of an existing
 //! directory with an empty one.
 //!
-//! The log is created under the name `log.new`, then the identity is written, and then the log is
-//! renamed. So a directory with an identity either has a log, or has `log.new`, which shows that
+//! A directory is created in three steps, so that an interrupted attempt can be recognized and
+//! started over:
+//!
+//! 1. The log is created in the subdirectory `log.new`.
+//! 2. The file `identity` is written.
+//! 3. `log.new` is renamed to `log`.
+//!
+//! So a directory with an identity either has `log`, or has `log.new`, which shows that
 //! its creation was interrupted.
+//!
+//! A parameter named `founding` is the Raft state that the new log starts with. The *reserve* is a
+//! file in the log's directory that sets space aside for when the disk is full.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +34,8 @@ use crate::segments::{Options, SegmentLog};
 const CORRUPTED: &str = "damaged-";
 
 impl DataPath {
-    /// Does the work of [`DataDir::create`](super::DataDir::create).
+    /// Creates the data directory of a new server at this path. This implements
+    /// [`DataDir::create`](super::DataDir::create).
     pub fn create(
         &self,
         identity: &Identity,
@@ -49,6 +59,8 @@ impl DataPath {
         unanimous: bool,
     ) -> Result<(), DataDirError> {
         let servers = founding.snapshot.configuration.voters();
+        // The charter is the directory's record of how the cluster was bootstrapped. `new` is its
+        // initial value, which the server replaces later.
         let founders = Founders { servers, unanimous, charter: Some("new".to_owned()) };
         let levels = Levels { founding: Some(level), ..Levels::FIRST };
         create_directory(self, identity, &founders, levels, None, || {
@@ -61,7 +73,10 @@ impl DataPath {
         self.join(NEW_LOG).is_dir() && ensure_unused(self).is_ok()
     }
 
-    /// Does the work of [`DataDir::reformat_joining`](super::DataDir::reformat_joining).
+    /// Replaces a missing or corrupted log with an empty one, so that the server joins its cluster
+    /// again. Returns the path to which the old log was moved, if there was a log.
+    ///
+    /// This implements [`DataDir::reformat_joining`](super::DataDir::reformat_joining).
     pub fn reformat_joining(&self) -> Result<Option<PathBuf>, DataDirError> {
         let (_lock, identity) = lock_existing(self, ExpectedIdentity::default())?;
         let folder = self.join(LOG);
@@ -85,37 +100,44 @@ impl DataPath {
 
         // Create the new log, move the old one aside, and put the new one in its place.
         create_log(self, &identity, &PersistentState::joining())?;
-        let aside = folder.is_dir().then(|| next_corrupted_name(self));
-        if let Some(aside) = &aside {
-            rename(self, LOG, aside)?;
-        }
+        let moved_to = if folder.is_dir() {
+            let name = next_corrupted_name(self);
+            rename(self, LOG, &name)?;
+            Some(self.path.join(name))
+        } else {
+            None
+        };
         rename(self, NEW_LOG, LOG)?;
-        Ok(aside.map(|name| self.path.join(name)))
+        Ok(moved_to)
     }
 }
 
-/// Creates a data directory. The callback `log` must create the log, under the name `log.new`.
+/// Creates a data directory. The callback `make_log` must create the log, under the name `log.new`.
+/// Returns the callback's result.
 pub(super) fn create_directory<T>(
     data: &DataPath,
     identity: &Identity,
     founders: &Founders,
     levels: Levels,
     machine: Option<MachineName>,
-    log: impl FnOnce() -> Result<T, DataDirError>,
+    make_log: impl FnOnce() -> Result<T, DataDirError>,
 ) -> Result<T, DataDirError> {
     let DataPath { volume, path, .. } = data;
     let failed = |error| DataDirError::io("make", path, &error);
     create_dir_durably(data, DataPath::sync_dir).map_err(failed)?;
 
-    // Refuse symbolic links: another user may have prepared the directory, and the target of a link
-    // would be overwritten.
-    let written = [LOCK, NEW_IDENTITY_FILE];
-    if let Some(link) = written.into_iter().find(|name| volume.is_symlink(&path.join(name))) {
+    // Refuse the directory if a file that is about to be written is a symbolic link. Another user
+    // may have planted the link, to have its target overwritten.
+    let files_to_write = [LOCK, NEW_IDENTITY_FILE];
+    if let Some(link) = files_to_write.into_iter().find(|name| volume.is_symlink(&path.join(name)))
+    {
         return Err(DataDirError::NotEmpty { path: path.clone(), entry: link.to_owned() });
     }
 
-    // Locking creates a file, so refuse a directory with foreign contents before that. If a process
-    // holds the directory, let the lock report that instead. Check again under the lock.
+    // Check that the directory is unused before locking it, because locking would leave a lock file
+    // among someone else's files. If another process has locked the directory, go on anyway:
+    // locking then fails with a more helpful error. Repeat the check under the lock, in case the
+    // directory has changed meanwhile.
     if let Err(error) = ensure_unused(data)
         && volume.holder(path).is_none()
     {
@@ -124,36 +146,47 @@ pub(super) fn create_directory<T>(
     let _lock = volume.lock(path)?;
     ensure_unused(data)?;
 
-    // Restricting the permissions fails on a volume that belongs to root, or whose modes are fixed.
-    // The files in the directory are private all the same.
+    // Restrict the directory to its owner. This fails on a volume that belongs to root, or whose
+    // modes are fixed. Ignore that, because the files in the directory are private all the same.
     let _ = volume.make_private(path);
 
     if data.join(NEW_LOG).is_dir() {
-        // Remove the files of an interrupted attempt before its log. Without the log, they would
-        // look like the files of a server that has lost its log.
+        // An earlier attempt was interrupted. Remove its other files first, before `make_log`
+        // removes its `log.new`. If a crash left those files without `log.new`, they would look
+        // like the files of a server that has lost its log.
         node_files::remove(data);
         data.join(IDENTITY_FILE).remove_file().and_then(|()| data.sync_dir()).map_err(failed)?;
     }
 
     // Rename the log last, because `log.new` marks the directory as unfinished.
-    let made = log()?;
+    let result = make_log()?;
     identity_file::write(data, identity, founders, levels, machine)?;
     rename(data, NEW_LOG, LOG)?;
-    Ok(made)
+    Ok(result)
 }
 
-/// Creates a directory and its missing parents. The parent of each is synced: otherwise, a power
-/// failure might remove the directory with everything in it.
+/// Creates a directory and its missing parents, and calls `sync` on the parent of each new
+/// directory. Without that fsync, a power failure might remove the new directory with everything in
+/// it.
 pub(super) fn create_dir_durably(
     folder: &DataPath,
     sync: impl Fn(&DataPath) -> io::Result<()>,
 ) -> io::Result<()> {
+    // Find the missing directories, from `folder` itself upwards.
     let ancestors = folder.path.ancestors().filter(|it| !it.as_os_str().is_empty());
     let ancestors = ancestors.map(|it| folder.with_path(it.components().collect()));
     let missing: Vec<_> = ancestors.take_while(|it| !it.exists()).collect();
-    // The directory itself is tried in any case, because a file may have its name.
-    missing.iter().rev().chain([folder]).try_for_each(DataPath::ensure_dir)?;
-    missing.iter().try_for_each(|made| sync(&made.parent()))
+
+    for directory in missing.iter().rev() {
+        directory.ensure_dir()?;
+    }
+    // Even if nothing was missing, `folder` may be a file. This call fails in that case.
+    folder.ensure_dir()?;
+
+    for directory in &missing {
+        sync(&directory.parent())?;
+    }
+    Ok(())
 }
 
 /// Durably creates a log under the name `log.new`, beside the existing log if there is one.
@@ -162,31 +195,34 @@ pub(super) fn create_log(
     identity: &Identity,
     founding: &PersistentState,
 ) -> Result<(), DataDirError> {
+    // The salt is an input to the checksums of the log's records. It is random, because a client
+    // that knew it could store content that looks like a valid record.
     let salt = match &data.simulator {
         Some(simulator) => simulator.salt(),
-        // A random salt cannot be guessed by the clients that store content in the log.
+        // The first field of a random UUID is 32 random bits.
         None => Uuid::new_v4().as_fields().0,
     };
     let options = Options { salt, ..data.options };
 
     // Start from an empty directory, whatever an earlier attempt has left.
     let folder = data.join(NEW_LOG);
-    let make_folder = || {
+    let recreate_folder = || {
         folder.remove_dir_all()?;
         folder.volume.create_dir(&folder.path)?;
         data.sync_dir()
     };
-    make_folder().map_err(|error| DataDirError::io("make", &folder.path, &error))?;
+    recreate_folder().map_err(|error| DataDirError::io("make", &folder.path, &error))?;
 
     let formatted = InlineDisk::open(&folder)
         .map_err(StorageError::from)
         .and_then(|mut disk| SegmentLog::format(&mut disk, identity, founding, options));
     formatted.map_err(|error| {
-        // Remove the incomplete log, because the disk may be full. The empty directory shows that
-        // creation was begun.
-        let _ = make_folder();
+        // Remove the incomplete log, because the disk may be full. Leave an empty `log.new`, which
+        // marks the creation as interrupted.
+        let _ = recreate_folder();
         let error = match error {
-            // The reserve needs another segment's worth of space.
+            // Tell the operator the total space that is needed, including the reserve, which has
+            // the size of a segment.
             StorageError::NoRoom { bytes } => {
                 StorageError::NoRoom { bytes: bytes + options.segment_bytes }
             }
@@ -196,7 +232,7 @@ pub(super) fn create_log(
     })
 }
 
-/// Durably renames something in the directory.
+/// Renames an entry of the data directory, and fsyncs the directory.
 fn rename(data: &DataPath, from: &str, to: &str) -> Result<(), DataDirError> {
     let synced = data.rename(from, to).and_then(|()| data.sync_dir());
     synced.map_err(|error| DataDirError::io("rename", &data.path.join(from), &error))
@@ -210,9 +246,9 @@ fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
         let harmless = match name.to_str() {
             Some(LOCK) => was_interrupted || is_own_lock(&data.join(LOCK)),
             Some(NEW_LOG | NEW_IDENTITY_FILE)
-            // An operator puts back the secret of a standalone server before a restore.
+            // Before restoring a standalone server, an operator may put its S3 secret back here.
             | Some("s3-secret")
-            // A new volume of ext4, NetApp or ZFS has these.
+            // These entries exist on an empty volume of ext4, NetApp or ZFS.
             | Some("lost+found" | ".snapshot" | ".zfs") => true,
             Some(IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => was_interrupted,
             _ => false,
@@ -225,16 +261,18 @@ fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Whether a file looks like a lock file that jangada wrote: it contains only a process ID, or the
-/// zeros that a crash may leave in its place.
+/// Returns whether a file looks like a lock file that jangada wrote: it contains only a process ID,
+/// or the zeros that a crash may leave in its place.
 fn is_own_lock(file: &DataPath) -> bool {
     let is_pid_byte = |byte: &u8| matches!(byte, b'0'..=b'9' | b'\n' | 0);
-    // An unreadable file passes, because the attempt to lock it will report the cause.
-    file.metadata().is_ok_and(|it| it.is_file && it.bytes <= 16)
-        && file.read().unwrap_or_default().iter().all(is_pid_byte)
+    // A process ID and its newline fit into 16 bytes.
+    let is_small_file = file.metadata().is_ok_and(|it| it.is_file && it.bytes <= 16);
+    // Treat an unreadable file as empty, and so accept it. The attempt to lock it will then report
+    // why it cannot be read.
+    is_small_file && file.read().unwrap_or_default().iter().all(is_pid_byte)
 }
 
-/// Returns the first name for a corrupted log that is not taken.
+/// Returns the first unused name among `damaged-1`, `damaged-2` and so on.
 fn next_corrupted_name(data: &DataPath) -> String {
     let names = (1..).map(|number: u64| format!("{CORRUPTED}{number}"));
     let mut free = names.filter(|name| !data.join(name).exists());

@@ -1,6 +1,10 @@
 //! The types here implement [`Disk`] on the files of a directory. A running server uses
 //! [`FileDisk`], which writes on a thread of its own. Offline commands use [`InlineDisk`], which
 //! writes on the caller's thread, or [`ReadOnlyDisk`].
+//!
+//! The log submits its changes in *batches*. A disk writes and fsyncs one batch at a time, and then
+//! reports the batch's outcome. All three types use a `Reader` to read, and the two that write use
+//! a `Writer`.
 
 use std::io;
 use std::path::Path;
@@ -19,8 +23,8 @@ use super::writer::{LARGE_BATCH_BYTES, Writer};
 use super::{DataPath, DirectoryLock, Simulator, Wake};
 use crate::disk::{Change, Disk, DiskError, Outcome, bytes_written};
 
-/// A disk that hands each batch to a thread of its own. Both channels hold one batch, because there
-/// is never more than one in flight.
+/// A disk that hands each batch to a worker thread. The channels to and from the worker have a
+/// capacity of one, because there is never more than one batch in flight.
 ///
 /// Dropping this waits for the batch in flight, so that nothing writes to the directory after its
 /// owner has released it.
@@ -39,6 +43,7 @@ pub(crate) struct FileDisk {
 /// A batch on its way to the [`Worker`].
 struct Job {
     changes: Vec<Change>,
+    /// Whether the batch's large payloads should stay in the page cache.
     expects_reads: bool,
 }
 
@@ -53,11 +58,14 @@ enum Runner {
 /// The half of a [`FileDisk`] that makes the blocking writes and fsyncs.
 struct Worker {
     writer: Writer<LogFolder>,
-    done: SyncSender<Outcome>,
+    /// Sends the outcome of each batch to the `FileDisk`.
+    outcome_sender: SyncSender<Outcome>,
     sizes: Arc<Sizes>,
     metrics: DiskMetrics,
+    /// The callback that tells the server that an outcome is ready, once the server has set it.
     wake: Arc<OnceLock<Wake>>,
-    /// The directory remains locked for as long as something can write to it.
+    /// The lock on the data directory. The worker owns it, so that the directory stays locked for
+    /// as long as the worker can write to it.
     _lock: DirectoryLock,
 }
 
@@ -66,7 +74,7 @@ struct Worker {
 struct Sizes {
     /// How many bytes are left of the reserve, the space that is set aside for a full disk.
     reserve: AtomicU64,
-    /// The size of the files that are ready to become segments.
+    /// The total size of the preallocated files that are ready to become segments.
     spare: AtomicU64,
 }
 
@@ -76,9 +84,11 @@ impl Worker {
     fn apply(&mut self, Job { changes, expects_reads }: Job, simulated: Option<Duration>) {
         let bytes = bytes_written(&changes);
         let outcome = self.metrics.time(bytes, simulated, || self.writer.apply(changes));
-        let is_small = matches!(outcome, Outcome::Done) && bytes <= LARGE_BATCH_BYTES;
+        let is_small_and_done = matches!(outcome, Outcome::Done) && bytes <= LARGE_BATCH_BYTES;
         self.publish_sizes();
-        if self.done.send(outcome).is_err() {
+
+        // Report the outcome. This fails only if the `FileDisk` is gone.
+        if self.outcome_sender.send(outcome).is_err() {
             return;
         }
         if let Some(wake) = self.wake.get() {
@@ -89,7 +99,9 @@ impl Worker {
         if !expects_reads {
             self.writer.drop_streamed_pages();
         }
-        if is_small {
+        // Prepare the next segment only after small batches, so that this does not slow down a
+        // large upload.
+        if is_small_and_done {
             self.writer.preallocate();
             self.publish_sizes();
         }
@@ -100,15 +112,16 @@ impl Worker {
         self.sizes.spare.store(self.writer.spare_bytes(), Ordering::Relaxed);
     }
 
+    /// Moves the worker to a new thread, which applies jobs until their sender is dropped.
     fn spawn(mut self) -> io::Result<Runner> {
-        let (orders, batches) = sync_channel(1);
+        let (job_sender, jobs) = sync_channel(1);
         let work = move || {
-            for job in batches {
+            for job in jobs {
                 self.apply(job, None);
             }
         };
         let thread = thread::Builder::new().name("jangada-disk".to_owned()).spawn(work)?;
-        Ok(Runner::Thread(orders, thread))
+        Ok(Runner::Thread(job_sender, thread))
     }
 }
 
@@ -124,10 +137,13 @@ impl FileDisk {
         let reader = Reader::new(folder);
         reader.clean_up()?;
         let writer = Writer::open(folder)?;
+
         let sizes = Arc::new(Sizes::default());
-        let (done, outcomes) = sync_channel(1);
-        let worker = Worker { writer, done, sizes: sizes.clone(), metrics, wake, _lock: lock };
+        let (outcome_sender, outcomes) = sync_channel(1);
+        let worker =
+            Worker { writer, outcome_sender, sizes: sizes.clone(), metrics, wake, _lock: lock };
         worker.publish_sizes();
+
         let failed = |error| DiskError::io("start a thread for", &folder.path, &error);
         let runner = match folder.simulator.clone() {
             None => worker.spawn().map_err(failed)?,
@@ -147,8 +163,9 @@ impl FileDisk {
 impl Drop for FileDisk {
     fn drop(&mut self) {
         match self.runner.take() {
-            Some(Runner::Thread(orders, thread)) => {
-                drop(orders);
+            Some(Runner::Thread(job_sender, thread)) => {
+                // Closing the channel makes the thread exit after the batch in flight.
+                drop(job_sender);
                 // If the thread has panicked, the panic was reported already.
                 let _ = thread.join();
             }
@@ -171,7 +188,9 @@ impl Disk for FileDisk {
 
     fn space(&self) -> Option<(u64, u64)> {
         let (free, size) = self.folder.space()?;
-        Some((free.saturating_add(self.sizes.spare.load(Ordering::Relaxed)), size))
+        // Preallocated files count as free space, because new segments will use them.
+        let preallocated = self.sizes.spare.load(Ordering::Relaxed);
+        Some((free.saturating_add(preallocated), size))
     }
 
     fn expect_reads(&mut self, is_likely: bool) {
@@ -181,8 +200,8 @@ impl Disk for FileDisk {
     fn submit(&mut self, changes: Vec<Change>, _: Time) {
         let job = Job { changes, expects_reads: self.expects_reads };
         match &self.runner {
-            // If the thread has ended, `poll` returns an error.
-            Some(Runner::Thread(orders, _)) => _ = orders.send(job),
+            // Sending fails if the thread has ended. Ignore that here, because `poll` reports it.
+            Some(Runner::Thread(job_sender, _)) => _ = job_sender.send(job),
             Some(Runner::Simulator(simulator, worker)) => {
                 let worker = worker.clone();
                 simulator.start(Box::new(move |took| {
@@ -236,6 +255,7 @@ impl Disk for ReadOnlyDisk {
 pub(super) struct InlineDisk {
     reader: Reader,
     writer: Writer<LogFolder>,
+    /// The outcome of the last batch, until `poll` or `wait` takes it.
     outcome: Option<Outcome>,
 }
 

@@ -38,7 +38,7 @@ pub enum DataDirError {
         /// The file or folder.
         path: PathBuf,
     },
-    /// The directory is not empty.
+    /// A data directory cannot be created here, because the directory is not empty.
     #[error(
         "{path} already has {entry:?} in it: a data directory can only be created in a new or \
          empty directory. Move the old contents away if they are not needed"
@@ -46,7 +46,7 @@ pub enum DataDirError {
     NotEmpty {
         /// The directory.
         path: PathBuf,
-        /// Something that is in it.
+        /// The name of one file or subdirectory in the directory.
         entry: String,
     },
     /// Another process is using the directory.
@@ -58,11 +58,13 @@ pub enum DataDirError {
     InUse {
         /// The directory.
         path: PathBuf,
-        /// The other process.
+        /// The ID of the other process, if it could be read.
         process: Option<u32>,
     },
-    /// Users other than its owner have access to the directory. This error is never returned:
-    /// platforms set the modes of a volume at each mount, so a server only warns.
+    /// Users other than its owner have access to the directory.
+    ///
+    /// This error is never returned, and a server only logs a warning. Platforms such as Kubernetes
+    /// set the permissions of a volume at each mount, so a `chmod` would not last.
     #[error(
         "users other than its owner have access to {path} (mode {mode:03o}), and so to all data in \
          it: run `chmod 700 {path}`, then start again"
@@ -92,7 +94,7 @@ pub enum DataDirError {
         /// What is missing or invalid.
         what: &'static str,
     },
-    /// The directory has the format of another version.
+    /// This version of jangada cannot read the directory's format.
     #[error(
         "{path} has format {found}; this version of jangada reads formats up to {reads}: upgrade \
          jangada"
@@ -135,7 +137,7 @@ pub enum DataDirError {
         /// The name that the directory records.
         found: MachineName,
     },
-    /// Nothing is wrong with the directory, so it is not reformatted.
+    /// A request to reformat the directory was refused, because its log is not corrupted.
     #[error(
         "{path} is not corrupted: start its server normally. Recreating the directory would lose \
          acknowledged data"
@@ -179,8 +181,8 @@ impl DataDirError {
         Self::Io { action, path: path.to_owned(), error: error.to_string() }
     }
 
-    /// Creates an error about a file in an existing data directory. If the file or the directory
-    /// belongs to another user, the message says so.
+    /// Creates an I/O error about the file `path` within the existing data directory `data`. If the
+    /// file or the directory belongs to another user, the message says so.
     pub(super) fn within(
         data: &DataPath,
         action: &'static str,
@@ -190,6 +192,8 @@ impl DataDirError {
         Self::io_with_hint(data, action, path.to_owned(), error.to_string())
     }
 
+    /// Creates an `Io` error, and appends advice to its message if `data` or `path` belongs to
+    /// another user.
     fn io_with_hint(
         data: &DataPath,
         action: &'static str,
@@ -198,14 +202,16 @@ impl DataDirError {
     ) -> Self {
         let owner = |path: &Path| data.volume.metadata(path).ok()?.owner;
         let owners = (owner(&data.path), owner(&path));
-        error.extend(ownership_hint(&data.path, owners, geteuid().as_raw()));
+        if let Some(hint) = ownership_hint(&data.path, owners, geteuid().as_raw()) {
+            error.push_str(&hint);
+        }
         Self::Io { action, path, error }
     }
 
     /// Creates an error about the log in `folder`.
     pub(super) fn storage(folder: &DataPath, identity: Identity, error: StorageError) -> Self {
         match error {
-            // This error names a path already.
+            // An I/O error has its own path. Wrapping it in `Storage` would print a second one.
             StorageError::Disk(DiskError::Io { action, path, error }) => {
                 Self::io_with_hint(&folder.parent(), action, path.into(), error)
             }
@@ -215,28 +221,34 @@ impl DataDirError {
 }
 
 /// Returns advice to append to an error message if the data directory or a file in it belongs to
-/// another user. `of_data` and `of_file` are the user IDs of their owners, and `user` is the user
-/// ID of this process. Root gets no advice, because root always has access.
+/// another user. `data_owner` and `file_owner` are the user IDs of their owners, if known, and
+/// `user` is the user ID of this process. Root gets no advice, because root always has access.
 pub(super) fn ownership_hint(
     data: &Path,
-    (of_data, of_file): (Option<u32>, Option<u32>),
+    (data_owner, file_owner): (Option<u32>, Option<u32>),
     user: u32,
 ) -> Option<String> {
-    let is_other = |owner: &u32| user != 0 && *owner != user;
+    const ROOT: u32 = 0;
+    if user == ROOT {
+        return None;
+    }
+    let is_other_user = |owner: &u32| *owner != user;
     let data = data.display();
-    // Platforms hand over volumes that belong to root. Do not advise running the server as root.
-    if of_data == Some(0) && user != 0 {
+
+    // Platforms such as Kubernetes mount volumes that belong to root. The usual advice, to run as
+    // the directory's owner, would then mean running the server as root.
+    if data_owner == Some(ROOT) {
         return Some(format!(
             ". {data} belongs to root, but this is user {user}: run `chown -R {user} {data}` as \
              root, or let a group of this user write to all of it (`fsGroup` in Kubernetes)"
         ));
     }
-    if let Some(owner) = of_data.filter(is_other) {
+    if let Some(owner) = data_owner.filter(is_other_user) {
         return Some(format!(
             ". {data} belongs to user {owner}, but this is user {user}: run this as user {owner}"
         ));
     }
-    of_file.filter(is_other).map(|owner| {
+    file_owner.filter(is_other_user).map(|owner| {
         format!(
             ". It belongs to user {owner}, perhaps because that user started the server once, but \
              this is user {user}: run `chown -R {user} {data}` as root, then start again"

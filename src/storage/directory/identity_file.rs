@@ -1,31 +1,34 @@
-//! The file `identity` identifies the owner of a data directory. It is text, with a name and a
-//! value on each line:
+//! This module reads and writes the file `identity`, which says which server a data directory
+//! belongs to. The file is text, with a name and a value on each line:
 //!
 //! | line | meaning |
 //! |---|---|
 //! | `format N` | the feature level that a binary must support, plus 1000 for a named state machine |
-//! | `cluster UUID`, `server N` | the owner |
-//! | `founders N,N,...` | the first voters, as `jangada init` or `salvage` has named them |
+//! | `cluster UUID`, `server N` | the cluster and the server that the directory belongs to |
+//! | `founders N,N,...` | the initial members, as `jangada init` or `salvage` has named them |
 //! | `founding unanimous` | bootstrapping needs all initial members, not only a majority |
-//! | `founding-level N` | becomes the format if this server takes part in the first election |
+//! | `founding-level N` | the initial feature level, if this server helps to bootstrap |
 //! | `machine NAME` | the state machine, once a server has started from the directory |
 //! | `charter ...` | distinguishes two bootstraps of the same cluster |
 //!
-//! A server rewrites the format before it stores anything of a higher level.
+//! A server raises `format` before it stores any data of a higher feature level, so that older
+//! binaries refuse the directory. If the server takes part in the first election, `founding-level`
+//! becomes the format.
 //!
 //! The *charter* records how the cluster was bootstrapped. The line has three forms:
 //!
 //! - `charter new` is written by `jangada init`.
-//! - `charter salvaged TERM` is written by a salvage, and is valid only while the directory is in
-//!   that term.
-//! - `charter DISK ROUND N=DISK,...` is written by a server before it votes or accepts an entry. It
-//!   has the uuid of the server's own disk (`-` if the server has joined), the round in which the
-//!   initial members agreed, and a list with the disk of each initial member that took part.
+//! - `charter salvaged TERM` is written by a salvage. It is valid only as long as the server's
+//!   current term is still `TERM`.
+//! - `charter DISK ROUND N=DISK,...` is written by a server before it votes or accepts an entry.
+//!   `DISK` is a UUID that identifies the server's own disk, or `-` if the server has joined.
+//!   `ROUND` is the round of the bootstrap protocol in which the initial members agreed. The list
+//!   has the ID and the disk UUID of each initial member that took part.
 //!
-//! The bootstrap ID is the XOR of the disk uuids in the list, marked as a uuid of version 4. A
-//! cluster has no such ID if the list is `-`, if the list contains the nil uuid (an initial member
-//! of an older release), or if a directory with entries has no list. Older releases keep the line,
-//! and ignore it.
+//! The bootstrap ID is the XOR of the disk UUIDs in that list, with the version bits set to 4. A
+//! cluster has no bootstrap ID if the list is `-`, if the list contains the nil UUID (an initial
+//! member of an older release), or if a directory with entries has no list. Older releases keep the
+//! `charter` line, and ignore it.
 
 use std::io;
 use std::num::ParseIntError;
@@ -39,9 +42,10 @@ use super::{DataPath, ExpectedIdentity, Identity};
 pub(super) const IDENTITY_FILE: &str = "identity";
 /// The name of the file while it is being written.
 pub(super) const NEW_IDENTITY_FILE: &str = "identity.new";
-/// The newest format of a data directory; the files of the log have a format of their own. The
-/// format is the feature level that a binary must support, so that older binaries refuse the
-/// directory.
+/// The newest format of a data directory that this binary can read.
+///
+/// A directory's format is the feature level that a binary must support, so that older binaries
+/// refuse the directory. The files of the log have a separate format number.
 pub const NEWEST_FORMAT: u32 = jangada_raft::internal::NEWEST_LEVEL;
 /// Added to the format if the directory belongs to a named custom state machine. Older binaries,
 /// which do not check the name, then refuse the directory.
@@ -52,12 +56,15 @@ const NAMED: u32 = 1000;
 pub(super) struct Levels {
     /// The highest feature level of any data in the directory.
     pub(super) format: u32,
-    /// The level at which the cluster begins if this server takes part in bootstrapping it. Whether
-    /// it will is not known in advance, because the directory may replace a lost one.
+    /// The level at which the cluster begins if this server takes part in bootstrapping it.
+    ///
+    /// This is separate from `format`, because it is not known in advance whether the server will
+    /// take part. The new directory may only replace a lost one, in a cluster that already exists.
     pub(super) founding: Option<u32>,
 }
 
 impl Levels {
+    /// The levels of a new directory, which any binary can read.
     pub(super) const FIRST: Self = Self { format: 1, founding: None };
 }
 
@@ -74,7 +81,7 @@ pub(super) struct Founders {
     pub(super) charter: Option<String>,
 }
 
-/// Returns the lines of the file, each a name and its value, except for the format and the machine.
+/// Formats all lines of the file except `format` and `machine`, which `replace` adds.
 fn text(identity: &Identity, founders: &Founders, levels: Levels) -> String {
     let Identity { cluster, server } = identity;
     let mut text = format!("cluster {cluster}\nserver {}\n", server.0);
@@ -118,30 +125,36 @@ pub(super) fn set_machine(directory: &DataPath, machine: MachineName) -> Result<
 /// Durably changes the charter, and nothing else.
 pub(super) fn set_charter(directory: &DataPath, charter: &str) -> Result<(), DataDirError> {
     let text = load(directory)?;
-    let others = text.lines().filter(|line| !line.starts_with("charter "));
-    let text = others.collect::<Vec<_>>().join("\n") + "\ncharter " + charter;
-    replace(directory, levels(directory)?.format, machine(directory)?, &text)
+    let other_lines: Vec<_> = text.lines().filter(|line| !line.starts_with("charter ")).collect();
+    let new_text = other_lines.join("\n") + "\ncharter " + charter;
+    replace(directory, levels(directory)?.format, machine(directory)?, &new_text)
 }
 
-/// Durably rewrites the file with this format and this machine, and with the other lines of `text`.
+/// Durably rewrites the file. The lines `format` and `machine` come from the arguments of those
+/// names, and all other lines come from `text`.
 fn replace(
     directory: &DataPath,
     format: u32,
     machine: Option<MachineName>,
     text: &str,
 ) -> Result<(), DataDirError> {
+    // The reserved names are `files` and `unnamed`. Any other name is a named custom state machine.
     let is_named = machine.is_some_and(|name| !name.is_reserved());
     let format = if is_named { format + NAMED } else { format };
-    let is_other = |line: &&str| !line.starts_with("format ") && !line.starts_with("machine ");
-    let others = text.lines().filter(is_other).map(str::to_owned);
-    let machine = machine.map(|name| format!("machine {name}"));
-    let lines: Vec<_> =
-        [format!("format {format}")].into_iter().chain(others).chain(machine).collect();
-    let text = lines.join("\n") + "\n";
+
+    let mut lines = vec![format!("format {format}")];
+    let is_kept = |line: &&str| !line.starts_with("format ") && !line.starts_with("machine ");
+    lines.extend(text.lines().filter(is_kept).map(str::to_owned));
+    if let Some(name) = machine {
+        lines.push(format!("machine {name}"));
+    }
+
+    let new_text = lines.join("\n") + "\n";
     let file = directory.join(IDENTITY_FILE);
-    file.replace(&text).map_err(|error| DataDirError::io("write", &file.path, &error))
+    file.replace(&new_text).map_err(|error| DataDirError::io("write", &file.path, &error))
 }
 
+/// Reads the text of the file.
 fn load(directory: &DataPath) -> Result<String, DataDirError> {
     let file = directory.join(IDENTITY_FILE);
     file.read_to_string().map_err(|error| match error.kind() {
@@ -156,13 +169,15 @@ fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     line.map(str::trim)
 }
 
-/// Reads what the file says about the bootstrap. It lists no initial members if the server joined.
+/// Reads what the file says about the bootstrap. The list of initial members is empty if the server
+/// joined the cluster later.
 pub(super) fn founders(directory: &DataPath) -> Result<Founders, DataDirError> {
     let text = load(directory)?;
     let charter = value(&text, "charter").map(str::to_owned);
     let Some(founders) = value(&text, "founders") else {
         return Ok(Founders { charter, ..Founders::default() });
     };
+
     let servers: Result<_, ParseIntError> =
         founders.split(',').map(|id| id.parse().map(ServerId)).collect();
     let path = directory.path.join(IDENTITY_FILE);
@@ -175,6 +190,8 @@ pub(super) fn levels(directory: &DataPath) -> Result<Levels, DataDirError> {
     let text = load(directory)?;
     let unreadable =
         |what| DataDirError::Unreadable { path: directory.path.join(IDENTITY_FILE), what };
+    // Parses the value of a line. Returns `None` if there is no such line, and `Some(Err(_))` if
+    // its value is not a number.
     let number = |name| value(&text, name).map(|it| it.parse().map_err(|_| unreadable(name)));
     let found: u32 = number("format").ok_or_else(|| unreadable("format"))??;
 
@@ -200,7 +217,7 @@ pub(super) fn machine(directory: &DataPath) -> Result<Option<MachineName>, DataD
     name.map_err(|_| DataDirError::Unreadable { path, what: "machine" })
 }
 
-/// Reads the identity, and compares it with the expected one.
+/// Reads the identity of the directory's server. Fails if it differs from `expected`.
 pub(super) fn read(
     directory: &DataPath,
     expected: ExpectedIdentity,
@@ -209,11 +226,14 @@ pub(super) fn read(
     let text = load(directory)?;
     let value = |name| value(&text, name);
     let unreadable = |what| DataDirError::Unreadable { path: path.clone(), what };
+
     // Check the format first, because the other lines may differ in another format.
     levels(directory)?;
     let cluster = value("cluster").and_then(|it| it.parse().ok()).ok_or(unreadable("cluster"))?;
     let server = value("server").and_then(|it| it.parse().ok()).ok_or(unreadable("server"))?;
     let found = Identity { cluster, server: ServerId(server) };
+
+    // A part of the identity that the caller left open matches whatever was found.
     let expected = Identity {
         cluster: expected.cluster.unwrap_or(found.cluster),
         server: expected.server.unwrap_or(found.server),

@@ -22,7 +22,7 @@ pub struct Inspection {
     pub identity: Identity,
     /// The contents of its log, as far as they can be read.
     pub summary: LogSummary,
-    /// What is corrupted, if anything is. A server may be unable to start then.
+    /// The corruption that was found, if any. It may prevent a server from starting.
     pub damage: Option<StorageError>,
     /// `Some` if a server is using the directory, with the server's process ID if that can be read.
     /// Data that the server is writing may then look torn, and files may disappear.
@@ -40,7 +40,7 @@ pub fn inspect(path: &Path, on_line: impl FnMut(&LogDumpLine)) -> Result<Inspect
 }
 
 impl DataPath {
-    /// Does the work of [`inspect`].
+    /// Inspects the data directory at this path. This implements the function [`inspect`].
     pub fn inspect(
         &self,
         mut on_line: impl FnMut(&LogDumpLine),
@@ -53,9 +53,11 @@ impl DataPath {
             let damage = Some(StorageError::NotFormatted);
             return Ok(Inspection { identity, summary, damage, in_use });
         }
+
         let disk = Reader::read_only(&folder);
         let mut found = summarize(&disk, &identity, &self.options, &mut on_line);
         if in_use.is_some() {
+            // A running server changes files during the inspection, which can look like corruption.
             found =
                 confirm_corruption(found, || summarize(&disk, &identity, &self.options, |_| {}));
         }
@@ -63,7 +65,7 @@ impl DataPath {
         Ok(Inspection { identity, summary, damage, in_use })
     }
 
-    /// Whether a server of the file store can start from this directory, even if its log is
+    /// Returns whether a server of the file store can start from this directory, even if its log is
     /// corrupted.
     pub fn starts_despite_corruption(&self, identity: Identity) -> bool {
         let is_file_store = self.machine().is_ok_and(|name| MachineName::FILES.admits(name));
@@ -71,8 +73,9 @@ impl DataPath {
         is_file_store && disk.has_usable_log(&identity, &self.options)
     }
 
-    /// Opens the directory read-only, with the same tolerance for corruption as a salvage. Returns
-    /// the storage, and the chunks and entries that it has lost.
+    /// Finds out what a salvage with this `tolerance` would lose, without changing anything.
+    /// Returns the directory's storage, opened read-only, and the chunks and entries that cannot be
+    /// read.
     ///
     /// # Errors
     /// If the log itself is so corrupted that it cannot be salvaged.
@@ -92,6 +95,9 @@ impl DataPath {
 /// Repeats an inspection until it finds no corruption, or the same corruption twice in a row. Files
 /// that a running server creates and removes during an inspection may look like corruption, but
 /// only real corruption is the same the next time.
+///
+/// Each pair is the result of one inspection: its summary, and the corruption that it found. The
+/// first argument is the first result, and the last result is returned.
 fn confirm_corruption<T>(
     (mut summary, mut corruption): (T, Option<StorageError>),
     mut inspect_again: impl FnMut() -> (T, Option<StorageError>),

@@ -10,9 +10,11 @@ use super::{DataDir, DataDirError, DataPath, ExpectedIdentity, identity_file, lo
 use crate::MachineMismatch;
 use crate::label::{Label, MachineMismatchExt};
 
-/// The [`Label`] of an open data directory: the line `machine` in its file `identity`.
+/// The [`Label`] of an open data directory, through which a server reads and records the name of
+/// its state machine. The name is stored in the line `machine` of the file `identity`.
 pub(super) struct DirectoryLabel {
     data: DataPath,
+    /// The name that is in effect. After `assume`, it may differ from the name in the file.
     machine: Cell<Option<MachineName>>,
 }
 
@@ -43,12 +45,14 @@ impl Label for DirectoryLabel {
 }
 
 impl DataPath {
-    /// Does the work of [`DataDir::machine_of`].
+    /// Returns the name of the state machine that the data directory records, if any. This
+    /// implements [`DataDir::machine_of`].
     pub fn machine(&self) -> Result<Option<MachineName>, DataDirError> {
         identity_file::machine(self)
     }
 
-    /// Fails if the data directory names a state machine other than `runs`. Nothing is written.
+    /// Fails if the data directory names a state machine other than `runs`, the machine that this
+    /// binary runs. Nothing is written.
     pub fn expect_machine(&self, runs: MachineName) -> Result<(), DataDirError> {
         if let Some(found) = self.machine()? {
             MachineMismatch::compare(&self.path, found, runs)?;
@@ -83,12 +87,15 @@ impl DataDir {
     ) -> Result<(), DataDirError> {
         let data = DataPath::real(path);
         let (_lock, _) = lock_existing(&data, ExpectedIdentity::default())?;
-        if let Some(found) = data.machine()?
-            && found != machine
-            && Some(found) != replaced
-            && found != MachineName::UNNAMED
-        {
-            return Err(DataDirError::HasMachine { path: path.to_owned(), found });
+
+        if let Some(found) = data.machine()? {
+            // `UNNAMED` is recorded for a state machine that gives no name, so it counts as no
+            // name.
+            let may_overwrite =
+                found == machine || Some(found) == replaced || found == MachineName::UNNAMED;
+            if !may_overwrite {
+                return Err(DataDirError::HasMachine { path: path.to_owned(), found });
+            }
         }
         identity_file::set_machine(&data, machine)
     }

@@ -25,7 +25,7 @@ impl Default for DiskMetrics {
 
 impl DiskMetrics {
     /// Runs `work`, which writes a batch of `bytes`, and records the size and the duration. The
-    /// duration is `simulated` if that is given, and is measured otherwise.
+    /// duration is measured, unless a simulation passes its virtual duration in `simulated`.
     #[expect(
         clippy::disallowed_types,
         clippy::disallowed_methods,
@@ -39,7 +39,9 @@ impl DiskMetrics {
     ) -> T {
         let began = std::time::Instant::now();
         let result = work();
-        self.sync_seconds.observe(simulated.unwrap_or_else(|| began.elapsed()).as_secs_f64());
+        let duration = simulated.unwrap_or_else(|| began.elapsed());
+
+        self.sync_seconds.observe(duration.as_secs_f64());
         self.written_bytes.inc_by(bytes as u64);
         result
     }

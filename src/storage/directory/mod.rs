@@ -1,8 +1,10 @@
 //! A [`DataDir`] is the directory in which a server process keeps its data: the segment log on real
 //! files, and the identity of the server. This module creates, opens and salvages such directories,
-//! and makes its system calls through a [`Volume`], which a simulation can replace. In the table, a
-//! *node* is a server that runs a custom state machine. The *charter* records how the cluster was
-//! bootstrapped, and the *reserve* is space that is set aside for a full disk.
+//! and makes its system calls through a [`Volume`], which a simulation can replace. Most functions
+//! of `DataDir` delegate to a `DataPath`, which is a path together with its volume.
+//!
+//! In the table below, a *node* is a server that runs a custom state machine. The *charter* records
+//! how the cluster was bootstrapped, and the *reserve* is space that is set aside for a full disk.
 //!
 //! | in the directory | what |
 //! |---|---|
@@ -12,16 +14,17 @@
 //! | `log/00000001.pack` ... | the chunks of the snapshots |
 //! | `log/*.new` | the reserve, and unused files, which are removed when the directory is opened |
 //! | `blackbox/00000001.box` ... | a recording of the Raft core's inputs (`blackbox/`) |
-//! | `machine/`, `addresses` | of a node: the files of a `DiskMachine`; its peers' addresses |
-//! | `applied/hashes-1` | of a node: the hashes of its state after the latest commands |
-//! | `applied/program-1.json` | of a node: the last binary to serve, and its types' shapes |
-//! | `skip` | of a node: the commands that an operator has left out |
+//! | `machine/` | nodes only: the files of a state machine that keeps its state on disk |
+//! | `addresses` | nodes only: the addresses of the node's peers |
+//! | `applied/hashes-1` | nodes only: the hashes of the state after the latest commands |
+//! | `applied/program-1.json` | nodes only: the binary that served last, and its types' structure |
+//! | `skip` | nodes only: the commands that an operator has told the node to skip |
 //! | `damaged-1` ... | logs that [`DataDir::reformat_joining`] moved aside |
 //! | `log.new` | a log that is being created |
 //!
 //! The directory and its files are created for their owner alone (modes 0700 and 0600). A platform
 //! that mounts the directory may own it and set other modes. `segments/record.rs` and
-//! `segments/payload.rs` specify the format.
+//! `segments/payload.rs` specify the format of the log's files.
 
 mod creation;
 mod disk;
@@ -90,18 +93,22 @@ pub(crate) const FILE_OPTIONS: Options = Options {
 pub struct DataDir {
     data: DataPath,
     identity: Identity,
+    /// What the file `identity` said about the bootstrap when the directory was opened.
     founders: Founders,
+    /// What the file `identity` said about feature levels when the directory was opened.
     levels: Levels,
     log: Rc<RefCell<SegmentLog<FileDisk>>>,
     metrics: DiskMetrics,
+    /// The callback that `on_progress` sets. The disk's thread shares this cell.
     wake: Arc<OnceLock<Wake>>,
+    /// Detects that the directory's files were deleted or replaced while it is open.
     presence: RefCell<Presence>,
 }
 
 /// A callback that the disk's thread runs whenever a batch has ended.
 type Wake = Box<dyn Fn() + Send + Sync>;
 
-/// The identity that a data directory must have. `None` is not checked.
+/// The identity that a data directory must have. A field that is `None` accepts any value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ExpectedIdentity {
     /// The cluster.
@@ -119,7 +126,8 @@ impl std::fmt::Debug for DataDir {
 impl DataDir {
     /// Creates the data directory of a new server, for an initial or a joining member
     /// ([`PersistentState::joining`]). The directory and its parents are created if they do not
-    /// exist. If a crash interrupted an earlier attempt, that is started over.
+    /// exist. If a crash interrupted an earlier attempt, the creation starts over. `founding` is
+    /// the Raft state that the new log starts with.
     ///
     /// # Errors
     /// If the directory contains anything else, or the disk cannot be written.
@@ -134,8 +142,8 @@ impl DataDir {
     /// Creates a data directory at `path` with all the data of the directory at `old`. The new
     /// directory is for the same server, but as the only member of `cluster`. Use this when a
     /// cluster has permanently lost its majority. The server can still start from the old
-    /// directory. Of a node's own files, `skip`, `applied/program-1.json` and `applied/hashes-1`
-    /// are copied too.
+    /// directory. If the server runs a custom state machine, its files `skip`,
+    /// `applied/program-1.json` and `applied/hashes-1` are copied too.
     ///
     /// The old log may be corrupted, as long as its latest vote, its latest snapshot and the
     /// entries after that are intact.
@@ -156,7 +164,9 @@ impl DataDir {
     ) -> Result<Salvage, DataDirError> {
         let repair = |storage: &mut dyn Storage, lost: &DiskLosses| repair(storage, &lost.chunks);
         let new = DataPath::real(path);
-        Ok(DataPath::real(old).salvage(&new, cluster, Tolerance::Chunks, repair)?.0)
+        let (salvage, _former_cluster) =
+            DataPath::real(old).salvage(&new, cluster, Tolerance::Chunks, repair)?;
+        Ok(salvage)
     }
 
     /// Opens a data directory and reads its log.
@@ -169,8 +179,8 @@ impl DataDir {
     }
 
     /// Makes the disk's thread call `wake` whenever a batch of writes has ended, which is when the
-    /// result of [`Storage::durable`] may change. Call this once, when the server has started, with
-    /// its `ReplicaHandle::wake`.
+    /// result of [`Storage::durable`] may change. Call this once, when the server has started, and
+    /// pass a callback that calls the server's `ReplicaHandle::wake`.
     pub fn on_progress(&self, wake: impl Fn() + Send + Sync + 'static) {
         // If a callback is set already, it stays.
         let _ = self.wake.set(Box::new(wake));
@@ -221,7 +231,8 @@ impl DataDir {
         self.log.borrow().sizes()
     }
 
-    /// Returns the torn tail that was cut off when the directory was opened.
+    /// Returns the torn tail that was cut off when the directory was opened, if any. A torn tail is
+    /// the incomplete write that a crash left at the end of the log.
     pub fn torn(&self) -> Option<TornTail> {
         self.log.borrow().torn()
     }
@@ -243,8 +254,8 @@ impl DataDir {
     /// until the disk is done.
     ///
     /// # Errors
-    /// If the storage had failed, or fails now. A full disk is not an error: what was waiting for
-    /// space was never acknowledged.
+    /// If the storage had failed, or fails now. A full disk is not an error: the writes that were
+    /// waiting for space are lost, but they were never acknowledged.
     pub fn close(self) -> Result<(), DataDirError> {
         let mut log = self.log.borrow_mut();
         log.flush(Time::default());
@@ -255,9 +266,11 @@ impl DataDir {
     }
 }
 
+/// A function that durably replaces the value of the line `charter` in the file `identity`.
 type CharterWriter = Box<dyn Fn(&str) -> Result<(), DataDirError> + Send>;
 
-/// The methods of [`DataDir`] that are for the other crates, and not for programs.
+/// The methods of [`DataDir`] that only jangada's own crates use. They are not part of the public
+/// API.
 #[ext(DataDirExt)]
 pub impl DataDir {
     /// Returns the ID of the process that has a data directory open right now.
@@ -265,7 +278,8 @@ pub impl DataDir {
         volume::SystemVolume.holder(path).flatten()
     }
 
-    /// Fails if the directory or a file of its log has been deleted or replaced since it was opened.
+    /// Fails if the directory or a file of its log has been deleted or replaced since it was
+    /// opened.
     fn check_presence(&self) -> Result<(), DataDirError> {
         self.presence.borrow_mut().check(&self.log.borrow().segment_numbers())
     }
@@ -294,7 +308,9 @@ pub impl DataDir {
         self.levels.format
     }
 
-    /// Returns the level that [`create_founder`](DataPath::create_founder) was given.
+    /// Returns the feature level at which the cluster begins if this server takes part in
+    /// bootstrapping it. This is `None` unless [`create_founder`](DataPath::create_founder) created
+    /// the directory.
     fn bootstrap_level(&self) -> Option<u32> {
         self.levels.founding
     }
@@ -314,22 +330,24 @@ pub impl DataDir {
 }
 
 impl DataPath {
-    /// Does the work of [`DataDir::identify`].
+    /// Returns the identity of the data directory at this path. This implements
+    /// [`DataDir::identify`].
     pub fn identify(&self, expected: ExpectedIdentity) -> Result<Identity, DataDirError> {
         identity_file::read(self, expected)
     }
 
-    /// Does the work of [`DataDir::open`].
+    /// Locks the data directory at this path, and reads its log. This implements [`DataDir::open`].
     pub fn open(&self, expected: ExpectedIdentity) -> Result<DataDir, DataDirError> {
         let (lock, identity) = lock_existing(self, expected)?;
-        // An earlier process may have been killed between renaming the identity or the log and
-        // syncing the directory.
+        // An earlier process may have renamed the identity file or the log, and been killed before
+        // it fsynced the directory. Make such a rename durable before relying on it.
         self.sync_dir().map_err(|error| DataDirError::within(self, "sync", &self.path, &error))?;
 
         let founders = identity_file::founders(self)?;
         let levels = identity_file::levels(self)?;
         let label = Rc::new(DirectoryLabel::read(self)?);
 
+        // Open the log's directory, and start the disk's thread.
         let folder = self.join(LOG);
         let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
         if !folder.is_dir() {
@@ -340,9 +358,11 @@ impl DataPath {
         let disk = FileDisk::open(&folder, lock, metrics.clone(), Arc::clone(&wake));
         let disk = disk.map_err(|error| failed(error.into()))?;
 
+        // Recover the log. `shares_payloads` is false only for a named custom state machine, so it
+        // also decides how much corruption is tolerated. The file store can do without corrupted
+        // entries that its snapshot covers. A custom state machine may need those entries to roll
+        // back to its previous binary.
         let options = Options { shares_payloads: label.shares_payloads(), ..self.options };
-        // The file store can do without corrupted entries that its snapshot covers. A custom state
-        // machine may need those entries to roll back to its previous binary.
         let opened = if options.shares_payloads {
             SegmentLog::open_despite_corruption(disk, identity, options)
         } else {
@@ -363,8 +383,8 @@ fn lock_existing(
     data: &DataPath,
     expected: ExpectedIdentity,
 ) -> Result<(DirectoryLock, Identity), DataDirError> {
-    // Check the identity before locking: the lock creates a file, which must not be left in a
-    // directory that is not a data directory.
+    // Before locking, check that this is a data directory at all, of any server. Locking creates a
+    // file, which must not be left in an unrelated directory.
     data.identify(ExpectedIdentity::default())?;
     let lock = data.volume.lock(&data.path)?;
     Ok((lock, data.identify(expected)?))

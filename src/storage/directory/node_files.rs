@@ -12,28 +12,30 @@ use super::{Access, DataDirError, DataPath};
 pub(super) const SKIP: &str = "skip";
 /// The folder that contains [`PROGRAM`], [`HASHES`] and [`SALVAGED`].
 pub(super) const APPLIED: &str = "applied";
-/// The file that describes the types of the node's data.
+/// The file that describes the binary that served last, including the types of its data.
 const PROGRAM: &str = "applied/program-1.json";
 /// The file with the state hashes that the node uses to verify its replay.
 const HASHES: &str = "applied/hashes-1";
-/// The file with the index of the last entry that was salvaged, as text. The node drops the hashes
-/// of later entries, which were lost, and then removes this file.
+/// A marker file with the index of the last entry that was salvaged, as text. `HASHES` may also
+/// cover later entries, which were lost. The node drops the hashes of those entries, and then
+/// removes this file.
 const SALVAGED: &str = "applied/salvaged";
-/// The limit for each file. The hashes take 1 MiB, and the others less.
+/// The largest file that is copied. A larger file must be corrupted, because `HASHES` takes 1 MiB,
+/// and the other files less.
 const MAX_BYTES: u64 = 64 << 20;
 
 /// Durably copies those of the node's files that exist in `old` to `new`. The salvaged log ends
 /// with the entry `last`.
 pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), DataDirError> {
-    let is_there = |name: &&str| old.join(name).metadata().is_ok_and(|it| it.is_file);
-    for name in [SKIP, PROGRAM, HASHES, SALVAGED].into_iter().filter(is_there) {
+    let exists_in_old = |name: &&str| old.join(name).metadata().is_ok_and(|it| it.is_file);
+    for name in [SKIP, PROGRAM, HASHES, SALVAGED].into_iter().filter(exists_in_old) {
         let from = old.join(name);
         let copied = read(&from).and_then(|bytes| create(&new.join(name), &bytes));
         copied.map_err(|error| DataDirError::io("copy", &from.path, &error))?;
     }
 
     // Tell the node which hashes to drop, unless a marker from an earlier salvage was just copied.
-    if is_there(&HASHES) && !is_there(&SALVAGED) {
+    if exists_in_old(&HASHES) && !exists_in_old(&SALVAGED) {
         let file = new.join(SALVAGED);
         let text = format!("{last}\n");
         create(&file, text.as_bytes())
@@ -42,12 +44,13 @@ pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), Da
     Ok(())
 }
 
-/// Removes the copies from a data directory whose creation has not been completed.
+/// Removes the files that `copy` wrote to a data directory whose creation was not completed.
 pub(super) fn remove(new: &DataPath) {
     let _ = new.join(SKIP).remove_file();
     let _ = new.join(APPLIED).remove_dir_all();
 }
 
+/// Reads a whole file, unless it is larger than `MAX_BYTES`.
 fn read(file: &DataPath) -> io::Result<Vec<u8>> {
     if file.metadata()?.bytes > MAX_BYTES {
         return Err(io::Error::other(format!(
@@ -57,6 +60,7 @@ fn read(file: &DataPath) -> io::Result<Vec<u8>> {
     file.read()
 }
 
+/// Durably creates a file that does not exist yet, and its parent directory if that is missing.
 fn create(to: &DataPath, content: &[u8]) -> io::Result<()> {
     let folder = to.parent();
     folder.ensure_dir()?;

@@ -18,13 +18,15 @@ pub struct DataPath {
     pub(super) path: PathBuf,
     /// The limits of a log that is created or opened here.
     pub(super) options: Options,
+    /// Set only in a simulation.
     pub(super) simulator: Option<Arc<dyn Simulator>>,
 }
 
 /// Replaces the disk thread and the random numbers of a data directory in a simulation, where the
 /// seed must determine both.
 pub trait Simulator: Send + Sync {
-    /// Draws the salt of a new log, which is an input to the checksums of its records.
+    /// Returns a random salt for a new log. The salt is an input to the checksums of the log's
+    /// records.
     fn salt(&self) -> u32;
 
     /// Schedules a job to run later, as the disk thread would. At most one job is pending.
@@ -38,7 +40,7 @@ pub trait Simulator: Send + Sync {
 pub type DiskJob = Box<dyn FnOnce(Duration) + Send>;
 
 impl DataPath {
-    /// Returns a path of the operating system.
+    /// Returns a path on the real file system of the operating system.
     pub fn real(path: &Path) -> Self {
         Self::on(Arc::new(SystemVolume), path)
     }
@@ -55,7 +57,7 @@ impl DataPath {
         Self { options, simulator: Some(simulator), ..self }
     }
 
-    /// Returns how many bytes are free on the disk, and its size, if that is known.
+    /// Returns the free bytes and the total bytes of the disk, or `None` if they are unknown.
     pub fn space(&self) -> Option<(u64, u64)> {
         self.volume.space(&self.path)
     }
@@ -86,20 +88,25 @@ impl DataPath {
         &self.path
     }
 
-    /// Returns the path of something in this directory.
+    /// Returns the path of the file or subdirectory `name` in this directory.
     pub fn join(&self, name: impl AsRef<Path>) -> Self {
         self.with_path(self.path.join(name))
     }
 
+    /// Returns the parent directory, or `.` if the path names none.
     pub(super) fn parent(&self) -> Self {
         let parent = self.path.parent().filter(|it| !it.as_os_str().is_empty());
         self.with_path(parent.unwrap_or(Path::new(".")).to_owned())
     }
 
+    /// Returns another path on the same volume, with the same options and simulator.
     pub(super) fn with_path(&self, path: PathBuf) -> Self {
-        let volume = self.volume.clone();
-        let simulator = self.simulator.clone();
-        Self { volume, path, options: self.options, simulator }
+        Self {
+            volume: self.volume.clone(),
+            path,
+            options: self.options,
+            simulator: self.simulator.clone(),
+        }
     }
 
     /// Opens the file.
@@ -107,10 +114,11 @@ impl DataPath {
         self.volume.open(&self.path, access)
     }
 
+    /// Reads the whole file.
     pub(super) fn read(&self) -> io::Result<Vec<u8>> {
         const BLOCK: usize = 64 << 10;
         // Read until the end instead of asking for the size. The size would be looked up by path,
-        // and the path may refer to another file by now.
+        // and another file may have replaced this one since it was opened.
         let file = self.open_file(Access::Read)?;
         let mut bytes = Vec::new();
         let mut block = Vec::new();
@@ -142,32 +150,34 @@ impl DataPath {
 
     /// Creates the directory, unless it exists.
     pub fn ensure_dir(&self) -> io::Result<()> {
-        let created = self.volume.create_dir(&self.path);
-        created.or_else(|error| if self.is_dir() { Ok(()) } else { Err(error) })
+        match self.volume.create_dir(&self.path) {
+            Err(_) if self.is_dir() => Ok(()),
+            result => result,
+        }
     }
 
-    /// Renames something in the directory.
+    /// Renames a file or subdirectory of this directory.
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.volume.rename(&self.path.join(from), &self.path.join(to))
     }
 
     /// Removes the file, if it exists.
     pub fn remove_file(&self) -> io::Result<()> {
-        self.volume.remove_file(&self.path).or_else(unless_missing)
+        self.volume.remove_file(&self.path).or_else(ignore_not_found)
     }
 
     /// Removes the directory with everything in it, if it exists.
     pub(super) fn remove_dir_all(&self) -> io::Result<()> {
-        self.volume.remove_dir_all(&self.path).or_else(unless_missing)
+        self.volume.remove_dir_all(&self.path).or_else(ignore_not_found)
     }
 
-    /// Waits until the names in the directory are durable.
+    /// Fsyncs the directory, which makes the creation, renaming and removal of its files durable.
     pub fn sync_dir(&self) -> io::Result<()> {
         self.open_file(Access::Read)?.sync_all()
     }
 }
 
 /// Treats a missing file as success, and returns any other error.
-fn unless_missing(error: io::Error) -> io::Result<()> {
+fn ignore_not_found(error: io::Error) -> io::Result<()> {
     if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }

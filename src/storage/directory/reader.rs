@@ -10,6 +10,7 @@ use super::writer::{RESERVE, TEMPORARY_SUFFIX};
 use super::{Access, DataPath, VolumeFile};
 use crate::disk::{DiskError, DiskFiles, FileId, is_zeroed};
 
+/// Reads the files in the directory of a log.
 #[derive(Clone)]
 pub(super) struct Reader {
     folder: DataPath,
@@ -17,7 +18,8 @@ pub(super) struct Reader {
     read_only: bool,
 }
 
-/// A disk whose files are read by a [`Reader`].
+/// A disk whose files are read by a [`Reader`]. Every such disk implements `DiskFiles`, through the
+/// blanket implementation below.
 pub(super) trait HasReader {
     fn reader(&self) -> &Reader;
 }
@@ -46,27 +48,32 @@ impl<D: HasReader> DiskFiles for D {
         self.read_prefix(id, usize::MAX)
     }
 
-    /// Reads the beginning of a file, and copies only the blocks that are not all zeros. Most of a
-    /// segment may be zeros, and the buffer stays in memory with its entries; pages that are never
-    /// written to take no memory.
+    /// Reads the first `length` bytes of a file.
+    ///
+    /// The returned buffer stays in memory for as long as the entries in it do, and most of a
+    /// segment may be zeros. To save memory, this allocates a zeroed buffer, and copies only the
+    /// blocks that are not all zeros into it. Pages that are never written to take no physical
+    /// memory.
     fn read_prefix(&self, id: FileId, length: usize) -> Result<Bytes, DiskError> {
         /// How many bytes are examined at a time.
         const BLOCK: usize = 64 << 10;
         let file = self.reader().open(id, length)?;
         let size = self.size(id)?.min(length as u64) as usize;
+
         let mut bytes = vec![0; size];
         let mut block = Vec::new();
-        for (number, part) in bytes.chunks_mut(BLOCK).enumerate() {
+        for (number, destination) in bytes.chunks_mut(BLOCK).enumerate() {
             let at = (number * BLOCK) as u64;
-            if let Err(error) = read_exactly(&*file, at, part.len(), &mut block) {
-                // An unreadable block of a pack may stay zeros, because chunks are verified and
-                // repaired later. In a segment, zeros could be mistaken for the end of the log.
+            if let Err(error) = read_exactly(&*file, at, destination.len(), &mut block) {
+                // In a pack, leave an unreadable block as zeros, because chunks are verified and
+                // repaired later. In a segment, fail: recovery could mistake the zeros for the end
+                // of the log.
                 if matches!(id, FileId::Log(_)) {
                     let error = error.to_string();
                     return Err(DiskError::Unreadable { file: id, at, error });
                 }
             } else if !is_zeroed(&block) {
-                part.copy_from_slice(&block);
+                destination.copy_from_slice(&block);
             }
         }
         Ok(bytes.into())
@@ -84,7 +91,8 @@ impl<D: HasReader> DiskFiles for D {
     fn read_range(&self, id: FileId, at: u64, length: usize) -> Result<Bytes, DiskError> {
         let file = open(id, &self.reader().path_of(id))?;
         let mut bytes = Vec::new();
-        // Bytes that the disk does not return count as missing.
+        // After a read error, return the bytes that could be read. To the caller, the rest is
+        // missing, as if the file were shorter.
         let _ = file.read_at(at, length, &mut bytes);
         Ok(bytes.into())
     }
@@ -105,19 +113,21 @@ impl Reader {
         self.folder.join(file.to_string())
     }
 
-    /// Opens a file to read its first `length` bytes.
+    /// Opens a file to read its first `length` bytes. Unless the reader is read-only, this fsyncs
+    /// the file and drops those bytes from the page cache, so that they are read from the disk.
     fn open(&self, id: FileId, length: usize) -> Result<Box<dyn VolumeFile>, DiskError> {
-        let place = self.path_of(id);
-        let file = open(id, &place)?;
+        let file_path = self.path_of(id);
+        let file = open(id, &file_path)?;
         if !self.read_only {
-            file.sync_data().map_err(|error| DiskError::io("sync", &place.path, &error))?;
+            file.sync_data().map_err(|error| DiskError::io("sync", &file_path.path, &error))?;
             file.drop_cached_pages(length as u64);
         }
         Ok(file)
     }
 
-    /// Removes leftover temporary files, and makes the names of the other files durable. The file
-    /// that reserves space for a full disk stays, because the writer takes it over.
+    /// Removes the temporary files that an earlier process left, and fsyncs the directory. The file
+    /// that reserves space for a full disk also has a temporary name, but it stays, because the
+    /// `Writer` reuses it.
     pub(super) fn clean_up(&self) -> Result<(), DiskError> {
         let failed = |error| DiskError::io("clean up", &self.folder.path, &error);
         let is_leftover = |name: &str| name.ends_with(TEMPORARY_SUFFIX) && name != RESERVE;
@@ -130,6 +140,7 @@ impl Reader {
     }
 }
 
+/// Opens `file` for reading. `id` names the file in the error if it is missing.
 fn open(id: FileId, file: &DataPath) -> Result<Box<dyn VolumeFile>, DiskError> {
     file.open_file(Access::Read).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => DiskError::Gone(id),
@@ -137,7 +148,8 @@ fn open(id: FileId, file: &DataPath) -> Result<Box<dyn VolumeFile>, DiskError> {
     })
 }
 
-/// Replaces the contents of `block` with `length` bytes of a file, which must have them.
+/// Replaces the contents of `block` with the `length` bytes at offset `at` of a file. Fails if the
+/// file ends too early.
 fn read_exactly(
     file: &dyn VolumeFile,
     at: u64,

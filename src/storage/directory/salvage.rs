@@ -28,7 +28,12 @@ pub struct FormerCluster {
 }
 
 impl DataPath {
-    /// Does the work of [`DataDir::salvage`](super::DataDir::salvage), from here to `new`.
+    /// Salvages the data directory at this path into a new one at `new`. This implements
+    /// [`DataDir::salvage`](super::DataDir::salvage).
+    ///
+    /// `cluster` is the UUID of the new cluster, and `tolerance` says which kinds of data loss are
+    /// acceptable. If any data was lost, `repair` is called with the new storage, to make the
+    /// server able to start without that data.
     pub fn salvage(
         &self,
         new: &Self,
@@ -41,25 +46,28 @@ impl DataPath {
         let _lock = self.volume.lock_to_read(&self.path)?;
         let old = open_to_salvage(self, old_identity, tolerance)?;
 
-        let lacks = |what: &str| {
+        let needs_its_own = |what: &str| {
             let error = format!("the new cluster needs a {what} of its own");
             Err(DataDirError::SalvageFailed { path: self.path.clone(), error })
         };
-        // Without this check, the error would blame another process for the lock that this one
-        // holds.
+        // The new directory must differ from the old one. Without this check, locking the new
+        // directory would fail on this process's own read lock, and the error would blame another
+        // process.
         if self.volume.is_same(&self.path, &new.path) {
-            return lacks("directory");
+            return needs_its_own("directory");
         }
-        // With the same uuid, a majority of the old members could come back, lead this server, and
-        // delete what the new cluster has written.
+        // The new cluster must have a new UUID. With the old UUID, a majority of the old members
+        // could come back, elect a leader, and make this server delete what the new cluster has
+        // written.
         if cluster == old_identity.cluster {
-            return lacks("uuid");
+            return needs_its_own("uuid");
         }
 
         // The new directory has the same server as its only initial member.
         let identity = Identity { cluster, ..old_identity };
-        // Record the term in which the new cluster begins. If the directory is later found in a
-        // higher term, a server has run on it.
+        // The charter is the directory's record of how the cluster was bootstrapped. Put the term
+        // in which the new cluster begins into it. If the directory is later found in a higher
+        // term, a server has run on it.
         let first_term = old.log.load().persistent.current_term.0 + 1;
         let charter = Some(format!("salvaged {first_term}"));
         let servers = vec![old_identity.server];
@@ -69,23 +77,28 @@ impl DataPath {
         let old_charter = identity_file::founders(self)?.charter;
         let former = FormerCluster { members: last_members(&old.log), charter: old_charter };
 
-        // Copy the log and the node's own files, as part of creating the directory.
+        // Create the new directory. The callback copies the log and, for a custom state machine,
+        // the files that the node keeps beside the log.
         let salvage = create_directory(new, &identity, &founders, levels, self.machine()?, || {
             create_log(new, &identity, &salvaged_state(&old.log))?;
             let folder = new.join(NEW_LOG);
             let copied = copy_log(&folder, &old, &old_identity, cluster, repair);
+
             let failed = |error: SalvageError| DataDirError::SalvageFailed {
                 path: self.path.clone(),
                 error: error.to_string(),
             };
-            let copied = copied
-                .map_err(failed)
-                .and_then(|it| node_files::copy(self, new, it.last.index).map(|()| it));
-            copied.inspect_err(|_| {
+            let result: Result<Salvage, DataDirError> = copied.map_err(failed).and_then(|report| {
+                node_files::copy(self, new, report.last.index)?;
+                Ok(report)
+            });
+
+            if result.is_err() {
                 // Remove an incomplete copy, which would only take up space.
                 node_files::remove(new);
                 let _ = folder.remove_dir_all();
-            })
+            }
+            result
         })?;
         Ok((salvage, former))
     }
@@ -101,7 +114,9 @@ fn last_members(log: &dyn Storage) -> Vec<ServerId> {
 /// The log of a directory that is to be salvaged. Nothing is written to it.
 pub(super) struct OldLog {
     pub(super) log: SegmentLog<CorrectedDisk<ReadOnlyDisk>>,
+    /// The entries after the snapshot that could not be read.
     pub(super) lost_entries: LostEntries,
+    /// Which kinds of data loss the salvage accepts.
     tolerance: Tolerance,
 }
 
@@ -122,6 +137,8 @@ impl OldLog {
     }
 }
 
+/// Opens the log of the data directory `data` for a salvage, and converts any error to a
+/// `DataDirError`.
 fn open_to_salvage(
     data: &DataPath,
     identity: Identity,
@@ -162,7 +179,8 @@ fn copy_log(
         let mut log = Rc::new(RefCell::new(log));
         let repaired = repair(&mut log, &losses);
         repaired.map_err(|error| match error {
-            // Report where the chunk was on the old disk.
+            // The server cannot do without a lost chunk. Report where that chunk was on the old
+            // disk.
             StorageError::ChunkLost { chunk, .. } => {
                 SalvageError::NeedsChunk(old.chunk_error(chunk))
             }

@@ -6,8 +6,10 @@ use std::io;
 
 use super::{Access, DataPath, VolumeFile};
 
-/// The files of a log in one directory, by name.
+/// The operations on the files in a log's directory. A file is identified by its name in that
+/// directory.
 pub(super) trait Vfs {
+    /// The handle of an open file.
     type File;
 
     /// Creates an empty file, and replaces an existing one.
@@ -27,6 +29,7 @@ pub(super) trait Vfs {
     /// Truncates a file to this size, which frees space.
     fn shorten(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
 
+    /// Writes all of `bytes` at the offset `at`.
     fn write(&mut self, file: &Self::File, at: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Waits until the bytes of the file, and its size, are durable (`fdatasync`).
@@ -47,11 +50,12 @@ pub(super) trait Vfs {
     /// Removes a file. It is no error if it does not exist.
     fn remove(&mut self, name: &str) -> io::Result<()>;
 
-    /// Waits until the names are durable: files that were created, renamed and removed.
+    /// Fsyncs the directory, which makes the creation, renaming and removal of its files durable.
     fn sync_dir(&mut self) -> io::Result<()>;
 }
 
-/// The folder of a log on its volume.
+/// The implementation of `Vfs` that a server uses: the log's directory on a real or simulated
+/// volume.
 pub(super) struct LogFolder {
     folder: DataPath,
     /// The folder itself, opened in order to sync it.
@@ -107,9 +111,12 @@ impl Vfs for LogFolder {
 
     fn recycle(&mut self, from: &str, to: &str) -> io::Result<Self::File> {
         self.rename(from, to)?;
-        // Prefetch the file: a write of less than a page needs the rest of that page in the cache,
-        // and would otherwise wait for the disk to read it.
-        self.open(to).inspect(|file| file.prefetch())
+        let file = self.open(to)?;
+        // To overwrite only part of a page, the kernel needs the page's old contents. Load the file
+        // into the page cache now, so that small writes do not wait for the disk to read those
+        // pages.
+        file.prefetch();
+        Ok(file)
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {

@@ -8,20 +8,21 @@
 //! the contents of the file, whereas an fsync of data written to merely allocated space also
 //! updates the journal of the file system. So the writer keeps a *spare* file, which will be the
 //! next segment, and writes some zeros to it after each small batch. No zeros are written while
-//! large batches arrive.
+//! large batches arrive, as they do during an upload.
 //!
-//! **Removed segments are recycled.** The next segment overwrites the contents of a removed one and
-//! needs no zeros, so that a log under constant load is written only once.
+//! **Removed segments are recycled.** The file of a removed segment is kept, and becomes a later
+//! segment. Its blocks have been written before, so it needs no zeros. A log under constant load
+//! therefore writes only its data.
 //!
 //! **Removals come first**: they free space, and no other change depends on them.
 //!
 //! **A reserve** is a file that holds space for *urgent* files, which are needed to free space on a
-//! full disk (`segments/disk_full.rs`). An urgent file takes space from the reserve when there is
-//! no other. No other file is created unless the reserve has its full size.
+//! full disk (`segments/disk_full.rs`). An urgent file takes space from the reserve if the disk has
+//! no other space. A file that is not urgent is created only while the reserve has its full size.
 //!
-//! **A full disk** is reported as full, and not as failed, only if no data can have been lost. The
-//! batch is then retried from its first byte, including its new files. A failed fsync is always a
-//! failure, whatever its error says.
+//! **A full disk** is reported as `Outcome::Full` only if no data can have been lost. The
+//! log then retries the batch from its first byte, including its new files. A failed fsync of the
+//! batch is always `Outcome::Failed`, even if its error says that the disk is full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,25 +36,31 @@ use crate::disk::{Buffer, Change, DiskError, FileId, Outcome, bytes_written};
 const UNFINISHED: &str = "unfinished.new";
 /// The name of the file that will be the next segment.
 const SPARE: &str = "spare.new";
-/// The name of the reserve. It has the size of a segment. That is enough, because the writes that
-/// wait for space are the entries that a leader sends ahead of an acknowledgement, which are less.
+/// The name of the reserve file, which has the size of one segment.
+///
+/// That is enough for the writes that can be waiting for space on a full disk. Those are the
+/// entries that a leader has sent without getting an acknowledgement yet, and they amount to less
+/// than a segment.
 pub(super) const RESERVE: &str = "reserve.new";
 /// The suffix of files that do not belong to the log.
 pub(super) const TEMPORARY_SUFFIX: &str = ".new";
-/// How many zeros are written at a time: after a small batch, and when a new file needs them.
+/// How many bytes of zeros are written at a time, both after a small batch and when a new file is
+/// filled.
 const ZERO_FILL_BYTES: usize = 256 << 10;
 /// A batch that writes more than this is *large*, and suspends the writing of zeros.
 pub(super) const LARGE_BATCH_BYTES: usize = 256 << 10;
-/// After a large batch, the writing of zeros resumes after this many small batches in a row. One is
-/// not enough, because snapshots and small writes cause a few small batches during an upload.
+/// After a large batch, the writing of zeros resumes after this many small batches in a row. A
+/// single small batch does not show that an upload is over, because snapshots and small writes
+/// cause a few small batches during an upload.
 const BATCHES_WITHOUT_ZEROS: u32 = 32;
 /// A payload of at least this size counts as *streamed*: only the upload of a large file has such
 /// payloads.
 const STREAMED_BYTES: usize = 512 << 10;
-/// How much of the end of streamed data stays in the page cache, because the next write continues
-/// its last page.
+/// When a streamed payload is dropped from the page cache, this many bytes at its end stay cached,
+/// because the next write continues on the payload's last page.
 const CACHED_END_BYTES: u64 = 128 << 10;
-/// How many removed segments are kept for reuse at most: usually what a snapshot frees.
+/// The maximum number of removed segments that are kept for reuse. A snapshot usually frees this
+/// many.
 const MAX_RECYCLED: usize = 2;
 
 /// Writes the files of one log directory.
@@ -67,10 +74,11 @@ pub(super) struct Writer<F: Vfs> {
     spare: Spare<F::File>,
     /// The removed segments that are kept for reuse, under other names.
     recycled: Vec<FileId>,
-    /// The size of the reserve: that of a segment, or less if some of it was needed.
+    /// The current size of the reserve. It is `segment_bytes`, or less if urgent files have used
+    /// some of the space.
     reserve: u64,
     /// How many more small batches must pass before zeros are written again.
-    zeros_wait: u32,
+    batches_until_zeros: u32,
     /// The files to which the last batch wrote a streamed payload, each with the payload's end
     /// offset.
     streamed: BTreeMap<FileId, u64>,
@@ -83,10 +91,12 @@ enum Spare<T> {
     GivenUp,
     /// There is no spare file yet.
     Wanted,
-    /// The file has its full size, and this many of its bytes have been written.
+    /// The file is open and has its full size. The number says how many of its bytes have been
+    /// written, and so need no zeros.
     Begun(T, u64),
 }
 
+/// Why a batch could not be applied.
 struct BatchError {
     error: DiskError,
     /// Whether the cause is a full disk. No data is lost then, and the batch may be retried.
@@ -94,13 +104,15 @@ struct BatchError {
 }
 
 impl Writer<LogFolder> {
+    /// Creates the writer for a log's directory, and takes over the reserve file if there is one.
     pub(super) fn open(folder: &DataPath) -> Result<Self, DiskError> {
         let vfs = LogFolder::open(folder);
         let vfs = vfs.map_err(|error| DiskError::io("open", &folder.path, &error))?;
         let mut writer = Self::new(vfs, folder.path.clone(), folder.options.segment_bytes);
         writer.reserve = writer.vfs.allocated_bytes(RESERVE);
-        // Fill the reserve before other programs take the space. If there is none, the creation of
-        // the next file will report that.
+
+        // Fill the reserve before other programs take the space. If the disk is full already, the
+        // creation of the next file will report that.
         let _ = writer.replenish_reserve();
         Ok(writer)
     }
@@ -108,43 +120,42 @@ impl Writer<LogFolder> {
 
 impl<F: Vfs> Writer<F> {
     pub(super) fn new(vfs: F, path: PathBuf, segment_bytes: u64) -> Self {
-        let open = BTreeMap::new();
-        let spare = Spare::Wanted;
-        let recycled = Vec::new();
         Self {
             vfs,
             path,
             segment_bytes,
-            open,
-            spare,
-            recycled,
+            open: BTreeMap::new(),
+            spare: Spare::Wanted,
+            recycled: Vec::new(),
             reserve: 0,
-            zeros_wait: 0,
+            batches_until_zeros: 0,
             streamed: BTreeMap::new(),
         }
     }
 
     /// Applies a batch, and syncs it.
     pub(super) fn apply(&mut self, changes: Vec<Change>) -> Outcome {
-        let reserve = self.reserve;
+        let reserve_before = self.reserve;
         match self.try_apply(&changes) {
             Ok(()) => Outcome::Done,
             Err(fault) if fault.full => {
                 self.release_space(&changes);
-                // Restore the reserve to its size before the batch, before other programs take the
-                // space that was just released.
-                let _ = self.grow_reserve(reserve);
+                // The batch may have used some of the reserve. Restore the reserve right away,
+                // before other programs take the space that was just released.
+                let _ = self.grow_reserve(reserve_before);
                 Outcome::Full(changes)
             }
             Err(fault) => Outcome::Failed(fault.error),
         }
     }
 
+    /// Returns the current size of the reserve, in bytes.
     pub(super) fn reserve(&self) -> u64 {
         self.reserve
     }
 
-    /// Returns the size of the files that are ready to become segments.
+    /// Returns the total size of the spare file and the recycled files, which are ready to become
+    /// segments.
     pub(super) fn spare_bytes(&self) -> u64 {
         let files = self.recycled.len() + usize::from(matches!(self.spare, Spare::Begun(..)));
         files as u64 * self.segment_bytes
@@ -152,25 +163,32 @@ impl<F: Vfs> Writer<F> {
 
     /// Replenishes the reserve if it is incomplete, and writes some of the next segment's zeros.
     pub(super) fn preallocate(&mut self) {
-        if self.replenish_reserve().is_err() || self.zeros_wait > 0 {
+        let is_reserve_complete = self.replenish_reserve().is_ok();
+        if !is_reserve_complete || self.batches_until_zeros > 0 {
             return;
         }
-        if matches!(self.spare, Spare::Wanted) || self.unwritten() > 0 {
-            let prepared = self.take_spare().and_then(|(file, written)| {
-                let next = self.segment_bytes.min(written + ZERO_FILL_BYTES as u64);
-                let written = self.write_zeros(&file, written, next)?;
-                self.spare = Spare::Begun(file, written);
-                Ok(())
-            });
+
+        let spare_needs_work = matches!(self.spare, Spare::Wanted) || self.missing_zeros() > 0;
+        if spare_needs_work {
+            let prepared = self.add_zeros_to_spare();
             if prepared.is_err() {
                 self.drop_spare();
             }
         }
     }
 
+    /// Writes up to `ZERO_FILL_BYTES` more zeros to the spare file. Creates that file if needed.
+    fn add_zeros_to_spare(&mut self) -> io::Result<()> {
+        let (file, written) = self.take_spare()?;
+        let target = self.segment_bytes.min(written + ZERO_FILL_BYTES as u64);
+        let end = self.write_zeros(&file, written, target)?;
+        self.spare = Spare::Begun(file, end);
+        Ok(())
+    }
+
     /// Drops the streamed payloads of the last batch from the page cache. The next batch then
-    /// reuses those pages, which is cheaper than getting fresh ones, and evicts no data that is
-    /// being read.
+    /// reuses those memory pages. That is cheaper than getting fresh pages, and does not evict
+    /// cached data that is still being read.
     pub(super) fn drop_streamed_pages(&mut self) {
         for (file, end) in std::mem::take(&mut self.streamed) {
             self.vfs.drop_cached_pages(&file.to_string(), end - CACHED_END_BYTES);
@@ -178,33 +196,37 @@ impl<F: Vfs> Writer<F> {
     }
 
     /// Returns how many zeros are yet to be written to the spare file.
-    fn unwritten(&self) -> u64 {
+    fn missing_zeros(&self) -> u64 {
         match self.spare {
             Spare::Begun(_, written) => self.segment_bytes - written,
             _ => 0,
         }
     }
 
+    /// Applies the removals of a batch, then its other changes in order, and fsyncs the result.
     fn try_apply(&mut self, changes: &[Change]) -> Result<(), BatchError> {
         // A large batch suspends the writing of zeros for a number of batches.
-        self.zeros_wait = if bytes_written(changes) > LARGE_BATCH_BYTES {
+        self.batches_until_zeros = if bytes_written(changes) > LARGE_BATCH_BYTES {
             BATCHES_WITHOUT_ZEROS
         } else {
-            self.zeros_wait.saturating_sub(1)
+            self.batches_until_zeros.saturating_sub(1)
         };
         self.streamed.clear();
 
-        let mut dirty = BTreeSet::new();
-        let mut renamed = false;
-        // Removals come first, because they free space. A new file must not recycle a segment that
-        // the same batch removes: until the directory is synced, a crash may bring that segment
-        // back.
-        let makes_files = changes.iter().any(|it| matches!(it, Change::Create { .. }));
+        let mut written_files = BTreeSet::new();
+        let mut directory_changed = false;
+
+        // Removals come first, because they free space.
+        //
+        // If the batch also creates a file, its removed segments are not kept for recycling. The
+        // new file could overwrite one of them, and until the directory is fsynced, a crash may
+        // bring that segment back under its old name.
+        let creates_files = changes.iter().any(|it| matches!(it, Change::Create { .. }));
         for change in changes {
             if let Change::Remove { file } = change {
-                let removed = self.remove(*file, !makes_files);
+                let removed = self.remove(*file, !creates_files);
                 removed.map_err(|error| self.write_error("remove", *file, &error))?;
-                renamed = true;
+                directory_changed = true;
             }
         }
 
@@ -212,11 +234,11 @@ impl<F: Vfs> Writer<F> {
             match change {
                 Change::Create { file, bytes, urgent } => {
                     self.create(*file, *bytes, *urgent)?;
-                    renamed = true;
+                    directory_changed = true;
                 }
                 Change::Write { file, at, bytes } => {
                     self.write(*file, *at, bytes)?;
-                    dirty.insert(*file);
+                    written_files.insert(*file);
                     if matches!(bytes, Buffer::Shared(payload) if payload.len() >= STREAMED_BYTES) {
                         self.streamed.insert(*file, at + bytes.len() as u64);
                     }
@@ -226,29 +248,36 @@ impl<F: Vfs> Writer<F> {
         }
 
         // Sync each written file once, and the directory if any name has changed.
-        for id in dirty {
+        for id in written_files {
             let Some(file) = self.open.get(&id) else { continue };
             self.vfs.sync(file).map_err(|error| self.sync_error(&id.to_string(), &error))?;
         }
-        if renamed {
+        if directory_changed {
             self.vfs.sync_dir().map_err(|error| self.sync_error("", &error))?;
         }
         self.close_finished_files();
         Ok(())
     }
 
-    /// Removes a file, or keeps it for reuse if it can become a segment again.
-    fn remove(&mut self, id: FileId, may_keep: bool) -> io::Result<()> {
+    /// Removes a file. If `may_recycle` is set and the file can become a segment again, it is
+    /// instead renamed and kept for reuse.
+    fn remove(&mut self, id: FileId, may_recycle: bool) -> io::Result<()> {
         self.open.remove(&id);
         let name = id.to_string();
-        let keeps = may_keep
+
+        // Keep no more files after preparing a spare has failed, which may mean that the disk is
+        // full.
+        let wants_another_file =
+            self.recycled.len() < MAX_RECYCLED && !matches!(self.spare, Spare::GivenUp);
+        // Only a fully allocated segment of the standard size can be reused.
+        let should_recycle = may_recycle
+            && wants_another_file
             && matches!(id, FileId::Log(_))
-            && self.recycled.len() < MAX_RECYCLED
-            && !matches!(self.spare, Spare::GivenUp)
             && self.vfs.allocated_bytes(&name) == self.segment_bytes;
-        if !keeps {
+        if !should_recycle {
             return self.vfs.remove(&name);
         }
+
         self.vfs.rename(&name, &recycled_name(id))?;
         self.recycled.push(id);
         Ok(())
@@ -267,44 +296,48 @@ impl<F: Vfs> Writer<F> {
     /// Creates a file of this size. The file is durable, but its name is not until the directory is
     /// synced.
     fn create(&mut self, id: FileId, bytes: u64, urgent: bool) -> Result<(), BatchError> {
-        let is_segment = matches!(id, FileId::Log(_)) && bytes == self.segment_bytes && !urgent;
-        let name = if is_segment { SPARE } else { UNFINISHED };
-
-        let made = self.prepare_file(name, bytes, is_segment, urgent);
+        // An ordinary segment is made from the spare file. Any other file is created from scratch.
+        let uses_spare = matches!(id, FileId::Log(_)) && bytes == self.segment_bytes && !urgent;
+        let name = if uses_spare { SPARE } else { UNFINISHED };
+        let prepared = self.prepare_file(name, bytes, uses_spare, urgent);
 
         // The file gets its real name only now that it has its full size.
-        let made = made.and_then(|file| self.vfs.rename(name, &id.to_string()).map(|()| file));
-        let file = made.map_err(|error| self.write_error("make", id, &error))?;
-        if is_segment {
+        let renamed =
+            prepared.and_then(|file| self.vfs.rename(name, &id.to_string()).map(|()| file));
+        let file = renamed.map_err(|error| self.write_error("make", id, &error))?;
+
+        if uses_spare {
             self.spare = Spare::Wanted;
         }
         self.open.insert(id, file);
         Ok(())
     }
 
-    /// Prepares a file of this size under the temporary name `name`. A segment is made from the
-    /// spare file.
+    /// Prepares a file of this size under the temporary name `name`. With `uses_spare`, the spare
+    /// file is taken instead of creating a new file. An `urgent` file may use the reserve.
     fn prepare_file(
         &mut self,
         name: &str,
         bytes: u64,
-        is_segment: bool,
+        uses_spare: bool,
         urgent: bool,
     ) -> io::Result<F::File> {
         // Only an urgent file may be created while the reserve is incomplete.
         if !urgent {
             self.replenish_reserve()?;
         }
-        if is_segment {
+
+        if uses_spare {
             let (file, written) = self.take_spare()?;
-            if self.zeros_wait == 0 {
+            // Write the remaining zeros, unless a recent large batch has suspended that.
+            if self.batches_until_zeros == 0 {
                 self.write_zeros(&file, written, bytes)?;
             }
             return Ok(file);
         }
 
-        // On a full disk, an urgent file takes space from the reserve, and any other file from the
-        // spare segments.
+        // If the disk is full, free some space and retry. An urgent file takes space from the
+        // reserve. Any other file takes the space of the spare and recycled files.
         loop {
             match self.create_allocated(name, bytes) {
                 Err(error) if urgent && is_full(&error) && self.reserve > 0 => {
@@ -314,23 +347,26 @@ impl<F: Vfs> Writer<F> {
                     self.drop_recycled();
                     self.drop_spare();
                 }
-                made => return made.map(|(file, _)| file),
+                result => return result.map(|(file, _)| file),
             }
         }
     }
 
-    /// Grows the reserve to its full size. If that fails, the reserve grows by a sixteenth on each
-    /// call, because what urgent files may take depends on the reserve's size, not on the free
-    /// space.
+    /// Grows the reserve to its full size, and fails if that is not possible.
+    ///
+    /// Before it fails, it still tries to grow the reserve by a sixteenth of a segment. Even that
+    /// helps, because the space that urgent files may take depends on the reserve's size, and not
+    /// on the disk's free space.
     fn replenish_reserve(&mut self) -> io::Result<()> {
-        let whole = self.grow_reserve(self.segment_bytes);
-        if whole.is_err() {
-            let more = self.reserve + self.segment_bytes / 16;
-            let _ = self.grow_reserve(more.min(self.segment_bytes));
+        let result = self.grow_reserve(self.segment_bytes);
+        if result.is_err() {
+            let partial_size = self.reserve + self.segment_bytes / 16;
+            let _ = self.grow_reserve(partial_size.min(self.segment_bytes));
         }
-        whole
+        result
     }
 
+    /// Grows the reserve to a size of `bytes`, unless it is that large already.
     fn grow_reserve(&mut self, bytes: u64) -> io::Result<()> {
         if self.reserve < bytes {
             let file = match self.reserve {
@@ -347,30 +383,35 @@ impl<F: Vfs> Writer<F> {
         Ok(())
     }
 
-    /// Releases this much of the reserve to a file for which there was no space, and keeps the
-    /// rest, because others may fill the same disk.
+    /// Shrinks the reserve by `bytes`, to make space for an urgent file. The rest of the reserve
+    /// stays allocated, because other programs on the same disk could take that space.
+    ///
+    /// If the reserve file cannot be truncated, it is removed entirely.
     fn shrink_reserve(&mut self, bytes: u64) -> io::Result<()> {
         self.reserve = self.reserve.saturating_sub(bytes);
-        let shorter = self.vfs.open(RESERVE);
-        let shorter = shorter.and_then(|file| self.vfs.shorten(&file, self.reserve));
-        shorter.or_else(|_| {
+        let opened = self.vfs.open(RESERVE);
+        let shortened = opened.and_then(|file| self.vfs.shorten(&file, self.reserve));
+        if shortened.is_err() {
             self.reserve = 0;
-            self.vfs.remove(RESERVE)
-        })
+            self.vfs.remove(RESERVE)?;
+        }
+        Ok(())
     }
 
     /// Takes the spare file, and returns it with the number of its bytes that have been written. A
     /// recycled segment is preferred to a spare file that still needs zeros. If there is neither, a
     /// new file is created.
     fn take_spare(&mut self) -> io::Result<(F::File, u64)> {
-        let whole = self.segment_bytes;
+        let full_size = self.segment_bytes;
         match std::mem::replace(&mut self.spare, Spare::Wanted) {
-            Spare::Begun(file, written) if written == whole || self.recycled.is_empty() => {
+            Spare::Begun(file, written) if written == full_size || self.recycled.is_empty() => {
                 Ok((file, written))
             }
             _ => match self.recycled.pop() {
-                Some(recycled) => Ok((self.vfs.recycle(&recycled_name(recycled), SPARE)?, whole)),
-                None => self.create_allocated(SPARE, whole),
+                Some(recycled) => {
+                    Ok((self.vfs.recycle(&recycled_name(recycled), SPARE)?, full_size))
+                }
+                None => self.create_allocated(SPARE, full_size),
             },
         }
     }
@@ -383,27 +424,29 @@ impl<F: Vfs> Writer<F> {
         Ok((file, zeros))
     }
 
-    /// Extends a file from `current` bytes to this size, and syncs it. Returns the offset up to
-    /// which zeros were written, or 0 if none were needed. If there is no space, the recycled
-    /// segments are dropped.
+    /// Extends a file from the size `current` to the size `bytes`, and syncs it. Returns the offset
+    /// up to which zeros were written, or 0 if none were needed. If there is no space, this removes
+    /// the recycled segments and tries again.
     fn allocate(&mut self, file: &F::File, current: u64, bytes: u64) -> io::Result<u64> {
-        let made = match self.vfs.allocate(file, bytes) {
+        let result = match self.vfs.allocate(file, bytes) {
             Ok(true) => self.vfs.sync(file).map(|()| 0),
+            // This file system can allocate space only by writing to it.
             Ok(false) => self.write_zeros(file, current, bytes),
             Err(error) => Err(error),
         };
-        match made {
+        match result {
             Err(error) if is_full(&error) && !self.recycled.is_empty() => {
                 self.drop_recycled();
                 self.allocate(file, current, bytes)
             }
-            made => made,
+            result => result,
         }
     }
 
+    /// Removes the files that were kept for reuse.
     fn drop_recycled(&mut self) {
         for recycled in std::mem::take(&mut self.recycled) {
-            // What is left is removed when the directory is next opened.
+            // If this fails, the file is removed when the directory is next opened.
             let _ = self.vfs.remove(&recycled_name(recycled));
         }
     }
@@ -424,9 +467,10 @@ impl<F: Vfs> Writer<F> {
         Ok(at)
     }
 
+    /// Removes the spare file. No new one is prepared until a segment is needed.
     fn drop_spare(&mut self) {
         self.spare = Spare::GivenUp;
-        // What is left is removed when the directory is next opened.
+        // If this fails, the file is removed when the directory is next opened.
         let _ = self.vfs.remove(SPARE);
     }
 
@@ -444,7 +488,7 @@ impl<F: Vfs> Writer<F> {
         }
     }
 
-    /// Keeps only the files open that are written to next: the last segment and the last pack.
+    /// Closes all files except the newest segment and the newest pack, which get the next writes.
     fn close_finished_files(&mut self) {
         let last_log = self.open.keys().rfind(|id| matches!(id, FileId::Log(_))).copied();
         let last_pack = self.open.keys().rfind(|id| matches!(id, FileId::Pack(_))).copied();
@@ -456,13 +500,15 @@ impl<F: Vfs> Writer<F> {
         BatchError { error: DiskError::io(action, &path, error), full: is_full(error) }
     }
 
+    /// Creates the error for a failed fsync of the file `name`, or of the directory if `name` is
+    /// empty. It never counts as a full disk, because data may have been lost.
     fn sync_error(&self, name: &str, error: &io::Error) -> BatchError {
         let path = self.path.join(name);
         BatchError { error: DiskError::io("sync", &path, error), full: false }
     }
 }
 
-/// The name of a removed segment that is kept for reuse.
+/// Returns the name under which a removed segment is kept for reuse.
 fn recycled_name(segment: FileId) -> String {
     format!("{segment}{TEMPORARY_SUFFIX}")
 }

@@ -20,7 +20,7 @@ use crate::grammar::files::FileCommand;
 use crate::grammar::json::Json;
 use crate::grammar::keywords::{Grammar, Keyword};
 
-/// The name of the file store.
+/// The name of the file store in a `machine NAME` line.
 const FILES: &str = "files";
 
 /// How error messages describe the program that can run a custom state machine.
@@ -39,7 +39,7 @@ pub trait Schema {
     fn check(&self, part: Part, json: &str) -> std::result::Result<(), String>;
 }
 
-/// One of the types of a state machine.
+/// One of the four types that a custom state machine takes or returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     /// What `propose` takes.
@@ -105,13 +105,15 @@ pub(crate) const RAISE: Keyword = Keyword {
     grammar: Grammar::Statement(|_| Ok(Statement::Raise)),
 };
 
-/// How JSON may be typed, for the help.
+/// The note on JSON syntax that `help` prints for each keyword that takes JSON.
 pub(crate) const JSON_HELP: &str =
     "  JSON is as serde writes the type, or as in Rust: `Reset`, `Deposit(ada, 5)`,
   `Open { name: ada }`, `Ok(5)`. `$` is literal. After `try`, any outcome will do.\n";
 
-/// Parses the arguments of `query`. The query `()` may be left out.
+/// Parses the arguments of `query`. If the JSON is left out, the query is `null`, which is how
+/// serde writes `()`.
 fn query(c: &mut Cursor<'_>) -> Result<FileCommand> {
+    // The JSON is left out if the rest of the line is empty, or only a consistency such as `stale`.
     let mut ahead = c.clone();
     ahead.eat_one_of(&value::CONSISTENCIES);
     let query = if ahead.at_end() { Json::null() } else { c.json()? };
@@ -141,7 +143,8 @@ enum Need<'a> {
     Files,
     /// The state machine must be a custom one.
     OwnMachine,
-    /// The machine must accept this call, and have this value among its possible replies.
+    /// The state machine must support this call. If the statement expects a reply, the second field
+    /// holds that reply, which must be a valid value of the machine's reply or answer type.
     Call(&'a FileCommand, Option<&'a Json>),
 }
 
@@ -152,7 +155,7 @@ impl Statement {
     /// Checks that the statement fits the kind of servers: a student's servers support only some
     /// statements, and `machine exercise` requires a student's servers.
     ///
-    /// Returns `None` if no exercise is involved, so that the ordinary check applies.
+    /// Returns `None` if no exercise is involved. `check_for` then does its ordinary check.
     fn check_for_exercise(&self) -> Option<std::result::Result<(), String>> {
         let is_exercise_line = matches!(self, Self::Machine(name) if name == EXERCISE);
         if !has_student_servers() {
@@ -163,23 +166,24 @@ impl Statement {
                           `jangada exercise show DIR FILE`";
             return Some(Err(advice.to_owned()));
         }
-        let fits = match self {
+
+        let is_supported = match self {
             Self::Order(order) => check_kind_of_servers(order).is_ok(),
             Self::Intervene(Intervention::Bug(_) | Intervention::EntriesPerMessage(_))
             | Self::Expect(Expectation::Linearizable) => false,
             _ => is_exercise_line || matches!(self.need(), Need::Nothing),
         };
-        Some(if fits { Ok(()) } else { Err(OrderError::NotInExercise.to_string()) })
+        Some(if is_supported { Ok(()) } else { Err(OrderError::NotInExercise.to_string()) })
     }
 
     /// Checks that this statement, which was parsed from `line`, can run on the given custom state
     /// machine or, without one, on the file store.
     ///
     /// # Errors
-    /// If the statement is for another state machine, or its JSON does not fit this one.
+    /// If the statement is for another state machine, or its JSON does not fit `machine`'s types.
     pub fn check_for(&self, machine: Option<&dyn Schema>, line: &str) -> Result<()> {
-        let whole = 0..line.trim_end().len();
-        let refuse = |message: String| Err(ParseError::new(whole.clone(), message));
+        let whole_line = 0..line.trim_end().len();
+        let refuse = |message: String| Err(ParseError::new(whole_line.clone(), message));
 
         if machine.is_none()
             && let Some(checked) = self.check_for_exercise()
@@ -188,9 +192,9 @@ impl Statement {
         }
 
         // Checks JSON against the machine's schema, and points to the mistake in the line.
-        let check = |machine: &dyn Schema, part, json: &Json| {
+        let check_json = |machine: &dyn Schema, part, json: &Json| {
             machine.check(part, json.as_str()).map_err(|error| {
-                let (why, place) = json.locate(&error);
+                let (why, span) = json.locate(&error);
                 let part = match part {
                     Part::Command => "a command",
                     Part::Reply => "a reply",
@@ -198,10 +202,11 @@ impl Statement {
                     Part::Answer => "an answer",
                 };
                 let message = format!("this is not {part} of {}: {why}", quoted(machine.name()));
-                ParseError::new(place.unwrap_or(whole.clone()), message)
+                ParseError::new(span.unwrap_or(whole_line.clone()), message)
             })
         };
 
+        // Compare what the statement needs with the actual machine, where `None` is the file store.
         match (self.need(), machine) {
             (Need::Named(name), _) if name == machine.map_or(FILES, Schema::name) => Ok(()),
             (Need::Named(name), _) => {
@@ -214,12 +219,18 @@ impl Statement {
                 ))
             }
             (Need::Call(FileCommand::Propose(command), reply), Some(machine)) => {
-                check(machine, Part::Command, command)?;
-                reply.map_or(Ok(()), |reply| check(machine, Part::Reply, reply))
+                check_json(machine, Part::Command, command)?;
+                if let Some(reply) = reply {
+                    check_json(machine, Part::Reply, reply)?;
+                }
+                Ok(())
             }
             (Need::Call(FileCommand::Query(query, _), answer), Some(machine)) => {
-                check(machine, Part::Query, query)?;
-                answer.map_or(Ok(()), |answer| check(machine, Part::Answer, answer))
+                check_json(machine, Part::Query, query)?;
+                if let Some(answer) = answer {
+                    check_json(machine, Part::Answer, answer)?;
+                }
+                Ok(())
             }
             (Need::Call(command, _), None) if command.is_for_machine() => refuse(format!(
                 "`propose` and `query` are for a custom state machine, in {OWN_CONSOLE}; this \
@@ -238,6 +249,7 @@ impl Statement {
         }
     }
 
+    /// Returns which state machine the statement requires.
     fn need(&self) -> Need<'_> {
         match self {
             Self::Machine(name) => Need::Named(name),
@@ -260,6 +272,7 @@ impl Statement {
 }
 
 impl Expectation {
+    /// Returns which state machine the expectation requires.
     fn need(&self) -> Need<'_> {
         match self {
             Self::Not(expectation) => expectation.need(),
@@ -274,6 +287,7 @@ impl Expectation {
 }
 
 impl ClusterState {
+    /// Returns which state machine the cluster must run for this state to be checked.
     fn need(&self) -> Need<'_> {
         match self {
             Self::Not(state) => state.need(),

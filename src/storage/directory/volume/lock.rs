@@ -1,5 +1,9 @@
 //! A process holds a file lock on its data directory for as long as it uses it, so that no two
 //! servers write to the same log.
+//!
+//! That process is the directory's *owner*, and its lock is exclusive. Processes that only read the
+//! directory take a shared lock: a salvage while it copies the data, and an inspection for a
+//! moment, to find out whether there is an owner.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read};
@@ -20,16 +24,19 @@ pub(super) struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing is not enough while another thread starts a process, which has a copy of the
-        // descriptor for a moment. If unlocking fails, closing still releases the lock.
+        // Unlock explicitly instead of only closing the file. If another thread is spawning a child
+        // process, the child briefly has a copy of the file descriptor, and that copy would keep
+        // the lock held. If unlocking fails, closing still releases the lock.
         let _ = self.0.unlock();
     }
 }
 
-/// How many times to retry the lock while it is only shared, as it is during an inspection.
+/// How many times to retry the exclusive lock while another process has only a shared lock, as
+/// during an inspection.
 const RETRIES: u32 = 20;
 
 impl Lock {
+    /// Acquires the exclusive lock, and writes the ID of this process to the lock file.
     #[expect(clippy::disallowed_methods, reason = "no actor uses the directory yet")]
     pub(super) fn acquire(directory: &Path) -> Result<Self, DataDirError> {
         Self::acquire_with(directory, || std::thread::sleep(Duration::from_millis(5)))
@@ -41,6 +48,7 @@ impl Lock {
         let path = directory.join(LOCK);
         let failed =
             |error| DataDirError::within(&DataPath::real(directory), "lock", &path, &error);
+
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         // Do not follow a symbolic link: others may be allowed to write to the directory, and the
@@ -50,10 +58,16 @@ impl Lock {
 
         let mut locked = file.try_lock();
         for _ in 0..RETRIES {
-            // If even a shared lock is refused, the directory has an owner, and waiting is useless.
-            if locked.is_ok() || file.try_lock_shared().is_err() {
+            if locked.is_ok() {
                 break;
             }
+            // If even a shared lock is refused, the directory has an owner, and waiting is useless.
+            if file.try_lock_shared().is_err() {
+                break;
+            }
+
+            // Only shared locks are in the way. Release the one that was just taken as a test, and
+            // try again.
             file.unlock().map_err(failed)?;
             wait();
             locked = file.try_lock();
@@ -67,8 +81,8 @@ impl Lock {
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
 
-        // Record the process ID. Overwrite the old text before truncating: a full disk might not
-        // give back a block that was freed.
+        // Record the process ID. Overwrite the old text first, and truncate afterwards. Truncating
+        // first would free the file's block, and on a full disk the write might not get a new one.
         let id = format!("{}\n", std::process::id());
         let written = file.write_all_at(id.as_bytes(), 0);
         written.and_then(|()| file.set_len(id.len() as u64)).map_err(failed)?;
@@ -95,8 +109,8 @@ impl Lock {
         }
     }
 
-    /// Returns `Some` if a process holds a directory right now, with the process ID if that can be
-    /// read.
+    /// Checks whether a process has the exclusive lock on a directory. Returns `None` if no process
+    /// has it, `Some(Some(pid))` if one does, and `Some(None)` if that process's ID cannot be read.
     pub(super) fn holder(directory: &Path) -> Option<Option<u32>> {
         let mut file = File::open(directory.join(LOCK)).ok()?;
         match file.try_lock_shared() {

@@ -27,7 +27,8 @@ pub trait Volume: Send + Sync {
     /// Creates a directory in an existing one.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Renames something within its directory, and replaces an existing file.
+    /// Renames a file or directory within its parent directory. An existing file at `to` is
+    /// replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
@@ -36,21 +37,24 @@ pub trait Volume: Send + Sync {
     /// Removes a directory with everything in it.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Returns how many bytes are free on the disk that holds this path, and its size, if known.
+    /// Returns the free bytes and the total bytes of the disk that holds this path, or `None` if
+    /// they are unknown.
     fn space(&self, path: &Path) -> Option<(u64, u64)>;
 
     /// Locks a data directory against other processes.
     fn lock(&self, directory: &Path) -> Result<DirectoryLock, DataDirError>;
 
-    /// Keeps servers from starting in a data directory, without writing to it.
+    /// Locks a data directory for reading. This keeps servers from starting in it, and does not
+    /// write to it.
     fn lock_to_read(&self, directory: &Path) -> Result<DirectoryLock, DataDirError> {
         self.lock(directory)
     }
 
-    /// Returns `Some` if a process has locked a directory, with the process ID if that can be read.
+    /// Checks whether a process has locked a directory. Returns `None` if no process has,
+    /// `Some(Some(pid))` if one has, and `Some(None)` if that process's ID cannot be read.
     fn holder(&self, directory: &Path) -> Option<Option<u32>>;
 
-    /// Returns whether this is a symbolic link. By default, there are none.
+    /// Returns whether a path is a symbolic link. The default is for a volume without links.
     fn is_symlink(&self, _: &Path) -> bool {
         false
     }
@@ -90,11 +94,11 @@ pub struct Metadata {
     pub is_dir: bool,
     /// Whether it is a regular file.
     pub is_file: bool,
-    /// Its size.
+    /// The size in bytes.
     pub bytes: u64,
-    /// How much of its size has space allocated: less than all if it is sparse.
+    /// How many bytes have disk space allocated. This is less than `bytes` for a sparse file.
     pub allocated_bytes: u64,
-    /// The user to whom it belongs, if the volume has users.
+    /// The user ID of the owner, if the volume has users.
     pub owner: Option<u32>,
     /// The inode number, which distinguishes the file from a replacement, or 0 if the volume has no
     /// inodes.
@@ -103,8 +107,8 @@ pub struct Metadata {
 
 /// An open file or directory of a [`Volume`].
 pub trait VolumeFile: Send {
-    /// Reads `length` bytes from offset `at` on into an empty buffer; fewer if the file ends
-    /// before. After an error, the buffer has what could be read.
+    /// Reads `length` bytes at offset `at` into `buffer`, which must be empty. Reads fewer bytes if
+    /// the file ends first. After an error, `buffer` holds the bytes that could be read.
     fn read_at(&self, at: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<()>;
 
     /// Writes all these bytes at offset `at`.

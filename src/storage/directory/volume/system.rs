@@ -11,6 +11,7 @@ use rustix::io::{Errno, pread};
 use super::lock::Lock;
 use super::{Access, DataDirError, DirectoryLock, Metadata, Volume, VolumeFile};
 
+/// The real file system, which a server uses outside simulations.
 pub(in crate::directory) struct SystemVolume;
 
 impl Volume for SystemVolume {
@@ -97,16 +98,20 @@ impl Volume for SystemVolume {
 
 impl VolumeFile for File {
     fn read_at(&self, at: u64, length: usize, buffer: &mut Vec<u8>) -> io::Result<()> {
-        // The buffer is not zeroed first, which would take as long as reading from the page cache.
+        // Read directly into the buffer's uninitialized capacity. Zeroing the buffer first would
+        // take as long as the read itself, if the data is in the page cache.
         buffer.reserve_exact(length);
         while buffer.len() < length {
-            let at = at + buffer.len() as u64;
-            match pread(self, spare_capacity(buffer), at) {
+            let offset = at + buffer.len() as u64;
+            match pread(self, spare_capacity(buffer), offset) {
                 Ok(0) => break,
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
             }
         }
+
+        // The buffer's capacity may exceed `length`, so more bytes may have been read than were
+        // asked for.
         buffer.truncate(length);
         Ok(())
     }
@@ -150,7 +155,9 @@ impl VolumeFile for File {
     fn drop_cached_pages(&self, length: u64) {
         /// A multiple of the page size, because only whole pages are dropped.
         const PAGE: u64 = 64 << 10;
-        let pages = length.checked_next_multiple_of(PAGE).and_then(std::num::NonZeroU64::new);
-        let _ = rustix::fs::fadvise(self, 0, pages, rustix::fs::Advice::DontNeed);
+        // If `length` is zero or too large to round up, this is `None`, which means the whole file.
+        let rounded_length =
+            length.checked_next_multiple_of(PAGE).and_then(std::num::NonZeroU64::new);
+        let _ = rustix::fs::fadvise(self, 0, rounded_length, rustix::fs::Advice::DontNeed);
     }
 }
