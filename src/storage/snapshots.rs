@@ -1,6 +1,13 @@
+//! Tracks which snapshots a storage retains, and thereby which chunks it must keep. Both the
+//! in-memory storage and the segment storage use [`Snapshots`] to find the chunks that are garbage.
+//!
 //! A storage retains more than its latest snapshot, because a crash or a slow peer may need an
-//! earlier one. [`Snapshots`] tracks which ones are retained, and thereby which chunks must be
-//! kept.
+//! earlier one.
+//!
+//! Chunks are stored before the snapshot that references them, so an unreferenced chunk is not
+//! always garbage. Each chunk therefore has a *generation*: the number of snapshots that had been
+//! saved when the chunk was stored. An unreferenced chunk is garbage only once a snapshot that was
+//! saved after it is durable.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,7 +40,7 @@ pub(super) struct Snapshots {
     durable: u64,
     /// The chunks of a snapshot that is being received.
     incoming: BTreeSet<ChunkId>,
-    /// Chunks that are still being read.
+    /// Chunks that are still being read, and so are kept even if no snapshot references them.
     pinned: BTreeSet<ChunkId>,
 }
 
@@ -54,7 +61,8 @@ impl Snapshots {
         snapshot
     }
 
-    /// Returns the latest snapshot, if one was ever saved.
+    /// Returns the latest snapshot, or `None` if the log still begins with the initial
+    /// configuration.
     pub(super) fn latest_taken(&self) -> Option<Snapshot> {
         let latest = self.latest();
         (latest.meta.last_included.index > Index(0)).then(|| latest.clone())
@@ -71,7 +79,8 @@ impl Snapshots {
         index <= self.latest().meta.last_included.index
     }
 
-    /// Returns what to write for a snapshot that follows the latest one.
+    /// Returns the snapshot that the storage should write. That is `snapshot` unchanged, unless the
+    /// museum's bug is switched on, which gives it the configuration of the previous snapshot.
     pub(super) fn prepare(&self, mut snapshot: Snapshot) -> Snapshot {
         if is_on(Bug::CompactionDropsConfiguration) {
             let SnapshotMeta { last_included, .. } = snapshot.meta;
@@ -80,7 +89,7 @@ impl Snapshots {
         snapshot
     }
 
-    /// Records that this write saved this snapshot.
+    /// Records `snapshot` as the latest snapshot. It becomes durable when `write` does.
     pub(super) fn save(&mut self, write: WriteId, snapshot: Snapshot) {
         self.saved += 1;
         self.kept.push_back((write, snapshot));
@@ -88,21 +97,22 @@ impl Snapshots {
 
     /// Records that every write up to `durable` is durable.
     ///
-    /// If a snapshot has become durable with these writes, returns the number of durable snapshots,
-    /// and the snapshots that are no longer retained. A chunk whose generation is below that number
-    /// is needed only if it is [`referenced`](Self::referenced).
+    /// Returns `None` if these writes have made no further snapshot durable. Otherwise returns how
+    /// many snapshots have become durable in total, and the snapshots that are no longer retained.
+    /// A chunk whose generation is below that total is needed only if it is
+    /// [`referenced`](Self::referenced).
     pub(super) fn mark_durable(&mut self, durable: WriteId) -> Option<(u64, Vec<Snapshot>)> {
-        let durable_count = self.kept.partition_point(|(write, _)| *write <= durable);
-        let pending_count = self.kept.len() - durable_count;
-        let number = self.saved - pending_count as u64;
-        if number == self.durable {
+        let kept_durable = self.kept.partition_point(|(write, _)| *write <= durable);
+        let kept_pending = self.kept.len() - kept_durable;
+        let total_durable = self.saved - kept_pending as u64;
+        if total_durable == self.durable {
             return None;
         }
-        self.durable = number;
+        self.durable = total_durable;
 
         // Retain the latest two durable snapshots.
-        let outdated = self.kept.drain(..durable_count.saturating_sub(2));
-        Some((number, outdated.map(|(_, snapshot)| snapshot).collect()))
+        let outdated = self.kept.drain(..kept_durable.saturating_sub(2));
+        Some((total_durable, outdated.map(|(_, snapshot)| snapshot).collect()))
     }
 
     /// Sets the chunks of the snapshot that is being received, and returns the previous set.
@@ -116,8 +126,8 @@ impl Snapshots {
         std::mem::replace(&mut self.pinned, chunks)
     }
 
-    /// Returns the chunks of the retained snapshots and of the one being received, and the pinned
-    /// ones. Most of them come more than once.
+    /// Returns the chunks of the retained snapshots, the chunks of the snapshot that is being
+    /// received, and the pinned chunks. The iterator yields most chunks more than once.
     pub(super) fn referenced(&self) -> impl Iterator<Item = &ChunkId> {
         let kept = self.kept.iter().flat_map(|(_, snapshot)| &*snapshot.chunks);
         kept.chain(&self.incoming).chain(&self.pinned)
@@ -125,9 +135,9 @@ impl Snapshots {
 
     /// Discards the snapshots saved after `durable`, as a crash does.
     pub(super) fn crash(&mut self, durable: WriteId) {
-        let kept = self.kept.partition_point(|(write, _)| *write <= durable);
-        self.saved -= (self.kept.len() - kept) as u64;
-        self.kept.truncate(kept);
+        let kept_durable = self.kept.partition_point(|(write, _)| *write <= durable);
+        self.saved -= (self.kept.len() - kept_durable) as u64;
+        self.kept.truncate(kept_durable);
         self.incoming.clear();
         self.pinned.clear();
     }

@@ -11,8 +11,8 @@ use crate::error::{affects_all_files, changed_meanwhile};
 use crate::reporter::{Action, Reporter};
 use crate::side::Reason;
 
-/// Deletes the files of a listing, except those that have changed since. The report gets their
-/// names without the `prefix`.
+/// Deletes the listed `files`, except those that have changed since they were listed. Each file's
+/// outcome goes to `report`, under the file's name with `prefix` removed.
 pub async fn delete_listed(
     client: &Client,
     files: &[&FileDetails],
@@ -22,15 +22,17 @@ pub async fn delete_listed(
     report.add_steps(files.len());
 
     // Deletes a single file, on condition that it still has the listed version.
-    let delete = async |listed: &&FileDetails| {
+    let delete_one = async |listed: &&FileDetails| {
         let FileInfo { name, uuid, revision, .. } = &listed.file;
         let path = &name[prefix.len()..];
         if report.is_stopped() {
             report.skip(path.as_bytes(), &Reason::NotTried);
             return Ok::<_, Infallible>(());
         }
-        let deleted = match client.delete(name, Precondition::Version(*uuid, *revision)).await {
-            // A file that somebody else has deleted gets the same refusal as one that has changed.
+
+        let outcome = match client.delete(name, Precondition::Version(*uuid, *revision)).await {
+            // The refusal does not say whether somebody else has changed the file or deleted it.
+            // Look the file up, because a file that is already gone counts as a success.
             Err(error) if matches!(error.code(), "precondition_failed" | "no_such_file") => {
                 match client.stat(name, None, Consistency::Linearizable).await {
                     Ok(_) => Err(changed_meanwhile()),
@@ -38,28 +40,30 @@ pub async fn delete_listed(
                     Err(error) => Err(error),
                 }
             }
-            deleted => deleted.map(drop),
+            result => result.map(drop),
         };
+
         report.finish_step();
-        match deleted {
+        match outcome {
             Ok(()) => report.done(Action::Delete, path, 0),
             Err(error) => report.fail(path, &error),
         }
         Ok(())
     };
 
-    // Try each batch with one request, until that kind of request is refused, as it is by older
-    // servers and some proxies.
+    // Try to delete each batch with a single request. Older servers and some proxies refuse such a
+    // request. After the first refusal, all files are deleted one by one.
     let mut supports_batches = true;
-    for files in batches(files) {
-        let mut deleted = vec![false; files.len()];
+    for batch in batches(files) {
+        let mut deleted = vec![false; batch.len()];
         if supports_batches && !report.is_stopped() {
-            match client.delete_unchanged(files).await {
-                Ok(done) => deleted = done.deleted,
+            match client.delete_unchanged(batch).await {
+                Ok(response) => deleted = response.deleted,
+                // One file has changed, so the server has deleted no file of this batch.
                 Err(error) if error.code() == "precondition_failed" => {}
                 Err(error) if is_only_refused_for_many(&error) => supports_batches = false,
                 Err(error) => {
-                    let paths = files.iter().map(|it| &it.file.name[prefix.len()..]);
+                    let paths = batch.iter().map(|it| &it.file.name[prefix.len()..]);
                     report.fail_all(&paths.collect::<Vec<_>>(), &error);
                     continue;
                 }
@@ -67,16 +71,16 @@ pub async fn delete_listed(
         }
 
         // Retry the remaining files one by one, which gives each its own outcome.
-        let mut rest = Vec::new();
-        for (listed, is_deleted) in files.iter().zip(deleted) {
+        let mut remaining = Vec::new();
+        for (listed, is_deleted) in batch.iter().zip(deleted) {
             if is_deleted {
                 report.finish_step();
                 report.done(Action::Delete, &listed.file.name[prefix.len()..], 0);
             } else {
-                rest.push(*listed);
+                remaining.push(*listed);
             }
         }
-        let Ok(()) = for_each(&rest, &delete).await;
+        let Ok(()) = for_each(&remaining, &delete_one).await;
     }
 }
 
@@ -84,14 +88,15 @@ pub async fn delete_listed(
 /// `MAX_DELETIONS` files if none has an ETag attribute, and up to `MAX_BATCH` otherwise.
 fn batches<'a>(mut files: &'a [&'a FileDetails]) -> impl Iterator<Item = &'a [&'a FileDetails]> {
     std::iter::from_fn(move || {
-        let plain = files.iter().take(MAX_DELETIONS).take_while(|it| it.attributes.etag.is_none());
-        let count = plain.count().max(MAX_BATCH).min(files.len());
-        files.split_off(..count).filter(|step| !step.is_empty())
+        let without_etag =
+            files.iter().take(MAX_DELETIONS).take_while(|it| it.attributes.etag.is_none());
+        let batch_size = without_etag.count().max(MAX_BATCH).min(files.len());
+        files.split_off(..batch_size).filter(|batch| !batch.is_empty())
     })
 }
 
-/// Whether deleting the files one by one may still succeed after a batch request failed with
-/// `error`.
+/// Returns whether deleting the files one by one may still succeed after a batch request failed
+/// with `error`.
 pub fn is_only_refused_for_many(error: &Error) -> bool {
     error.code() == "needs_upgrade" || !affects_all_files(error)
 }

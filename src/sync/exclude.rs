@@ -9,7 +9,8 @@ use jangada_text::{Limits, Line, Lines};
 
 use crate::wildcard::Wildcard;
 
-/// Rules for the paths below a folder. The first one that matches a path decides.
+/// The exclude and include rules of a transfer. The first rule that matches a path decides whether
+/// the path is excluded. Paths are relative to the root folder of the transfer.
 #[derive(Default)]
 pub struct Rules(Vec<Rule>);
 
@@ -27,23 +28,25 @@ struct Rule {
 
 /// Where in a path a match may begin. A match always extends to the end of the path.
 enum Start {
-    /// At the beginning of the path.
+    /// At the beginning of the path. This is for a pattern that begins with `/`.
     Top,
-    /// At a `/` that is put before the path, so that `**/a` matches `a`.
+    /// At an extra `/` that is prepended to the path. This is for a pattern that begins with `**`,
+    /// so that `**/a` also matches the path `a`.
     BeforeTop,
     /// At the path component that is followed by this many `/`. The pattern `a/b` has one, so it is
     /// matched against the last two components.
     FromEnd(usize),
-    /// At any path component.
+    /// At any path component. This is for a pattern that has `**` after its beginning.
     AnyName,
 }
 
-/// The limits of a file of patterns. rsync drops longer lines.
+/// The maximum size of a file of patterns, and of one line in it. The limit on a line is that of
+/// rsync, which drops longer lines.
 const LIMITS: Limits = Limits { bytes: 1 << 20, line: 4095 };
 
 impl Rules {
-    /// Whether the rules exclude this path. The caller must check its parent folders separately.
-    /// The path of a folder ends in `/`.
+    /// Returns whether the rules exclude `path`. The caller must check its parent folders
+    /// separately. The path of a folder ends in `/`.
     pub fn excludes(&self, path: &[u8]) -> bool {
         self.0.iter().find(|rule| rule.matches(path)).is_some_and(|rule| !rule.includes)
     }
@@ -55,8 +58,8 @@ impl Rules {
             self.0.clear();
             return Ok(());
         }
-        let wrong = |why| format!("`{}` is not a pattern: {why}", String::from_utf8_lossy(text));
-        self.0.push(Rule::parse(text).map_err(wrong)?);
+        let invalid = |why| format!("`{}` is not a pattern: {why}", String::from_utf8_lossy(text));
+        self.0.push(Rule::parse(text).map_err(invalid)?);
         Ok(())
     }
 
@@ -69,13 +72,18 @@ impl Rules {
         Ok(())
     }
 
-    fn add_line(&mut self, Line { text, guessed, .. }: &Line) -> Result<(), String> {
+    /// Adds the rule in one line of a file. Empty lines and comments are skipped.
+    fn add_line(&mut self, Line { text, guessed: is_not_utf8, .. }: &Line) -> Result<(), String> {
+        // Spaces around a pattern are probably a mistake. They are accepted in a line that has only
+        // spaces, or that looks like an indented comment.
         let trimmed = jangada_text::trim(text);
+        let has_stray_spaces = trimmed != text && !trimmed.is_empty() && !trimmed.starts_with('#');
+
         if text.is_empty() || text.starts_with(['#', ';']) {
             Ok(())
-        } else if *guessed {
+        } else if *is_not_utf8 {
             Err("it is not UTF-8; save the file as UTF-8, and write `?` for other bytes".to_owned())
-        } else if trimmed != text && !trimmed.is_empty() && !trimmed.starts_with('#') {
+        } else if has_stray_spaces {
             Err(format!(
                 "`{text}` begins or ends with a space, which would be a part of the pattern; \
                  remove it, or write `[ ]`"
@@ -94,7 +102,8 @@ impl Rule {
             return Err(reason.to_owned());
         }
 
-        // Strip the sign and the outer slashes, and reject a pattern that can never match.
+        // Strip a leading `+ ` or `- ` and the outer slashes, and reject a pattern that can never
+        // match.
         let includes = text.starts_with(b"+ ");
         let pattern = if includes || text.starts_with(b"- ") { &text[2..] } else { text };
         let path = pattern.strip_suffix(b"/").unwrap_or(pattern);
@@ -125,7 +134,10 @@ impl Rule {
         })
     }
 
+    /// Returns whether the rule's pattern matches `path`, which ends in `/` for a folder.
     fn matches(&self, path: &[u8]) -> bool {
+        // Match a folder without its trailing `/`. Only a pattern such as `a/***` needs the `/`, to
+        // match the folder `a/` itself.
         let text = match path.strip_suffix(b"/") {
             None if self.only_folders => return false,
             Some(folder) if !self.with_folder => folder,

@@ -10,7 +10,7 @@
 //! its stored mode minus the umask. A link is stored as in s3fs: as a file whose content is the
 //! target, with the metadata `mode=41471`.
 //!
-//! Paths are relative to the *top*, the root directory of the transfer. A parameter named `there`
+//! Paths are relative to the *top*, the root directory of the transfer. A parameter named `listed`
 //! is the entry that the listing showed at a path, and `None` means that the path was unused.
 
 use std::cell::RefCell;
@@ -31,10 +31,10 @@ pub struct LocalFolder<'a> {
     files: &'a dyn FileSystem,
     dir: &'a Path,
     /// The folders that are temporarily writable, with their original modes.
-    opened: RefCell<BTreeMap<String, u32>>,
+    original_modes: RefCell<BTreeMap<String, u32>>,
 }
 
-/// The permissions of the owner of a folder.
+/// The mode bits that let the owner read, write and search a folder.
 const OWNER: u32 = 0o700;
 /// The maximum length of a link's target on Linux, in bytes.
 pub(crate) const MAX_TARGET: u64 = 4095;
@@ -42,32 +42,36 @@ pub(crate) const MAX_TARGET: u64 = 4095;
 impl<'a> LocalFolder<'a> {
     /// Refers to the folder `dir`, which need not exist.
     pub fn new(files: &'a dyn FileSystem, dir: &'a Path) -> Self {
-        Self { files, dir, opened: RefCell::default() }
+        Self { files, dir, original_modes: RefCell::default() }
     }
 
-    /// The error about a path in this folder.
+    /// Wraps an I/O error together with the full local form of `path`.
     pub(crate) fn error(&self, path: &str, error: io::Error) -> Error {
         local_error(&self.dir.join(path), error)
     }
 
-    /// Returns the full local path, after checking that neither a name from a server nor a link
-    /// leads outside the top. Only the last component may be a link, which the caller must not
-    /// follow.
+    /// Returns the full local path for `path`.
+    ///
+    /// The path may come from a server, so this checks that it cannot lead outside the top: each
+    /// component must be a valid name (unlike `..`), and must not be a symbolic link. Only the last
+    /// component may be a link, which the caller must not follow.
     fn locate(&self, path: &str) -> io::Result<PathBuf> {
         if path.is_empty() {
-            // The user has named the top, so that may be a link.
+            // The top itself may be a link, because the user chose it. The `.` follows that link.
             return Ok(self.dir.join("."));
         }
-        let mut place = self.dir.to_owned();
+
+        let mut full_path = self.dir.to_owned();
         for (depth, name) in path.split_terminator('/').enumerate() {
-            if depth > 0 && self.files.symlink_metadata(&place).is_ok_and(|it| it.is_symlink()) {
-                let reason = format!("{} is a link, and is not followed", place.display());
+            if depth > 0 && self.files.symlink_metadata(&full_path).is_ok_and(|it| it.is_symlink())
+            {
+                let reason = format!("{} is a link, and is not followed", full_path.display());
                 return Err(io::Error::other(reason));
             }
             FileName::new(name).map_err(io::Error::other)?;
-            place.push(name);
+            full_path.push(name);
         }
-        Ok(place)
+        Ok(full_path)
     }
 
     /// Returns the metadata of whatever has this path now.
@@ -76,50 +80,65 @@ impl<'a> LocalFolder<'a> {
     }
 
     /// Returns the full local path and its current metadata, if it exists. Fails if the path holds
-    /// anything other than the listed entry `there`. A listed folder only has to be a folder still,
+    /// anything other than the `listed` entry. A listed folder only has to be a folder still,
     /// because its times change with its contents.
     fn check(
         &self,
         path: &str,
-        there: Option<&Entry>,
+        listed: Option<&Entry>,
     ) -> Result<(PathBuf, Option<Metadata>), Error> {
-        let place = self.locate(path).map_err(|error| self.error(path, error))?;
-        match (self.files.symlink_metadata(&place), there) {
-            (Err(error), _) if error.kind() == io::ErrorKind::NotFound => Ok((place, None)),
-            (Err(error), _) => Err(self.error(path, error)),
-            (Ok(found), Some(there))
-                if there.is_still(&found) || (there.kind == Kind::Folder && found.is_dir()) =>
-            {
-                Ok((place, Some(found)))
-            }
-            // The file system has found a file with another spelling of this name.
-            (Ok(_), None) if !self.files.is_listed(&place) => Err(collision()),
-            (Ok(_), _) => Err(changed_meanwhile()),
+        let full_path = self.locate(path).map_err(|error| self.error(path, error))?;
+        let found = match self.files.symlink_metadata(&full_path) {
+            Ok(found) => found,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((full_path, None)),
+            Err(error) => return Err(self.error(path, error)),
+        };
+
+        let is_unchanged = listed.is_some_and(|entry| {
+            entry.is_still(&found) || (entry.kind == Kind::Folder && found.is_dir())
+        });
+        if is_unchanged {
+            Ok((full_path, Some(found)))
+        } else if listed.is_none() && !self.files.is_listed(&full_path) {
+            // The file system has found a file with another spelling of this name, such as `A.TXT`
+            // for `a.txt`.
+            Err(collision())
+        } else {
+            Err(changed_meanwhile())
         }
     }
 
-    /// Returns the content of a file, a link or a folder's marker, with its present time and mode.
+    /// Returns the full local path and the metadata of a folder, or `None` as the metadata if the
+    /// path does not exist. Fails if the path holds anything other than a folder.
+    fn check_folder(&self, path: &str) -> Result<(PathBuf, Option<Metadata>), Error> {
+        self.check(path, Some(&Entry::IMPLIED))
+    }
+
+    /// Returns the content to upload for `path`, with its current time and mode. The content of a
+    /// link is its target, and that of a folder is empty. Fails if the path is no longer of `kind`.
     pub(crate) fn content(&self, path: &str, kind: Kind) -> Result<(Content, TimeAndMode), Error> {
         let failed = |error| self.error(path, error);
-        let place = self.locate(path).map_err(failed)?;
-        let now = Entry::of_local(&self.files.symlink_metadata(&place).map_err(failed)?);
-        let Some(now) = now.filter(|now| now.kind == kind) else {
+        let full_path = self.locate(path).map_err(failed)?;
+        let found = self.files.symlink_metadata(&full_path).map_err(failed)?;
+        let Some(current) = Entry::of_local(&found).filter(|entry| entry.kind == kind) else {
             let reason = "the file's type (file, directory or link) has changed since the \
                  command began; run the command again";
             return Err(Error::Conflict(reason.to_owned()));
         };
+
         let content = match kind {
-            Kind::File => self.files.content(&place)?,
+            Kind::File => self.files.content(&full_path)?,
             Kind::Folder => Content::from_bytes(""),
-            Kind::Link => Content::from_bytes(self.files.read_link(&place).map_err(failed)?),
+            Kind::Link => Content::from_bytes(self.files.read_link(&full_path).map_err(failed)?),
         };
-        Ok((content, now.time_and_mode))
+        Ok((content, current.time_and_mode))
     }
 
     /// Creates a folder that gives its group and others no more permissions than `mode` does.
     pub(crate) fn create_folder(&self, path: &str, mode: Option<u32>) -> Result<(), Error> {
         let failed = |error| self.error(path, hint_at_name(error));
-        let place = if path.is_empty() {
+        let full_path = if path.is_empty() {
+            // The top's own parents may be missing, too.
             let top: PathBuf = self.dir.components().collect();
             if let Some(parent) = top.parent() {
                 self.files.create_dir_all(parent).map_err(failed)?;
@@ -128,15 +147,23 @@ impl<'a> LocalFolder<'a> {
         } else {
             self.locate(path).map_err(failed)?
         };
-        match self.files.create_dir(&place, mode.unwrap_or(0o777) | OWNER) {
+
+        match self.files.create_dir(&full_path, mode.unwrap_or(0o777) | OWNER) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             created => return created.map_err(failed),
         }
-        // Somebody else may have made the same folder meanwhile.
-        match self.find(path).map_err(failed)? {
-            _ if !path.is_empty() && !self.files.is_listed(&place) => Err(collision()),
-            found if found.is_dir() => mode.map_or(Ok(()), |mode| self.restrict(path, mode)),
-            _ => Err(changed_meanwhile()),
+
+        // The name is taken. That is fine if somebody else has made the same folder meanwhile.
+        let found = self.find(path).map_err(failed)?;
+        if !path.is_empty() && !self.files.is_listed(&full_path) {
+            return Err(collision());
+        }
+        if !found.is_dir() {
+            return Err(changed_meanwhile());
+        }
+        match mode {
+            Some(mode) => self.restrict(path, mode),
+            None => Ok(()),
         }
     }
 
@@ -147,11 +174,16 @@ impl<'a> LocalFolder<'a> {
     /// If the folder belongs to another user, and stays readable or searchable by others although
     /// `mode` forbids that. A file system that has no modes causes no error.
     pub(crate) fn restrict(&self, path: &str, mode: u32) -> Result<(), Error> {
-        let (place, Some(found)) = self.check(path, Some(&Entry::IMPLIED))? else { return Ok(()) };
+        let (full_path, Some(found)) = self.check_folder(path)? else { return Ok(()) };
+        // 0o077 is all permissions of group and others, and 0o005 lets others read and search.
         let excess = found.mode & !mode & 0o077;
         let is_exposed = excess & 0o005 != 0 && found.user != self.files.user();
-        if excess != 0
-            && let Err(error) = self.files.set_mode(&place, found.mode & !excess)
+        if excess == 0 {
+            return Ok(());
+        }
+
+        let result = self.files.set_mode(&full_path, found.mode & !excess);
+        if let Err(error) = result
             && is_exposed
         {
             let reason = format!(
@@ -166,22 +198,24 @@ impl<'a> LocalFolder<'a> {
     /// Lets the owner write to a folder until [`restore_mode`](Self::restore_mode) is called. A
     /// failure is ignored here, because the later changes in the folder will fail and report it.
     pub(crate) fn make_writable(&self, path: &str) {
-        if let Ok((place, Some(found))) = self.check(path, Some(&Entry::IMPLIED))
-            && found.mode & OWNER != OWNER
-            && self.files.set_mode(&place, found.mode | OWNER).is_ok()
-        {
-            self.opened.borrow_mut().insert(path.to_owned(), found.mode);
+        let Ok((full_path, Some(found))) = self.check_folder(path) else { return };
+        if found.mode & OWNER == OWNER {
+            return;
+        }
+        if self.files.set_mode(&full_path, found.mode | OWNER).is_ok() {
+            self.original_modes.borrow_mut().insert(path.to_owned(), found.mode);
         }
     }
 
     /// Gives a folder that was made writable its old mode again, if it still exists.
     pub(crate) fn restore_mode(&self, path: &str) -> Result<(), Error> {
-        let Some(mode) = self.opened.borrow_mut().remove(path) else { return Ok(()) };
-        let Ok((place, Some(_))) = self.check(path, Some(&Entry::IMPLIED)) else { return Ok(()) };
-        self.files.set_mode(&place, mode).map_err(|error| self.error(path, error))
+        let Some(mode) = self.original_modes.borrow_mut().remove(path) else { return Ok(()) };
+        let Ok((full_path, Some(_))) = self.check_folder(path) else { return Ok(()) };
+        self.files.set_mode(&full_path, mode).map_err(|error| self.error(path, error))
     }
 
-    /// Downloads a file, which replaces the listed entry `there`.
+    /// Downloads a file, which replaces the `listed` local entry. `source_time_and_mode` comes from
+    /// the listing of the stored folder.
     ///
     /// With `preserve`, the file gets the stored time and mode. Otherwise a new file still gives
     /// its group and others no more permissions than the stored file does. Returns whether the file
@@ -190,15 +224,17 @@ impl<'a> LocalFolder<'a> {
         &self,
         path: &str,
         download: &mut Download<'_>,
-        listed: TimeAndMode,
+        source_time_and_mode: TimeAndMode,
         preserve: bool,
-        there: Option<&Entry>,
+        listed: Option<&Entry>,
     ) -> Result<bool, Error> {
         let failed = |error| self.error(path, hint_at_name(error));
-        let (place, found) = self.check(path, there)?;
+        let (full_path, found) = self.check(path, listed)?;
 
-        // Decide on the time and the mode. Only the listing has the mode of a file from s3fs.
-        let stored = TimeAndMode::new(download.modified(), download.mode().or(listed.mode()));
+        // Decide on the time and the mode. For a file that s3fs wrote, the download has no mode, so
+        // fall back to the mode from the source's listing.
+        let stored_mode = download.mode().or(source_time_and_mode.mode());
+        let stored = TimeAndMode::new(download.modified(), stored_mode);
         let time_and_mode = if preserve { stored } else { TimeAndMode::NONE };
         let default_mode = if time_and_mode.mode().is_none() {
             // The file is not executable, and its owner can always read and write it.
@@ -209,7 +245,7 @@ impl<'a> LocalFolder<'a> {
 
         // Write the file, which does not have its name yet.
         let old = found.as_ref().filter(|found| found.is_file());
-        let mut file = self.files.create_file(place, old, default_mode).map_err(failed)?;
+        let mut file = self.files.create_file(full_path, old, default_mode).map_err(failed)?;
         // The mode is verified at the end, because some file systems ignore it without an error.
         let _ = time_and_mode.set_mode_of(&mut *file);
         copy(download, &mut file, |_| {}).await?.map_err(failed)?;
@@ -217,14 +253,18 @@ impl<'a> LocalFolder<'a> {
         file.sync().map_err(failed)?;
 
         // Rename the file into place, unless the destination has changed during the download.
-        let (place, found) = self.check(path, there)?;
+        let (full_path, found) = self.check(path, listed)?;
         let replace = found.is_some();
-        file.rename(replace).map_err(|error| self.not_created(path, error))?;
-        Ok(has_time
-            && time_and_mode.has_mode_of(&self.files.symlink_metadata(&place).map_err(failed)?))
+        file.rename(replace).map_err(|error| self.creation_error(path, error))?;
+
+        if !has_time {
+            return Ok(false);
+        }
+        let written = self.files.symlink_metadata(&full_path).map_err(failed)?;
+        Ok(time_and_mode.has_mode_of(&written))
     }
 
-    /// Downloads a symbolic link, which replaces the listed entry `there`. Any target is allowed,
+    /// Downloads a symbolic link, which replaces the `listed` local entry. Any target is allowed,
     /// because a transfer never follows links. Returns whether the file system has accepted the
     /// time.
     pub(crate) async fn write_link(
@@ -232,7 +272,7 @@ impl<'a> LocalFolder<'a> {
         path: &str,
         download: &mut Download<'_>,
         preserve: bool,
-        there: Option<&Entry>,
+        listed: Option<&Entry>,
     ) -> Result<bool, Error> {
         let failed = |error| self.error(path, error);
         if !(1..=MAX_TARGET).contains(&download.length()) {
@@ -241,47 +281,55 @@ impl<'a> LocalFolder<'a> {
         }
         let mut target = Vec::new();
         copy(download, &mut target, |_| {}).await?.map_err(failed)?;
-        let (place, found) = self.check(path, there)?;
-        let made = self.files.create_link(&place, &target, found.is_some());
-        made.map_err(|error| self.not_created(path, error))?;
+
+        let (full_path, found) = self.check(path, listed)?;
+        let replace = found.is_some();
+        self.files
+            .create_link(&full_path, &target, replace)
+            .map_err(|error| self.creation_error(path, error))?;
+
         let modified = if preserve { download.modified() } else { None };
-        Ok(TimeAndMode::new(modified, None).apply_to(self.files, &place).is_ok())
+        Ok(TimeAndMode::new(modified, None).apply_to(self.files, &full_path).is_ok())
     }
 
-    fn not_created(&self, path: &str, error: io::Error) -> Error {
+    /// Returns the error for a file or link that could not be given the name `path`.
+    fn creation_error(&self, path: &str, error: io::Error) -> Error {
         match error.kind() {
             io::ErrorKind::AlreadyExists => changed_meanwhile(),
             _ => self.error(path, hint_at_name(error)),
         }
     }
 
-    /// Sets the time and the mode of the listed entry `there`. Returns the resulting time and mode,
+    /// Sets the time and the mode of the `listed` entry. Returns the resulting time and mode,
     /// and whether the file system has accepted the change. The file system may round the time.
     pub(crate) fn set_time_and_mode(
         &self,
         path: &str,
         time_and_mode: TimeAndMode,
-        there: &Entry,
+        listed: &Entry,
     ) -> Result<(TimeAndMode, bool), Error> {
-        let (place, Some(_)) = self.check(path, Some(there))? else {
+        let (full_path, Some(_)) = self.check(path, Some(listed))? else {
             return Err(changed_meanwhile());
         };
-        let is_taken = match time_and_mode.apply_to(self.files, &place) {
+        let is_accepted = match time_and_mode.apply_to(self.files, &full_path) {
             Ok(()) => true,
             Err(error) if is_refusal(&error) => false,
             Err(error) => return Err(self.error(path, error)),
         };
-        let found = self.files.symlink_metadata(&place).map_err(|error| self.error(path, error))?;
-        Ok((TimeAndMode::of_local(&found), is_taken && time_and_mode.has_mode_of(&found)))
+
+        // Read the result back, because some file systems ignore a mode without an error.
+        let found =
+            self.files.symlink_metadata(&full_path).map_err(|error| self.error(path, error))?;
+        Ok((TimeAndMode::of_local(&found), is_accepted && time_and_mode.has_mode_of(&found)))
     }
 
-    /// Deletes a file, a link or an empty folder, if it still matches the listed entry `there`.
-    pub(crate) fn delete(&self, path: &str, there: &Entry) -> Result<(), Error> {
-        let (place, Some(found)) = self.check(path, Some(there))? else { return Ok(()) };
+    /// Deletes a file, a link or an empty folder, if it still matches the `listed` entry.
+    pub(crate) fn delete(&self, path: &str, listed: &Entry) -> Result<(), Error> {
+        let (full_path, Some(found)) = self.check(path, Some(listed))? else { return Ok(()) };
         let deleted = if found.is_dir() {
-            self.files.remove_dir(&place)
+            self.files.remove_dir(&full_path)
         } else {
-            self.files.remove_file(&place)
+            self.files.remove_file(&full_path)
         };
         match deleted {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
@@ -293,7 +341,7 @@ impl<'a> LocalFolder<'a> {
 
     /// Renames a file on a case-insensitive file system, so that its name is spelled as in `path`.
     pub(crate) fn respell(&self, path: &str) -> Result<(), Error> {
-        let respelled = self.locate(path).and_then(|place| self.files.respell(&place));
+        let respelled = self.locate(path).and_then(|full_path| self.files.respell(&full_path));
         respelled.map_err(|error| self.error(path, error))
     }
 }
@@ -314,20 +362,22 @@ pub async fn copy(
     Ok(Ok(()))
 }
 
+/// Returns the error for a name that the file system does not distinguish from an existing name.
 fn collision() -> Error {
     let reason = "the file system treats this name and another in the same directory as equal, \
          for example because it ignores case; rename one of the two";
     Error::Conflict(reason.to_owned())
 }
 
-/// Whether the error means that the file system does not support an attribute, or that this user
-/// may not set it.
+/// Returns whether the error means that the file system does not support an attribute, or that this
+/// user may not set it.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
     let refusals = [libc::EPERM, libc::ENOSYS, libc::ENOTSUP, libc::EOPNOTSUPP];
     error.raw_os_error().is_some_and(|code| refusals.contains(&code))
 }
 
-/// Explains the errors with which file systems refuse to create a name, such as `a:b` on exFAT.
+/// Appends a hint to an error that may mean that the file system does not allow the name, such as
+/// `a:b` on exFAT. Returns other errors unchanged.
 fn hint_at_name(error: io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(libc::EINVAL | libc::ENOENT | libc::EILSEQ) => io::Error::new(

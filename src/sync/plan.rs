@@ -1,5 +1,9 @@
 //! Compares the source of a folder transfer with its destination, to find what must be copied, what
 //! is in the way, and what may be deleted. It works on listings alone, and touches no file.
+//!
+//! A `Side` is the listing of the source or of the destination. Besides its entries, it records the
+//! *left-out* paths, which exist but which the transfer must not touch, such as excluded files and
+//! locks. Paths are relative to the transfer's root folder, and a folder's path ends in `/`.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +13,7 @@ use crate::side::{Entry, Reason, Side, downwards, is_folder};
 /// How to tell that a file of the destination need not be copied.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub enum Compare {
-    /// Every file is copied.
+    /// Files are not compared, so every file is copied.
     #[default]
     Nothing,
     /// A file is not copied if it has the size and time of its source, or else the same hash.
@@ -41,12 +45,15 @@ pub(crate) enum Obstacle<'a> {
 }
 
 impl Compare {
-    /// How an entry differs from the one that has its path in the destination, if it does.
+    /// Returns how the entry `source` differs from `dest`, the destination's entry at the same
+    /// path. Returns `None` if the two count as equal.
     pub(crate) fn difference(self, source: &Entry, dest: Option<&Entry>) -> Option<Difference> {
-        // Without a real entry to compare with, or without a comparison, the entry is copied.
-        let Some(dest) = dest.filter(|dest| !dest.is_implied() && self != Self::Nothing) else {
+        let Some(dest) = dest else { return Some(Difference::Content) };
+        // An implied folder exists only as a prefix of stored names, so it has nothing to compare.
+        if dest.is_implied() || self == Self::Nothing {
             return Some(Difference::Content);
-        };
+        }
+
         let has_other_time = source.time_and_mode.modified != dest.time_and_mode.modified;
         let needs_hashes = self == Self::Hashes || has_other_time || source.kind == Kind::Link;
         if source.kind != dest.kind || source.size != dest.size || dest.is_corrupted() {
@@ -64,11 +71,12 @@ impl Compare {
 /// Returns the *surplus*: the entries that only the destination has, and that `--delete` may
 /// remove.
 ///
-/// A path that was skipped in the source still exists there, so it stays in the destination.
-/// Excluded paths need no such protection, because the destination's listing has applied the
-/// exclusions itself.
+/// A path that is left out of the source's listing, for example because it is unreadable, still
+/// exists in the source, so it is not surplus. Excluded paths need no such protection, because the
+/// destination's listing has applied the exclusions itself. A folder of the destination that
+/// contains a left-out path is not surplus either.
 pub(crate) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
-    let is_skipped = |path| source.reason(path).is_some_and(|it| *it != Reason::Excluded);
+    let is_skipped = |path| source.reason(path).is_some_and(|reason| *reason != Reason::Excluded);
     let paths = dest.entries.keys().filter(|path| {
         let holds_left_out = is_folder(path) && dest.spares_below(path);
         let is_kept =
@@ -78,23 +86,35 @@ pub(crate) fn surplus(source: &Side, dest: &Side) -> BTreeSet<String> {
     paths.cloned().collect()
 }
 
-/// Whether a surplus entry must be deleted before the copy, because the source has a file where the
-/// destination has this entry or one of its parents as a folder, or the reverse.
+/// Returns whether the surplus entry at `path` must be deleted before anything is copied.
+///
+/// That is so if the entry or one of its parents is a folder where the source has a file, or the
+/// reverse. For example, the source's file `a` has `a/` and `a/b` in its way.
 pub(crate) fn is_in_the_way(path: &str, source: &Side, surplus: &BTreeSet<String>) -> bool {
-    downwards(path).any(|it| surplus.contains(it) && source.entries.contains_key(&other_kind(it)))
+    downwards(path)
+        .any(|prefix| surplus.contains(prefix) && source.entries.contains_key(&other_kind(prefix)))
 }
 
 /// Returns the first thing in the destination that blocks a source path or one of its parent
 /// folders.
 pub(crate) fn obstacle<'a>(path: &'a str, source: &Side, dest: &'a Side) -> Option<Obstacle<'a>> {
-    downwards(path).skip(1).find_map(|step| {
-        // A stored folder can have both `a` and `a/b`, and so may its copy.
-        let other = other_kind(step);
+    // For `a/b/c`, check `a/`, `a/b/` and `a/b/c`. The root folder is skipped.
+    downwards(path).skip(1).find_map(|prefix| {
+        // The file store can hold both a file `a` and a folder `a/`. So an entry of the other kind
+        // is no obstacle if the source has that entry, too.
+        let other = other_kind(prefix);
         if dest.entries.contains_key(&other) && !source.entries.contains_key(&other) {
             return Some(Obstacle::OtherKind(other));
         }
-        let reason = dest.reason(step)?;
-        if dest.entries.contains_key(step) { None } else { Some(Obstacle::LeftOut(step, reason)) }
+
+        // `reason` ignores a trailing `/`, so it may be about a left-out file `a` while the folder
+        // `a/` is listed normally, or the reverse. A listed path is no obstacle.
+        let reason = dest.reason(prefix)?;
+        if dest.entries.contains_key(prefix) {
+            None
+        } else {
+            Some(Obstacle::LeftOut(prefix, reason))
+        }
     })
 }
 

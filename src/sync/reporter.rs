@@ -11,9 +11,9 @@ use crate::side::Reason;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// It is created, or gets another content.
+    /// It is created, or its content is replaced.
     Copy,
-    /// It gets another time, mode or spelling, and keeps its content.
+    /// It keeps its content, but its time, its mode or the letter case of its name changes.
     Update,
     /// It is deleted.
     Delete,
@@ -24,13 +24,14 @@ pub trait Reporter {
     /// Records a change. `bytes` is the number of bytes that were copied for it.
     fn done(&self, action: Action, path: &str, bytes: u64);
 
-    /// Records that something is skipped. That alone is no failure.
+    /// Records that `path` is skipped. This does not make the command fail.
     fn skip(&self, path: &[u8], reason: &Reason);
 
-    /// Records that something is skipped, and that the command fails for it.
+    /// Records that `path` is skipped, and makes the command fail.
     fn skip_and_fail(&self, path: &[u8], reason: &Reason);
 
-    /// Records the error of one request for many files.
+    /// Records that all of `paths` have failed with the same error, such as that of a batch
+    /// request.
     fn fail_all(&self, paths: &[&str], error: &Error);
 
     /// Records the error of one file.
@@ -44,16 +45,18 @@ pub trait Reporter {
     /// Records what the bucket's rules will do to the files of an upload.
     fn foresee(&self, _effects: &RuleEffects) {}
 
-    /// Whether a failure has been recorded.
+    /// Returns whether a failure has been recorded.
     fn has_failures(&self) -> bool;
 
-    /// Whether there has been an error that [affects all files](crate::error::affects_all_files).
+    /// Returns whether the transfer should stop, because of an error that
+    /// [affects all files](crate::error::affects_all_files).
     fn is_stopped(&self) -> bool;
 
-    /// Sets the number of steps, for a progress bar.
+    /// Sets the total number of steps, for a progress bar. A step copies, updates or deletes one
+    /// file or folder.
     fn set_steps(&self, _count: usize) {}
 
-    /// Raises the number of steps.
+    /// Adds to the total number of steps.
     fn add_steps(&self, _count: usize) {}
 
     /// Counts a step as finished.

@@ -18,8 +18,8 @@ pub struct Side {
     /// The entries by path. The path of a folder ends in `/`, and the top's path is empty. Every
     /// non-empty folder has an entry, so the map is empty only if the top does not exist.
     pub entries: BTreeMap<String, Entry>,
-    /// The paths that exist but that the transfer does not touch, nor anything below them. These
-    /// paths never end in `/`, and need not be UTF-8.
+    /// The paths that exist but that the transfer must not touch, each with the reason. Nothing
+    /// below them is touched either. These paths never end in `/`, and need not be UTF-8.
     pub left_out: BTreeMap<Vec<u8>, Reason>,
 }
 
@@ -48,10 +48,10 @@ pub(crate) struct Status {
     /// The time of the last status change (ctime).
     changed: (i64, i64),
     /// The inode, if the file has several hard links.
-    shared: Option<u64>,
+    shared_inode: Option<u64>,
 }
 
-/// Why something is skipped.
+/// Why a file or a folder is skipped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reason {
     /// A pattern of `--exclude` matches it.
@@ -70,22 +70,23 @@ pub enum Reason {
     LostAndFound,
     /// Its content was copied, but the file system did not accept its mode or its time.
     AttributesNotKept,
-    /// It would have been deleted, but something has failed.
+    /// It was not deleted, because a transfer deletes nothing once any file has failed.
     AfterFailure,
     /// It was not deleted, because `--max-delete` was exceeded.
     MaxDelete,
-    /// The command has stopped at an error that all files would have.
+    /// It was not tried, because the command stopped after an error that would affect every file.
     NotTried,
 }
 
 impl Side {
-    /// Why the file or the folder with this path is left out.
+    /// Returns why the file or the folder at `path` is left out, or `None` if it is not.
     pub(crate) fn reason(&self, path: &str) -> Option<&Reason> {
         self.left_out.get(path.trim_end_matches('/').as_bytes())
     }
 
-    /// Whether something in this folder is left out.
+    /// Returns whether any path below `folder` is left out.
     pub(crate) fn spares_below(&self, folder: &str) -> bool {
+        // The map is sorted, so if any path begins with `folder`, the first one from there on does.
         let from = (Bound::Included(folder.as_bytes()), Bound::Unbounded);
         let next = self.left_out.range::<[u8], _>(from).next();
         next.is_some_and(|(path, _)| path.starts_with(folder.as_bytes()))
@@ -93,7 +94,7 @@ impl Side {
 }
 
 impl Entry {
-    /// Whether the server knows that it cannot read this stored file.
+    /// Returns whether the server knows that it cannot read this stored file.
     pub(crate) fn is_corrupted(&self) -> bool {
         self.stored().is_some_and(|stored| stored.corrupted)
     }
@@ -106,34 +107,39 @@ impl Entry {
         origin: Origin::Implied,
     };
 
-    /// The entry of a local file; `None` for a device, a pipe or a socket.
+    /// Returns the entry for a local file, or `None` for a device, a pipe or a socket.
     pub(crate) fn of_local(found: &Metadata) -> Option<Self> {
         let kind = found.kind?;
         let size = if found.is_dir() { 0 } else { found.size };
-        let shared = (!found.is_dir() && found.links > 1).then_some(found.inode);
-        let origin = Origin::Local(Status { changed: found.changed, shared });
+        let has_other_links = !found.is_dir() && found.links > 1;
+        let shared_inode = has_other_links.then_some(found.inode);
+        let origin = Origin::Local(Status { changed: found.changed, shared_inode });
         Some(Self { kind, size, time_and_mode: TimeAndMode::of_local(found), origin })
     }
 
-    /// Whether a local file is unchanged since it was listed as this entry.
+    /// Returns whether the local file with the metadata `found` is unchanged since it was listed as
+    /// this entry.
     ///
     /// Inode numbers cannot show this, because they are not stable on FAT and many FUSE file
     /// systems, so the ctime is compared. The exception is a file with several hard links, whose
     /// inode is compared: its ctime also changes when this transfer replaces one of the other
     /// links.
     pub(crate) fn is_still(&self, found: &Metadata) -> bool {
-        let (Origin::Local(status), Some(now)) = (&self.origin, Self::of_local(found)) else {
-            return false;
-        };
-        let is_untouched = match status.shared {
+        let Origin::Local(status) = &self.origin else { return false };
+        let Some(current) = Self::of_local(found) else { return false };
+
+        let is_untouched = match status.shared_inode {
             Some(inode) => inode == found.inode,
             None => status.changed == found.changed,
         };
         is_untouched
-            && (self.kind, self.size, self.time_and_mode) == (now.kind, now.size, now.time_and_mode)
+            && self.kind == current.kind
+            && self.size == current.size
+            && self.time_and_mode == current.time_and_mode
     }
 
-    /// The stored file, or the marker of the stored folder.
+    /// Returns the details of the stored file, or of the stored folder's marker. Returns `None` for
+    /// a local entry, and for a folder without a marker.
     pub(crate) fn stored(&self) -> Option<&FileDetails> {
         match &self.origin {
             Origin::Stored(details) => Some(details),
@@ -141,18 +147,19 @@ impl Entry {
         }
     }
 
-    /// Whether this is a local file with several hard links.
+    /// Returns whether this is a local file with several hard links.
     pub(crate) fn is_shared(&self) -> bool {
-        matches!(self.origin, Origin::Local(Status { shared: Some(_), .. }))
+        matches!(self.origin, Origin::Local(Status { shared_inode: Some(_), .. }))
     }
 
+    /// Returns whether this is a stored folder that has no marker.
     pub(crate) fn is_implied(&self) -> bool {
         matches!(self.origin, Origin::Implied)
     }
 }
 
 impl Reason {
-    /// Its name in the JSON result.
+    /// Returns the name of this reason in the JSON output.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Excluded => "excluded",
@@ -168,7 +175,7 @@ impl Reason {
         }
     }
 
-    /// What follows "because" in a message.
+    /// Returns the reason as a clause that can follow "because" in a message.
     pub fn describe(&self) -> String {
         match self {
             Self::Excluded => "it is excluded",
@@ -189,12 +196,13 @@ impl Reason {
     }
 }
 
-/// Whether this is the path of a folder, which may be the top.
+/// Returns whether `path` is the path of a folder. The empty path of the top counts as one.
 pub(crate) fn is_folder(path: &str) -> bool {
     path.is_empty() || path.ends_with('/')
 }
 
-/// Splits a path into its parent folder and its last component, without any trailing `/`.
+/// Splits a path into its parent folder and its last component. Both `a/b` and `a/b/` are split
+/// into `a/` and `b`.
 pub(crate) fn split(path: &str) -> (&str, &str) {
     let path = path.trim_end_matches('/');
     path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))

@@ -6,6 +6,9 @@
 //!
 //! If the source has `README` and `readme`, one is downloaded and the other fails as a conflict. If
 //! the destination has `IMG.JPG` and the source `img.jpg`, `sync --delete` renames the file.
+//!
+//! A path's *folded* form ignores letter case, Unicode normalization, and trailing dots and spaces.
+//! All spellings of a name thus have the same folded form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +17,14 @@ use jangada_text::twins::composed;
 use crate::file_system::Metadata;
 use crate::side::{Side, is_folder, split};
 
-/// Finds the entries of `dest` that are the same file as a path of `source` under another spelling,
-/// and moves them to the source's path in the listing. The two are then compared, and `--delete`
-/// does not remove the entry. `find` looks a path up in the local file system. Returns the paths
-/// that differ in case, each with its name in the destination.
+/// Rewrites the listing `dest` so that it uses the spellings of `source`. No file is renamed.
+///
+/// For example, if the source has `img.jpg`, and the file system resolves that name to the listed
+/// `IMG.JPG`, the entry moves to the path `img.jpg`. The transfer then compares the two files, and
+/// `--delete` does not remove the entry.
+///
+/// `find` looks a path up in the local file system. Returns the source paths that differ in letter
+/// case, each with its name in the destination.
 ///
 /// An entry is not moved if the source also has the entry's own spelling. The source's other
 /// spelling then collides with the entry, and fails when it is created.
@@ -27,7 +34,8 @@ pub(crate) fn match_spellings(
     find: impl Fn(&str) -> Option<Metadata>,
 ) -> BTreeMap<String, String> {
     let mut respelled = BTreeMap::new();
-    let has = |side: &Side, name: &str| {
+    // Whether a listing has `name` as a file, as a folder, or as a path that it leaves out.
+    let lists = |side: &Side, name: &str| {
         side.entries.contains_key(name)
             || side.entries.contains_key(&format!("{name}/"))
             || side.reason(name).is_some()
@@ -35,39 +43,44 @@ pub(crate) fn match_spellings(
 
     // The names that only the destination has, by their folded paths. The map is built on first
     // use, and stays valid because moving an entry does not change its folded path.
-    let mut unclaimed: Option<BTreeMap<String, BTreeSet<String>>> = None;
+    let mut only_in_dest: Option<BTreeMap<String, BTreeSet<String>>> = None;
+
+    // The first path is that of the root folder, which has no name to match.
     for path in source.entries.keys().skip(1) {
         // Look for a path that was not listed, but that the file system finds anyway.
         let wanted = path.trim_end_matches('/');
         let (folder, name) = split(path);
-        if has(dest, wanted) || !dest.entries.contains_key(folder) {
+        if lists(dest, wanted) || !dest.entries.contains_key(folder) {
             continue;
         }
         let Some(found) = find(wanted) else { continue };
 
         // Find the listed entry that is the same file under another spelling.
-        let unclaimed = unclaimed.get_or_insert_with(|| {
+        let only_in_dest = only_in_dest.get_or_insert_with(|| {
             let mut names = BTreeMap::<_, BTreeSet<_>>::new();
             for path in dest.entries.keys().filter(|path| !source.entries.contains_key(*path)) {
                 names.entry(folded(path)).or_default().insert(split(path).1.to_owned());
             }
             names
         });
-        let end = if found.is_dir() { "/" } else { "" };
+        let slash = if found.is_dir() { "/" } else { "" };
         let is_same_file = |listed: &&String| {
-            let entry = dest.entries.get(&format!("{folder}{listed}{end}"));
+            let entry = dest.entries.get(&format!("{folder}{listed}{slash}"));
             entry.is_some_and(|it| it.is_still(&found))
-                && !has(source, &format!("{folder}{listed}"))
+                && !lists(source, &format!("{folder}{listed}"))
         };
-        let candidates = unclaimed.get(&folded(path));
+        let candidates = only_in_dest.get(&folded(path));
         let Some(listed) = candidates.and_then(|names| names.iter().find(is_same_file)) else {
             continue;
         };
 
-        let new = format!("{wanted}{end}");
-        move_entries(dest, &format!("{folder}{listed}{end}"), &new);
+        let new_path = format!("{wanted}{slash}");
+        move_entries(dest, &format!("{folder}{listed}{slash}"), &new_path);
+
+        // A difference that the file system itself introduces cannot be fixed by a rename, so only
+        // a difference in case is returned.
         if normalized(listed) != normalized(name) {
-            respelled.insert(new, listed.clone());
+            respelled.insert(new_path, listed.clone());
         }
     }
     respelled
@@ -78,15 +91,19 @@ fn move_entries(side: &mut Side, old: &str, new: &str) {
     let is_moved = |path: &[u8]| {
         if is_folder(old) { path.starts_with(old.as_bytes()) } else { path == old.as_bytes() }
     };
+
     let paths = side.entries.range(old.to_owned()..).map(|(path, _)| path.clone());
     for path in paths.take_while(|path| is_moved(path.as_bytes())).collect::<Vec<_>>() {
-        let entry = side.entries.remove(&path);
-        side.entries.extend(entry.map(|entry| (format!("{new}{}", &path[old.len()..]), entry)));
+        if let Some(entry) = side.entries.remove(&path) {
+            side.entries.insert(format!("{new}{}", &path[old.len()..]), entry);
+        }
     }
+
     let paths = side.left_out.range(old.as_bytes().to_vec()..).map(|(path, _)| path.clone());
     for path in paths.take_while(|path| is_moved(path)).collect::<Vec<_>>() {
-        let reason = side.left_out.remove(&path);
-        side.left_out.extend(reason.map(|it| ([new.as_bytes(), &path[old.len()..]].concat(), it)));
+        if let Some(reason) = side.left_out.remove(&path) {
+            side.left_out.insert([new.as_bytes(), &path[old.len()..]].concat(), reason);
+        }
     }
 }
 

@@ -5,8 +5,8 @@
 //! therefore never overwrites a file that was written, or a lock that was acquired, after the
 //! listing.
 //!
-//! A parameter named `there` is the entry that the listing showed at a path. A folder's *marker* is
-//! the empty file, with a name that ends in `/`, that holds the folder's attributes.
+//! A parameter named `existing` is the entry that the listing showed at a path, if any. A folder's
+//! *marker* is the empty file, with a name that ends in `/`, that holds the folder's attributes.
 
 use jangada_client::{
     Client, Content, Download, Error, FileDetails, Precondition, PutOptions, ReadOptions,
@@ -28,10 +28,12 @@ pub struct StoredFolder<'a> {
     pub replaces_unseen: bool,
 }
 
-/// A link is stored as s3fs stores it: its content is the target, and this metadata has the
-/// `st_mode` of a link, in decimal.
+/// The metadata key under which s3fs keeps a file's `st_mode`, in decimal. A symbolic link is
+/// stored as s3fs stores it: its content is the target, and this key has the value `LINK_MODE`.
 const MODE_METADATA: &str = "mode";
+/// The `st_mode` of a symbolic link.
 const LINK_MODE: u16 = 0o120_777;
+/// The content type of a stored symbolic link.
 const LINK_TYPE: &str = "inode/symlink";
 /// The bits of an `st_mode` that tell its type, and their values for a file and for a folder.
 const TYPE_BITS: u16 = 0o170_000;
@@ -44,7 +46,8 @@ impl<'a> StoredFolder<'a> {
         Self { client, prefix, consistency, replaces_unseen: false }
     }
 
-    /// Lists the folder. `excludes` is asked about each path, which ends in `/` for a folder.
+    /// Lists the folder. Symbolic links are left out unless `with_links` is set. `excludes` returns
+    /// whether a path is excluded; the path of a folder ends in `/`.
     pub async fn list(
         &self,
         with_links: bool,
@@ -56,13 +59,15 @@ impl<'a> StoredFolder<'a> {
             for details in page.files {
                 let path = details.file.name[self.prefix.len()..].to_owned();
 
-                // A file is left out if it or one of its folders is excluded, if it has a TTL, or
-                // if it is a link and links are not wanted.
-                let is_new = |step: &&str| !side.entries.contains_key(*step);
+                // Find the outermost excluded path among the file's folders and the file itself. A
+                // folder that already has an entry was checked for an earlier file.
+                let is_new = |prefix: &&str| !side.entries.contains_key(*prefix);
                 let excluded =
                     downwards(&path).skip(1).filter(is_new).find(|it| excludes(it.as_bytes()));
+
+                // A file is also left out if it has a TTL, or is a link and links are not wanted.
                 let left_out = match excluded {
-                    Some(step) => Some((step, Reason::Excluded)),
+                    Some(excluded_path) => Some((excluded_path, Reason::Excluded)),
                     None if details.ttl_ms.is_some() => Some((&*path, Reason::TimeToLive)),
                     None if kind_of(&details) == Kind::Link && !with_links => {
                         Some((&*path, Reason::Link))
@@ -70,17 +75,18 @@ impl<'a> StoredFolder<'a> {
                     None => None,
                 };
 
-                // Add the folders above the entry, which need not have markers of their own.
-                let own = left_out.as_ref().map_or(&*path, |(step, _)| step);
-                for folder in downwards(own).filter(|it| it.is_empty() || *it != own) {
+                // Add the folders above the path that is recorded below, because they need not have
+                // markers of their own. The root folder, with the empty path, is always added.
+                let recorded = left_out.as_ref().map_or(&*path, |(left_out_path, _)| left_out_path);
+                for folder in downwards(recorded).filter(|it| it.is_empty() || *it != recorded) {
                     if !side.entries.contains_key(folder) {
                         side.entries.insert(folder.to_owned(), Entry::IMPLIED);
                     }
                 }
 
                 match left_out {
-                    Some((step, reason)) => {
-                        side.left_out.insert(step.trim_end_matches('/').into(), reason);
+                    Some((left_out_path, reason)) => {
+                        side.left_out.insert(left_out_path.trim_end_matches('/').into(), reason);
                     }
                     None => drop(side.entries.insert(path, entry_of(details))),
                 }
@@ -89,22 +95,23 @@ impl<'a> StoredFolder<'a> {
         Ok(side)
     }
 
+    /// Returns the full name in the file store for a path in this folder.
     pub(crate) fn name(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
 
-    /// Stores a file, a link or a folder's marker, which replaces the listed entry `there`.
+    /// Stores a file, a link or a folder's marker, which replaces the listed entry `existing`.
     pub(crate) async fn put(
         &self,
         path: &str,
         kind: Kind,
         content: &Content,
         mut options: PutOptions,
-        there: Option<&Entry>,
+        existing: Option<&Entry>,
     ) -> Result<(), Error> {
         let name = self.name(path);
         options.precondition =
-            if self.replaces_unseen { Precondition::Always } else { if_unchanged(there) };
+            if self.replaces_unseen { Precondition::Always } else { if_unchanged(existing) };
         if kind == Kind::Link {
             options.attributes.content_type = Some(LINK_TYPE.to_owned());
             options.attributes.metadata.insert(MODE_METADATA.to_owned(), LINK_MODE.to_string());
@@ -113,28 +120,28 @@ impl<'a> StoredFolder<'a> {
         self.client.put_with(&name, content, &options, |_| {}).await.map(drop).map_err(explain)
     }
 
-    /// Copies a stored file to a path, where it replaces the listed entry `there`.
+    /// Copies a stored file to a path, where it replaces the listed entry `existing`.
     pub(crate) async fn copy(
         &self,
         from: &str,
         path: &str,
         attributes: Option<&Attributes>,
-        there: Option<&Entry>,
+        existing: Option<&Entry>,
     ) -> Result<(), Error> {
         let copied =
-            self.client.copy(from, &self.name(path), attributes, if_unchanged(there)).await;
+            self.client.copy(from, &self.name(path), attributes, if_unchanged(existing)).await;
         copied.map(drop).map_err(explain)
     }
 
-    /// Gives a listed file another time and mode.
+    /// Sets the time and the mode of a listed file.
     pub(crate) async fn set_time_and_mode(
         &self,
-        there: &FileDetails,
+        existing: &FileDetails,
         time_and_mode: TimeAndMode,
     ) -> Result<(), Error> {
-        let FileDetails { file, attributes, .. } = there;
+        let FileDetails { file, attributes, .. } = existing;
         let attributes = time_and_mode.added_to(attributes.clone());
-        let version = version_of(there);
+        let version = version_of(existing);
         self.client
             .set_attributes(&file.name, &attributes, version)
             .await
@@ -142,7 +149,8 @@ impl<'a> StoredFolder<'a> {
             .map_err(explain)
     }
 
-    /// Returns a listed file as it is now; `None` if a file with a time to live has its name.
+    /// Fetches the current details of a listed file. Returns `None` if the name now belongs to a
+    /// file with a TTL, such as a lock.
     pub(crate) async fn current(&self, path: &str) -> Result<Option<FileDetails>, Error> {
         let details = self.client.details(&self.name(path), None, self.consistency).await?;
         Ok(details.ttl_ms.is_none().then_some(details))
@@ -158,6 +166,8 @@ impl<'a> StoredFolder<'a> {
         let name = self.name(path);
         let consistency = self.consistency;
         let options = |version| ReadOptions { consistency, version, ..ReadOptions::default() };
+
+        // Try the listed version first.
         let version = listed.stored().map(|it| (it.file.uuid, it.file.revision));
         match self.client.read(&name, options(version)).await {
             Err(error) if error.code() == "precondition_failed" => {}
@@ -165,8 +175,8 @@ impl<'a> StoredFolder<'a> {
         }
 
         // The file has changed since it was listed.
-        let Some(now) = self.current(path).await? else { return Ok(None) };
-        if kind_of(&now) != listed.kind {
+        let Some(current) = self.current(path).await? else { return Ok(None) };
+        if kind_of(&current) != listed.kind {
             return Err(Error::Conflict(
                 "it has turned from a file into a link, or the reverse: repeat the command".into(),
             ));
@@ -174,22 +184,22 @@ impl<'a> StoredFolder<'a> {
 
         // Read exactly the version whose kind was checked. Take it from the history, because a file
         // that is constantly appended to would have moved on by the time of the read.
-        let at = ReadOptions { at: Some(now.file.index), ..options(None) };
-        match self.client.read(&name, at).await {
+        let from_history = ReadOptions { at: Some(current.file.index), ..options(None) };
+        match self.client.read(&name, from_history).await {
             Err(error) if error.code() == "history_gone" => {}
             read => return read.map(Some),
         }
 
         // The history no longer has that version, so read it only if it is still current.
         self.client
-            .read(&name, options(Some((now.file.uuid, now.file.revision))))
+            .read(&name, options(Some((current.file.uuid, current.file.revision))))
             .await
             .map(Some)
             .map_err(explain)
     }
 }
 
-/// The `st_mode` that s3fs keeps in the metadata, with the bits of the file's type.
+/// Returns the `st_mode` that s3fs keeps in the metadata, which includes the file type bits.
 fn s3fs_mode(attributes: &Attributes) -> Option<u16> {
     attributes.metadata.get(MODE_METADATA)?.parse().ok()
 }
@@ -198,18 +208,21 @@ fn kind_of(details: &FileDetails) -> Kind {
     local_form(&details.file.name, &details.attributes).0
 }
 
-/// Returns what a stored file becomes on a local disk.
+/// Returns the kind, and the time and mode, that a stored file gets on a local disk.
 pub(crate) fn local_form(name: &str, attributes: &Attributes) -> (Kind, TimeAndMode) {
     let Attributes { modified, mode, .. } = *attributes;
-    // The metadata counts as an s3fs mode only if it has the expected file type bits. Any other
-    // number was written by another program.
+    // A file without a mode attribute may have a mode in its s3fs metadata. That number counts only
+    // if it has the expected file type bits. Any other number was written by another program.
     let of_s3fs = |bits| s3fs_mode(attributes).filter(|it| it & TYPE_BITS == bits).map(u32::from);
-    match s3fs_mode(attributes) {
-        _ if is_folder(name) => {
-            (Kind::Folder, TimeAndMode::of_folder(modified, mode.or(of_s3fs(FOLDER_BITS))))
-        }
-        Some(mode) if mode | 0o777 == LINK_MODE => (Kind::Link, TimeAndMode::new(modified, None)),
-        _ => (Kind::File, TimeAndMode::new(modified, mode.or(of_s3fs(FILE_BITS)))),
+    // A link is recognized whatever its permission bits are.
+    let is_link = s3fs_mode(attributes).is_some_and(|st_mode| (st_mode | 0o777) == LINK_MODE);
+
+    if is_folder(name) {
+        (Kind::Folder, TimeAndMode::of_folder(modified, mode.or(of_s3fs(FOLDER_BITS))))
+    } else if is_link {
+        (Kind::Link, TimeAndMode::new(modified, None))
+    } else {
+        (Kind::File, TimeAndMode::new(modified, mode.or(of_s3fs(FILE_BITS))))
     }
 }
 
@@ -223,17 +236,17 @@ fn entry_of(details: FileDetails) -> Entry {
     }
 }
 
-/// The precondition that a name still has its listed version, or is still unused.
-fn if_unchanged(there: Option<&Entry>) -> Precondition {
-    there.and_then(Entry::stored).map_or(Precondition::Absent, version_of)
+/// Returns the precondition that a name still has its listed version, or is still unused.
+fn if_unchanged(existing: Option<&Entry>) -> Precondition {
+    existing.and_then(Entry::stored).map_or(Precondition::Absent, version_of)
 }
 
 fn version_of(details: &FileDetails) -> Precondition {
     Precondition::Version(details.file.uuid, details.file.revision)
 }
 
-/// Rewords a failed precondition, because the transfer added it and the user knows nothing about
-/// it.
+/// Turns a failed precondition into an error that says that the destination has changed. The user
+/// did not ask for the precondition, so the server's own message would be confusing.
 fn explain(error: Error) -> Error {
     match error.code() {
         "name_exists" | "precondition_failed" => changed_meanwhile(),

@@ -18,7 +18,7 @@ use crate::run::{Route, Settings};
 use crate::side::Side;
 use crate::stored::StoredFolder;
 
-/// What `jangada sync` is to do.
+/// The options of one run of `jangada sync`.
 #[derive(Default)]
 pub struct Synchronization {
     /// The local folder.
@@ -27,11 +27,11 @@ pub struct Synchronization {
     pub prefix: String,
     /// The exclude rules, which apply to both sides.
     pub rules: Rules,
-    /// Whether the stored folder is the source.
+    /// Whether this is a download, with the stored folder as the source. Otherwise it is an upload.
     pub down: bool,
     /// Whether entries that only the destination has are deleted.
     pub delete: bool,
-    /// If more than this would be deleted, nothing is.
+    /// The maximum number of deletions. If the transfer would exceed it, nothing is deleted.
     pub max_delete: Option<usize>,
     /// Whether symbolic links are copied.
     pub links: bool,
@@ -39,7 +39,8 @@ pub struct Synchronization {
     pub dry_run: bool,
     /// Whether hashes are compared even if sizes and times are equal.
     pub checksum: bool,
-    /// Whether folders are only made for the files in them.
+    /// Whether a folder is created only if a file needs it, instead of being copied as an entry of
+    /// its own.
     pub files_only: bool,
     /// The client's current time. It is used to predict which files will expire if the server is
     /// too old to predict that itself.
@@ -61,7 +62,9 @@ impl Synchronization {
             // A scoped token's listing omits the files outside its scope, so `--delete` would
             // remove their local copies.
             let scope = client.scope().await?;
-            if !scope.is_empty() && !scope.iter().any(|it| self.prefix.starts_with(it)) {
+            let sees_whole_folder =
+                scope.is_empty() || scope.iter().any(|allowed| self.prefix.starts_with(allowed));
+            if !sees_whole_folder {
                 return Err(Error::InvalidRequest(format!(
                     "--delete needs a token that can see all of `{}`, but this one has only the \
                      names that begin with `{}`: sync one of those folders",
@@ -70,6 +73,7 @@ impl Synchronization {
                 )));
             }
         }
+
         let listed = self.stored(client).list(self.links, |path| self.rules.excludes(path)).await?;
         if self.down && listed.entries.is_empty() {
             return Err(nothing_below(&self.prefix));
@@ -77,20 +81,21 @@ impl Synchronization {
         Ok(listed)
     }
 
-    /// Makes the destination like the source, by their listings. All errors go to the report.
+    /// Runs the transfer, given the results of `list_local` and `list_stored`. Errors are not
+    /// returned, but go to `report`.
     pub async fn run(
         &self,
-        (files, walked): (&dyn FileSystem, &Side),
-        (client, listed): (&Client, Side),
+        (files, local_side): (&dyn FileSystem, &Side),
+        (client, stored_side): (&Client, Side),
         report: &dyn Reporter,
     ) {
         let local = LocalFolder::new(files, &self.dir);
         let stored = self.stored(client);
         let options = PutOptions::default();
         let (route, source, dest) = if self.down {
-            (Route::Down(&stored, &local), &listed, walked.clone())
+            (Route::Down(&stored, &local), &stored_side, local_side.clone())
         } else {
-            (Route::Up(&local, &stored, &options), walked, listed)
+            (Route::Up(&local, &stored, &options), local_side, stored_side)
         };
         route.transfer(source, dest, self.settings(), report).await;
     }
@@ -107,6 +112,7 @@ impl Synchronization {
             delete: self.delete,
             max_delete: self.max_delete,
             dry_run: self.dry_run,
+            // An upload always asks the cluster first which files it will refuse.
             forecast_at: Some(self.now.unwrap_or(Timestamp::from_seconds(0))),
             ..Settings::default()
         }

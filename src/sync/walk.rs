@@ -1,4 +1,8 @@
-//! Lists everything below a local folder as one [`Side`] of a transfer. It follows no links.
+//! Lists everything below a local folder as one [`Side`] of a transfer: its source or its
+//! destination. Symbolic links in the folder are not followed.
+//!
+//! A path that cannot or must not be transferred is *left out*: the listing records it with the
+//! reason, instead of as an entry.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,7 +19,8 @@ use crate::spelling::folded;
 
 impl Side {
     /// Lists everything below `dir`, whose files correspond to the stored names that begin with
-    /// `prefix`. `excludes` is asked about each path, which ends in `/` for a folder.
+    /// `prefix`. Symbolic links are left out unless `with_links` is set. `excludes` returns whether
+    /// a path is excluded; the path of a folder ends in `/`.
     ///
     /// # Errors
     /// If `dir` itself cannot be read.
@@ -28,11 +33,14 @@ impl Side {
     ) -> Result<Side, Error> {
         let top = files.metadata(dir).map_err(|error| local_error(dir, error))?;
         let mut side = Side::default();
-        let mut folders = vec![String::new()];
-        side.entries.extend(Entry::of_local(&top).map(|entry| (String::new(), entry)));
+        // Paths are relative to `dir`, so its own path is empty.
+        let mut unvisited = vec![String::new()];
+        if let Some(entry) = Entry::of_local(&top) {
+            side.entries.insert(String::new(), entry);
+        }
 
-        while let Some(folder) = folders.pop() {
-            // Only an unreadable top directory is an error. Any other is left out, with the reason.
+        while let Some(folder) = unvisited.pop() {
+            // Fail if `dir` itself is unreadable. An unreadable subdirectory is only left out.
             let children = match files.children(&dir.join(&folder)) {
                 Ok(children) => children,
                 Err(error) if folder.is_empty() => return Err(local_error(dir, error)),
@@ -60,7 +68,7 @@ impl Side {
                 match examined {
                     Ok((path, entry)) => {
                         if is_folder(&path) {
-                            folders.push(path.clone());
+                            unvisited.push(path.clone());
                         }
                         side.entries.insert(path, entry);
                     }
@@ -72,8 +80,8 @@ impl Side {
         Ok(side)
     }
 
-    /// Lists only the paths in `dir` that a copy of `source` can touch, because `dir` may be a
-    /// whole home directory.
+    /// Like `walk`, but lists only the paths in `dir` that a copy of `source` can touch. `get -r`
+    /// uses this because `dir` may be huge, such as a whole home directory.
     ///
     /// # Errors
     /// If `dir` exists, and cannot be read.
@@ -87,9 +95,12 @@ impl Side {
         if files.metadata(dir).is_err() {
             return Ok(Side::default());
         }
-        let paths: BTreeSet<_> = source.entries.keys().map(|path| folded(path)).collect();
+
+        // Exclude every path that the source lacks. Compare case-folded and normalized paths,
+        // because the file system may treat different spellings as the same name.
+        let source_paths: BTreeSet<_> = source.entries.keys().map(|path| folded(path)).collect();
         Side::walk(files, dir, prefix, with_links, |path| {
-            !paths.contains(&folded(&String::from_utf8_lossy(path)))
+            !source_paths.contains(&folded(&String::from_utf8_lossy(path)))
         })
     }
 }
@@ -105,8 +116,10 @@ fn examine(
     if entry.kind == Kind::Link && !with_links {
         return Err(Reason::Link);
     }
-    let path = String::from_utf8(with_slash_if_folder(path, entry.kind == Kind::Folder));
-    let path = path.map_err(|_| Reason::BadName("it is not UTF-8".to_owned()))?;
+
+    // The path must form a valid name in the file store.
+    let path = String::from_utf8(with_slash_if_folder(path, entry.kind == Kind::Folder))
+        .map_err(|_| Reason::BadName("it is not UTF-8".to_owned()))?;
     FileName::extended(&format!("{prefix}{path}")).map_err(|it| Reason::BadName(it.to_string()))?;
     Ok((path, entry))
 }

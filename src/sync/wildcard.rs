@@ -11,7 +11,7 @@ pub(crate) struct Wildcard(Vec<Token>);
 #[derive(Clone, Debug)]
 enum Token {
     Byte(u8),
-    /// `?` or a class: one byte for which the table has `true`, and never a `/`.
+    /// `?` or a class such as `[a-z]`: one byte other than `/` whose entry in the table is `true`.
     OneOf(Box<[bool; 256]>),
     /// `*`: any number of bytes other than `/`.
     InName,
@@ -22,7 +22,8 @@ enum Token {
 const UNCLOSED: &str = "a `[` has no `]`; write `\\[` for the character itself";
 
 impl Wildcard {
-    /// Parses a pattern. As in rsync, a backslash is an escape only if there is a `*`, `?` or `[`.
+    /// Parses a pattern. As in rsync, a backslash is an escape only if the pattern contains a `*`,
+    /// `?` or `[`.
     ///
     /// # Errors
     /// If the pattern is one that rsync accepts but that never matches.
@@ -36,7 +37,7 @@ impl Wildcard {
                     Token::Byte(*rest.split_off_first().ok_or("it ends with a backslash")?)
                 }
                 b'?' => Token::OneOf(Box::new([true; 256])),
-                b'[' => Token::OneOf(Box::new(class(&mut rest)?)),
+                b'[' => Token::OneOf(Box::new(read_class(&mut rest)?)),
                 b'*' if rest.starts_with(b"*") => {
                     while let Some(after) = rest.strip_prefix(b"*") {
                         rest = after;
@@ -50,12 +51,14 @@ impl Wildcard {
         Ok(Self(tokens))
     }
 
-    /// Whether it matches the text. The time is at most the product of the two lengths.
+    /// Returns whether the pattern matches all of `text`. This uses dynamic programming instead of
+    /// backtracking, so it takes O(pattern length × text length) time.
     pub(crate) fn matches(&self, text: &[u8]) -> bool {
         // Fast path: most patterns end in a literal byte, and most texts end in a different one.
         if matches!(self.0.last(), Some(Token::Byte(last)) if text.last() != Some(last)) {
             return false;
         }
+
         // `reached[n]` says whether the tokens so far can match the first `n` bytes.
         let mut reached = vec![false; text.len() + 1];
         reached[0] = true;
@@ -63,13 +66,13 @@ impl Wildcard {
             if matches!(token, Token::InName | Token::Anything) {
                 // A star may match nothing, or extend any match by one byte after another.
                 for (at, byte) in text.iter().enumerate() {
-                    reached[at + 1] |= reached[at] && token.takes(*byte);
+                    reached[at + 1] |= reached[at] && token.accepts(*byte);
                 }
             } else {
                 // The token consumes exactly one byte. Going backwards reads each old value before
                 // it is overwritten.
                 for (at, byte) in text.iter().enumerate().rev() {
-                    reached[at + 1] = reached[at] && token.takes(*byte);
+                    reached[at + 1] = reached[at] && token.accepts(*byte);
                 }
                 reached[0] = false;
             }
@@ -82,9 +85,10 @@ impl Wildcard {
 }
 
 impl Token {
-    fn takes(&self, byte: u8) -> bool {
+    /// Returns whether this token can consume `byte`.
+    fn accepts(&self, byte: u8) -> bool {
         match self {
-            Self::Byte(own) => byte == *own,
+            Self::Byte(literal) => byte == *literal,
             Self::OneOf(table) => byte != b'/' && table[usize::from(byte)],
             Self::InName => byte != b'/',
             Self::Anything => true,
@@ -93,19 +97,23 @@ impl Token {
 }
 
 /// Reads a character class, from after its `[` through its `]`. Returns which bytes it matches.
-fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
-    let whole = *rest;
+fn read_class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
+    let input = *rest;
     let is_negated = matches!(rest.first(), Some(b'!' | b'^'));
-    *rest = &rest[usize::from(is_negated)..];
+    if is_negated {
+        *rest = &rest[1..];
+    }
 
     let mut table = [false; 256];
+    // The previous byte, if a `-` after it would form a range.
     let mut range_start = None;
-    // Each round reads a named class, the end of a range, or a single byte. The closing `]` is
-    // checked only afterwards, because the first member may be a `]`.
+    // Each iteration reads a named class such as `[:digit:]`, the `-z` of a range `a-z`, or a
+    // single byte. The closing `]` is checked only afterwards, because the first member may be a
+    // `]`.
     loop {
         if let Some(name) = class_name(rest) {
-            let has = named_class(name)?;
-            for byte in (0..=u8::MAX).filter(has) {
+            let is_member = named_class(name)?;
+            for byte in (0..=u8::MAX).filter(is_member) {
                 table[usize::from(byte)] = true;
             }
             *rest = &rest[name.len() + "[::]".len()..];
@@ -130,7 +138,8 @@ fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
         }
     }
 
-    if str::from_utf8(&whole[..whole.len() - rest.len()]).is_ok_and(|text| !text.is_ascii()) {
+    let consumed = &input[..input.len() - rest.len()];
+    if str::from_utf8(consumed).is_ok_and(|text| !text.is_ascii()) {
         let reason = "a `[...]` class matches one byte, but a non-ASCII character has several; \
              write a separate pattern for each such character";
         return Err(reason.to_owned());
@@ -144,12 +153,14 @@ fn member(rest: &mut &[u8]) -> Result<u8, &'static str> {
     rest.split_off_first().copied().ok_or(UNCLOSED)
 }
 
-/// The name, if the text begins with something like `[:digit:]`.
+/// Returns the name of the named class that `text` begins with, such as `digit` for `[:digit:]`.
 fn class_name(text: &[u8]) -> Option<&[u8]> {
     let inner = text.strip_prefix(b"[:")?;
-    inner[..inner.iter().position(|byte| *byte == b']')?].strip_suffix(b":")
+    let end = inner.iter().position(|byte| *byte == b']')?;
+    inner[..end].strip_suffix(b":")
 }
 
+/// Returns the test for membership in the named class `[:name:]`.
 fn named_class(name: &[u8]) -> Result<fn(&u8) -> bool, String> {
     Ok(match name {
         b"alnum" => u8::is_ascii_alphanumeric,

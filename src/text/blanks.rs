@@ -1,15 +1,19 @@
 //! Text that was pasted from a web page or a word processor often has unusual spaces. These
-//! functions treat them like plain ones when they trim a text, or split it into words or the items
-//! of a list.
+//! functions treat them like plain spaces when they trim a text, or split it into words or the
+//! items of a list.
 
-/// Whether a character is a *blank*: a space, a tab, or an unusual or invisible space from a web
-/// page or a word processor, such as a no-break or zero-width space. A line ending is not a blank.
+/// Returns whether a character is a *blank*: a space, a tab, or an unusual or invisible space from
+/// a web page or a word processor, such as a no-break or zero-width space. A line ending is not a
+/// blank.
 pub fn is_blank(character: char) -> bool {
-    matches!(character, '\t' | '\u{200b}' | '\u{2060}' | '\u{feff}')
-        || character.is_whitespace() && !character.is_control()
+    // The zero-width space, the word joiner and the byte order mark are not Unicode white space.
+    let is_invisible = matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}');
+    // Excluding control characters excludes the line endings, but also the tab.
+    let is_space = character.is_whitespace() && !character.is_control();
+    character == '\t' || is_invisible || is_space
 }
 
-/// Whether a character is a blank or any other white space, such as a line ending.
+/// Returns whether a character is a blank or any other white space, such as a line ending.
 fn is_gap(character: char) -> bool {
     is_blank(character) || character.is_whitespace()
 }
@@ -24,18 +28,20 @@ pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_gap).filter(|word| !word.is_empty())
 }
 
-/// Splits at commas, semicolons and blanks. Blanks around `=` separate nothing, so `1 = a` is one
-/// item.
+/// Splits a list into its items, at commas, semicolons and blanks. Blanks around `=` do not split,
+/// so `1 = a` is one item.
 pub fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', ';']).flat_map(|mut rest| {
         std::iter::from_fn(move || {
             rest = trim(rest);
+
+            // The next item ends at the first gap that is not next to a `=`.
             let separates = |&(at, _): &(usize, &str)| {
                 !trim(&rest[..at]).ends_with('=') && !trim(&rest[at..]).starts_with('=')
             };
             let end = rest.match_indices(is_gap).find(separates).map_or(rest.len(), |(at, _)| at);
-            let item;
-            (item, rest) = rest.split_at(end);
+            let (item, after_item) = rest.split_at(end);
+            rest = after_item;
             (!item.is_empty()).then_some(item)
         })
     })
@@ -44,16 +50,16 @@ pub fn list(text: &str) -> impl Iterator<Item = &str> {
 /// Replaces the non-ASCII blanks, which TOML and JSON reject, with spaces. Quoted strings and
 /// comments stay unchanged.
 pub fn plain_blanks(text: &str) -> String {
-    // The character that ends the string or the comment that is being read.
-    let mut end = None;
+    // Inside a string or a comment, this is the character that will end it.
+    let mut terminator = None;
     let mut escaped = false;
     let replace = |character: char| {
-        match (end, character) {
+        match (terminator, character) {
             _ if escaped => escaped = false,
             (Some('"'), '\\') => escaped = true,
-            (Some(last), _) if last == character => end = None,
-            (None, '"' | '\'') => end = Some(character),
-            (None, '#') => end = Some('\n'),
+            (Some(expected), _) if expected == character => terminator = None,
+            (None, '"' | '\'') => terminator = Some(character),
+            (None, '#') => terminator = Some('\n'),
             (None, _) if !character.is_ascii() && is_blank(character) => return ' ',
             _ => {}
         }

@@ -1,5 +1,6 @@
 //! Replaces a user's file so that a crash leaves either the old or the new content. A server's data
-//! directory does not use this module, because its system calls must go through a `Volume`.
+//! directory does not use this module, because its system calls must go through a `Volume`, the
+//! storage layer's abstraction of a file system.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -23,10 +24,15 @@ pub fn replace_durably(file: &File, draft: &Path, path: &Path) -> io::Result<()>
 /// permission, and on a file system that does not support it.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-    // The parent of a bare file name is empty.
-    match File::open(path.with_file_name(".")).map(|directory| directory.sync_all()) {
-        Err(error) if error.kind() == PermissionDenied => Ok(()),
-        Ok(Err(error)) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
-        synced => synced?,
+
+    // `Path::parent` would return an empty path for a bare file name, and that cannot be opened.
+    let directory = match File::open(path.with_file_name(".")) {
+        Ok(directory) => directory,
+        Err(error) if error.kind() == PermissionDenied => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    match directory.sync_all() {
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        result => result,
     }
 }

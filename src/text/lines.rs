@@ -12,26 +12,27 @@ use super::{expand_home, is_standard};
 /// How many bytes are read at a time.
 const CHUNK: usize = 16 << 10;
 
-/// How much is read before an input is refused. Both limits count the text as UTF-8.
+/// The size limits above which an input is refused. UTF-16 is measured after its conversion to
+/// UTF-8.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// The bytes of the whole input.
+    /// The maximum number of bytes in the whole input.
     pub bytes: u64,
-    /// The bytes of one line, without its ending.
+    /// The maximum number of bytes in one line, without its ending.
     pub line: usize,
 }
 
 /// A line without its ending, and without a byte order mark.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Line {
-    /// Its number, from 1.
+    /// The line number, starting at 1.
     pub number: usize,
     /// Its text.
     pub text: String,
     /// Whether the line is not UTF-8 and was read as Latin-1 (Windows-1252). That is good enough
     /// for a comment, but not for data.
     pub guessed: bool,
-    /// Whether the input ends in the middle of it, without a line ending.
+    /// Whether this is the last line of the input, and lacks a line ending.
     pub unfinished: bool,
 }
 
@@ -45,19 +46,20 @@ pub enum Error {
     /// The input has more bytes than this limit.
     #[error("it is larger than {}, which is the limit", bytes(*.0))]
     TooLarge(u64),
-    /// The line with this number has more bytes than this limit.
+    /// A line is too long. The fields are the line number, and the limit in bytes.
     #[error("line {} is longer than {}, which is the limit of a line", .0, bytes(*.1 as u64))]
     LongLine(usize, usize),
     /// The line with this number has a zero byte.
     #[error("line {0} has a zero byte: this is not text in UTF-8 or UTF-16")]
     Binary(usize),
-    /// The line with this number has half a character.
+    /// The input is UTF-16, and the line with this number has an incomplete character.
     #[error("line {0} is not valid UTF-16, although the file begins as UTF-16: save it as UTF-8")]
     BrokenUtf16(usize),
 }
 
 /// Formats a number of bytes in the largest unit that divides it.
 fn bytes(count: u64) -> String {
+    // Each unit comes with its power of two.
     let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
     let unit = units.into_iter().find(|&(_, shift)| count.trailing_zeros() >= shift);
     let (unit, shift) = unit.unwrap_or(("bytes", 0));
@@ -65,7 +67,7 @@ fn bytes(count: u64) -> String {
 }
 
 impl Error {
-    /// The number of the line, if the error is about one.
+    /// Returns the line number, if the error is about a single line.
     pub fn line(&self) -> Option<usize> {
         match self {
             Self::LongLine(line, _) | Self::Binary(line) | Self::BrokenUtf16(line) => Some(*line),
@@ -73,7 +75,7 @@ impl Error {
         }
     }
 
-    /// Whether there is no such file.
+    /// Returns whether the error is that the file does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::NotFound)
     }
@@ -88,8 +90,8 @@ impl From<Error> for io::Error {
     }
 }
 
-/// Reads a file, a pipe or `-` of at most `limit` bytes, as [`Lines`] does. Each line of the result
-/// ends with `\n`.
+/// Reads a whole file or pipe, or standard input for `-`, and decodes it as [`Lines`] does. The
+/// input may have at most `limit` bytes. Each line of the result ends with `\n`.
 ///
 /// # Errors
 /// If the input cannot be read, is too large, or is not text.
@@ -105,14 +107,16 @@ pub fn read_from(input: impl Read, limit: u64) -> Result<String, Error> {
     Lines::new(input, Limits { bytes: limit, line: usize::MAX }).join()
 }
 
-/// The lines of a text in UTF-8, UTF-16 or Latin-1, which end with LF, CRLF or CR.
+/// An iterator over the lines of a text in UTF-8, UTF-16 or Latin-1. A line ends with LF, CRLF or
+/// CR.
 ///
 /// A line is returned as soon as its end has arrived, so a program at the other end of a pipe can
-/// wait for the answer. Nothing follows an error.
+/// send one line and wait for the response to it. The iterator ends after its first error.
 pub struct Lines<R> {
     input: R,
     limits: Limits,
-    /// `None` before the first bytes are known, and then the decoder if the text is UTF-16.
+    /// `None` until the first bytes have revealed the encoding. After that, the inner `Option` has
+    /// the decoder if the text is UTF-16, and is `None` otherwise.
     utf16: Option<Option<Decoder>>,
     /// The last bytes that were read, converted to UTF-8 if the input is UTF-16. The bytes before
     /// `start` have been consumed.
@@ -122,9 +126,10 @@ pub struct Lines<R> {
     total: u64,
     /// The number of the line that is being read.
     number: usize,
-    /// Whether the last line ended with CR, to which an LF would belong.
+    /// Whether the previous line ended with CR. An LF that comes next is part of that line ending.
     after_cr: bool,
-    /// Whether invalid UTF-16 follows the buffer.
+    /// Whether decoding has stopped at invalid UTF-16. The error is returned once the valid text in
+    /// the buffer has been consumed.
     broken: bool,
     /// Whether the input has reached its end, or has failed.
     ended: bool,
@@ -165,11 +170,13 @@ impl<R: Read> Lines<R> {
         }
     }
 
+    /// Concatenates all lines, each followed by `\n`.
     fn join(self) -> Result<String, Error> {
         self.map(|line| Ok(line?.text + "\n")).collect()
     }
 
-    fn line(&mut self) -> Result<Option<Line>, Error> {
+    /// Reads the next line. Returns `None` at the end of the input.
+    fn read_line(&mut self) -> Result<Option<Line>, Error> {
         self.number += 1;
         let mut line = Vec::new();
         loop {
@@ -179,8 +186,11 @@ impl<R: Read> Lines<R> {
                     return Err(Error::BrokenUtf16(self.number));
                 }
                 if self.ended {
+                    if line.is_empty() {
+                        return Ok(None);
+                    }
                     let unfinished = true;
-                    return Ok((!line.is_empty()).then(|| decode(self.number, line, unfinished)));
+                    return Ok(Some(decode(self.number, line, unfinished)));
                 }
                 self.fill()?;
                 continue;
@@ -188,7 +198,8 @@ impl<R: Read> Lines<R> {
 
             // Skip the LF of a CRLF, whose CR has already ended the previous line.
             let rest = &self.buffer[self.start..];
-            if std::mem::take(&mut self.after_cr) && rest[0] == b'\n' {
+            let follows_cr = std::mem::take(&mut self.after_cr);
+            if follows_cr && rest[0] == b'\n' {
                 self.start += 1;
                 continue;
             }
@@ -203,6 +214,7 @@ impl<R: Read> Lines<R> {
             self.start += length;
 
             match rest.get(length) {
+                // The buffer has ended in the middle of the line.
                 None => {}
                 Some(0) => return Err(Error::Binary(self.number)),
                 Some(&ending) => {
@@ -225,6 +237,9 @@ impl<R: Read> Lines<R> {
             length += self.read(&mut chunk[1..])?;
         }
         let chunk = &chunk[..length];
+
+        // Move the chunk into the buffer, and convert it if it is UTF-16. The first chunk decides
+        // the encoding.
         self.start = 0;
         self.buffer.clear();
         let detect = || utf16_of(chunk).map(Encoding::new_decoder_with_bom_removal);
@@ -240,6 +255,7 @@ impl<R: Read> Lines<R> {
                 self.broken = result != DecoderResult::InputEmpty;
             }
         }
+
         self.total += self.buffer.len() as u64;
         if self.total > self.limits.bytes {
             Err(Error::TooLarge(self.limits.bytes))
@@ -253,7 +269,11 @@ impl<R: Read> Lines<R> {
         loop {
             match self.input.read(chunk) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                result => return result.inspect(|&length| self.ended = length == 0),
+                Err(error) => return Err(error),
+                Ok(length) => {
+                    self.ended = length == 0;
+                    return Ok(length);
+                }
             }
         }
     }
@@ -263,7 +283,7 @@ impl<R: Read> Iterator for Lines<R> {
     type Item = Result<Line, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let line = self.line();
+        let line = self.read_line();
         if line.is_err() {
             // End the iteration after the error.
             self.start = self.buffer.len();
@@ -284,8 +304,10 @@ fn utf16_of(start: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
+/// Decodes one line as UTF-8, or as Windows-1252 if it is not valid UTF-8.
 fn decode(number: usize, mut bytes: Vec<u8>, unfinished: bool) -> Line {
-    // Files that were joined have byte order marks in the middle.
+    // Strip a byte order mark from every line, not just the first. Concatenated files have such
+    // marks in the middle.
     const MARK: &[u8] = "\u{feff}".as_bytes();
     if bytes.starts_with(MARK) {
         bytes.drain(..MARK.len());

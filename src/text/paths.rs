@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// Whether this is `-`, which stands for standard input or output. `./-` is a file.
+/// Returns whether `path` is `-`, which stands for standard input or output. `./-` is a file.
 pub fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
@@ -26,6 +26,7 @@ pub fn resolve(folder: &Path, path: &Path) -> PathBuf {
     resolve_with(env::home_dir, folder, path)
 }
 
+/// Implements `resolve`, with a replaceable lookup of the home directory for tests.
 fn resolve_with(home: impl Fn() -> Option<PathBuf>, folder: &Path, path: &Path) -> PathBuf {
     let literal = folder.join(path);
     match path.strip_prefix("~") {

@@ -2,14 +2,14 @@
 //! Unicode's composed form (NFC), and two in the decomposed form (NFD) that macOS writes. This
 //! module finds such *twins* of a name, so that an error message can point them out.
 //!
-//! Use it for messages only. The tables change with each version of Unicode, so no replicated state
-//! may depend on them.
+//! Use twins for messages only. The normalization tables change with each version of Unicode, so no
+//! replicated state may depend on them.
 
 use std::borrow::Cow;
 
 use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed};
 
-/// The composed form, which twins have in common.
+/// Returns the composed form (NFC) of `name`. All twins of a name have the same composed form.
 pub fn composed(name: &str) -> Cow<'_, str> {
     ComposingNormalizerBorrowed::new_nfc().normalize(name)
 }
@@ -19,7 +19,8 @@ fn decomposed(name: &str) -> Cow<'_, str> {
 }
 
 /// Returns the likely twins of a name, at most four. The folder and the last component are
-/// normalized independently, because one is often typed while the other comes from a disk.
+/// normalized independently. They can differ in form, because often a user has typed one of them,
+/// while the other comes from a disk.
 pub fn spellings(name: &str) -> Vec<String> {
     let (folder, last) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
     let mut found = Vec::new();
@@ -34,12 +35,15 @@ pub fn spellings(name: &str) -> Vec<String> {
     found
 }
 
-/// Says that a file with the name `twin` exists, and how it differs.
+/// Returns a message that says that a file with the name `twin` exists, and which Unicode form that
+/// name has.
 pub fn describe(twin: &str) -> String {
-    let form = match (composed(twin) == twin, decomposed(twin) == twin) {
-        (true, _) => "composed characters (NFC)",
-        (_, true) => "decomposed characters (NFD)",
-        _ => "both composed and decomposed characters (NFC and NFD)",
+    let form = if composed(twin) == twin {
+        "composed characters (NFC)"
+    } else if decomposed(twin) == twin {
+        "decomposed characters (NFD)"
+    } else {
+        "both composed and decomposed characters (NFC and NFD)"
     };
     format!("there is a file `{twin}` whose name looks the same, but is other bytes: it has {form}")
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{is_blank, trim};
 
+/// One second in nanoseconds.
 const SECOND: u64 = 1_000_000_000;
 
 /// The names of a unit, and its size in nanoseconds or bytes.
@@ -17,7 +18,7 @@ const TIME: [Unit; 8] = [
     (&["m", "min", "mins", "minute", "minutes"], 60 * SECOND),
     (&["s", "sec", "secs", "second", "seconds"], SECOND),
     (&["ms", "msec", "msecs", "millis", "millisecond", "milliseconds"], 1_000_000),
-    // The micro sign, and the Greek letter that looks the same.
+    // U+00B5 is the micro sign, and U+03BC is the Greek letter mu, which looks the same.
     (&["us", "\u{b5}s", "\u{3bc}s", "usec", "microsecond", "microseconds"], 1000),
     (&["ns", "nsec", "nanosecond", "nanoseconds"], 1),
 ];
@@ -40,7 +41,7 @@ fn factor(units: &[Unit], name: &str) -> Option<u64> {
     units.iter().find(has_name).map(|(_, factor)| *factor)
 }
 
-/// Whether this word is a unit of time, such as `ms` or `seconds`.
+/// Returns whether `word` is a unit of time, such as `ms` or `seconds`.
 pub fn is_unit_of_time(word: &str) -> bool {
     factor(&TIME, word).is_some()
 }
@@ -53,11 +54,11 @@ pub fn is_unit_of_time(word: &str) -> bool {
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = trim(text);
     let mut rest = text;
-    let mut total = 0_u128;
-    let mut previous = u64::MAX;
+    let mut total_nanos = 0_u128;
+    let mut previous_unit = u64::MAX;
     let malformed = || format!("{} is not a duration; write it like 200ms or 2s", quoted(text));
 
-    // Add up one number with its unit in each round.
+    // Each iteration adds one number with its unit, such as the `1m` of `1m30s`.
     loop {
         let (number, name, after) = quantity(rest)?.ok_or_else(malformed)?;
         if name.is_empty() {
@@ -72,26 +73,28 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         let unit = factor(&TIME, name).ok_or_else(|| {
             format!("{} is not a unit of time; valid are d, h, m, s, ms, us and ns", quoted(name))
         })?;
-        if unit >= previous {
+        if unit >= previous_unit {
             return Err(malformed());
         }
 
-        let (nanoseconds, exact) = scaled(number, unit)?;
-        if !exact {
+        let (nanoseconds, is_exact) = scaled(number, unit)?;
+        if !is_exact {
             return Err(format!("{} is finer than a nanosecond", quoted(number)));
         }
 
         rest = after;
-        total += nanoseconds;
-        previous = unit;
+        total_nanos += nanoseconds;
+        previous_unit = unit;
         if rest.is_empty() {
-            return Ok(u64::try_from(total).map_or(Duration::MAX, Duration::from_nanos));
+            return Ok(u64::try_from(total_nanos).map_or(Duration::MAX, Duration::from_nanos));
         }
     }
 }
 
-/// Returns the number in a text such as `2M`. [`duration`] reads that as minutes, but systemd and
-/// rclone read it as months. Wherever months make sense, the caller must not guess silently.
+/// Detects the ambiguous unit `M`. Returns the number if `text` is like `2M`, and `None` otherwise.
+///
+/// [`duration`] reads `2M` as minutes, but systemd and rclone read it as months. Wherever months
+/// make sense, the caller must tell the user about the ambiguity instead of guessing.
 pub fn months_or_minutes(text: &str) -> Option<&str> {
     match quantity(trim(text)) {
         Ok(Some((number, "M", ""))) => Some(number),
@@ -99,13 +102,15 @@ pub fn months_or_minutes(text: &str) -> Option<&str> {
     }
 }
 
-/// Parses two durations: `150ms..300ms` or `150-300 ms`. The caller checks their order.
+/// Parses a range of durations, such as `150ms..300ms` or `150-300 ms`, and returns its two bounds.
+/// The caller must check that they are in ascending order.
 ///
 /// # Errors
 /// If the text is not a range of durations. The message says how to write one.
 pub fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
     // Try three dots first, or `1...5s` would be read as `1` to `.5s`.
-    let bounds = ["...", "..", "…", "-", "–"].iter().find_map(|dots| text.split_once(dots));
+    let bounds =
+        ["...", "..", "…", "-", "–"].iter().find_map(|separator| text.split_once(separator));
     let (min, max) = bounds
         .filter(|(min, max)| !trim(min).is_empty() && !trim(max).is_empty())
         .ok_or("expected a range, such as 150ms..300ms")?;
@@ -138,7 +143,8 @@ pub fn size(text: &str) -> Result<u64, String> {
             _ => malformed(),
         });
     };
-    // `1.000` is a thousand in many countries.
+    // Without a larger unit, reject any decimal point. `1.000` would be one byte here, but means a
+    // thousand in many countries.
     if unit == 1 && number.contains('.') {
         return Err(format!("{} is not a whole number of bytes", quoted(text)));
     }
@@ -158,9 +164,11 @@ pub fn boolean(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Splits a text into the number at its start, the letters after it, and the rest. `None` if it
-/// does not start with a number.
+/// Splits `text` into its leading number, the letters of the unit after it, and the rest. For
+/// example, `1m30s` gives `("1", "m", "30s")`. Returns `None` if the text does not start with a
+/// number, and an error if the number has a comma.
 fn quantity(text: &str) -> Result<Option<(&str, &str, &str)>, String> {
+    // Splits off the leading characters for which `belongs` holds, and skips the blanks after them.
     let split = |text, belongs: fn(char) -> bool| {
         let rest = str::trim_start_matches(text, belongs);
         (&text[..text.len() - rest.len()], rest.trim_start_matches(is_blank))
@@ -182,25 +190,31 @@ fn quantity(text: &str) -> Result<Option<(&str, &str, &str)>, String> {
 }
 
 /// Multiplies a decimal number by `unit`. Returns the integer part of the product, and whether the
-/// product is an exact integer. A number that overflows `u64` gives a product that does, too.
+/// product is an exact integer.
+///
+/// If `number` exceeds `u64::MAX`, the result is not the true product. It still exceeds `u64::MAX`,
+/// so the caller detects the overflow.
 fn scaled(number: &str, unit: u64) -> Result<(u128, bool), String> {
-    const MOST_DECIMALS: usize = 18;
+    const MAX_DECIMALS: usize = 18;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     if fraction.is_empty() || fraction.contains('.') {
         return Err(format!("{} is not a number", quoted(number)));
     }
 
     // Parse digits, and saturate at 2^64 so that the products below fit into `u128`.
-    let value = |digits: &str| {
+    let parse_digits = |digits: &str| {
         let next = |value: u128, digit: u8| (value * 10 + u128::from(digit - b'0')).min(1 << 64);
         digits.bytes().fold(0, next)
     };
+
+    // Treat the fraction as an integer divided by `scale`, so `.25` is 25 / 100. Digits beyond
+    // `MAX_DECIMALS` are dropped, which makes the result inexact.
     let fraction = fraction.trim_end_matches('0');
-    let decimals = fraction.len().min(MOST_DECIMALS);
+    let decimals = fraction.len().min(MAX_DECIMALS);
     let scale = 10_u128.pow(decimals as u32);
-    let part = value(&fraction[..decimals]) * u128::from(unit);
-    let exact = decimals == fraction.len() && part.is_multiple_of(scale);
-    Ok((value(whole) * u128::from(unit) + part / scale, exact))
+    let numerator = parse_digits(&fraction[..decimals]) * u128::from(unit);
+    let is_exact = decimals == fraction.len() && numerator.is_multiple_of(scale);
+    Ok((parse_digits(whole) * u128::from(unit) + numerator / scale, is_exact))
 }
 
 /// Quotes the start of a text for an error message, and escapes control characters.

@@ -1,5 +1,9 @@
-//! This engine answers the requests of the laboratory page for a real cluster. It polls the servers
-//! by HTTP, and never changes anything.
+//! Answers the requests of the laboratory page for a real cluster. This back end, or *engine*,
+//! polls the servers by HTTP, and never changes anything.
+//!
+//! Each poll yields a *frame*, which is everything that the page draws for one moment. A real
+//! cluster has no trace, so the `Chronicle` derives the narration and the tape from the differences
+//! between successive polls.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,12 +26,13 @@ use crate::protocol::{
 
 /// How long a server may take to answer, before it counts as unreachable.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The most files whose beginning is fetched.
+/// For how many of a server's files the beginning is fetched, as a preview.
 const MAX_PREVIEWS: usize = 20;
 
-const ONLY_LOOKS: &str = "the page has read-only access to a real cluster, with `status`, `members` and `why`; to make \
+const READ_ONLY_ERROR: &str = "the page has read-only access to a real cluster, with `status`, `members` and `why`; to make \
      changes, use `jangada console --connect`";
 
+/// The engine that shows a real cluster.
 pub(crate) struct ClusterEngine {
     options: Options,
     system: SystemRunner,
@@ -40,6 +45,7 @@ pub(crate) struct ClusterEngine {
     /// Each member's last status and the endpoint that sent it, or `None` if the member has never
     /// responded.
     servers: BTreeMap<ServerId, Option<(Endpoint, Status)>>,
+    /// The result of the latest poll.
     status: ClusterStatus,
     chronicle: Chronicle,
 }
@@ -59,10 +65,10 @@ impl ClusterEngine {
         }
     }
 
-    /// Fails unless a server answers.
+    /// Checks that the cluster is reachable. Fails unless a server responds.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let patient = Options { timeout: 5 * TIMEOUT, ..self.options.clone() };
-        let status = self.system.block_on(async { Client::new(patient)?.status().await });
+        let options = Options { timeout: 5 * TIMEOUT, ..self.options.clone() };
+        let status = self.system.block_on(async { Client::new(options)?.status().await });
         status.map(drop).map_err(|error| error.to_string())
     }
 
@@ -79,25 +85,27 @@ impl ClusterEngine {
         }
     }
 
-    /// Asks every server for its status.
+    /// Asks every server for its status, and updates `self.status` and the chronicle.
     fn poll(&mut self) -> Result<(), String> {
         let client = match self.client.take() {
             Some(client) => client,
             None => self.client(self.endpoints.clone())?,
         };
-        let answers = self.system.block_on(client.statuses());
-        let answers = answers.into_iter().filter_map(|(at, status)| Some((at, status.ok()?)));
+
+        // Several endpoints may lead to the same server. Keep the first response of each server.
         let mut answered = BTreeMap::new();
-        for (endpoint, status) in answers {
+        for (endpoint, response) in self.system.block_on(client.statuses()) {
+            let Ok(status) = response else { continue };
             answered.entry(ServerId(status.id)).or_insert((endpoint, status));
         }
 
-        // Take the members from the server with the newest configuration, and add the address of
-        // each one that has not responded to the endpoints.
-        let before = self.endpoints.len();
+        // Take the members from the server with the newest configuration. If a member has not
+        // responded, its address may be missing from the endpoints, so add it.
+        let old_endpoint_count = self.endpoints.len();
         let newest = answered.values().max_by_key(|(_, it)| (it.term, it.configuration_index));
         if let Some((endpoint, Status { members, .. })) = newest {
-            // A token is never sent in plain text to a cluster that was reached by TLS.
+            // If the cluster was reached by TLS, use TLS for the new endpoints too, so that the
+            // token is never sent in plain text.
             let scheme = if endpoint.is_secure() { "https" } else { "http" };
             self.servers.retain(|id, _| members.iter().any(|member| member.id == id.0));
             for member in members.iter().take(jangada_raft::internal::MAX_MEMBERS) {
@@ -105,6 +113,7 @@ impl ClusterEngine {
                 if answered.contains_key(&ServerId(member.id)) {
                     continue;
                 }
+                // Endpoints are never removed, so limit their number.
                 let is_full = self.endpoints.len() >= 4 * jangada_raft::internal::MAX_MEMBERS;
                 if !is_full
                     && let Some(http) = &member.http
@@ -117,7 +126,7 @@ impl ClusterEngine {
         }
 
         // Poll again if there are new endpoints. The old client is dropped, since it lacks them.
-        if self.endpoints.len() > before {
+        if self.endpoints.len() > old_endpoint_count {
             return self.poll();
         }
         self.client = Some(client);
@@ -125,12 +134,12 @@ impl ClusterEngine {
         // Show a server that does not respond as crashed, with its last known status.
         let up: Vec<_> = answered.keys().copied().collect();
         self.servers.extend(answered.into_iter().map(|(id, answer)| (id, Some(answer))));
-        let server = |(id, answer): (&ServerId, &Option<(Endpoint, Status)>)| {
+        let describe = |(id, answer): (&ServerId, &Option<(Endpoint, Status)>)| {
             let condition = if up.contains(id) { Condition::Running } else { Condition::Crashed };
             server_status(*id, condition, answer.as_ref().map(|(_, status)| status))
         };
         let now = self.system.block_on(async { self.clock.now() });
-        let status = ClusterStatus::new(now, None, self.servers.iter().map(server).collect());
+        let status = ClusterStatus::new(now, None, self.servers.iter().map(describe).collect());
         self.chronicle.add_status(&self.status, &status);
         self.status = status;
         Ok(())
@@ -139,6 +148,8 @@ impl ClusterEngine {
     /// Polls the cluster, and responds with its frame and its tape.
     fn show(&mut self) -> Result<Answer, String> {
         self.poll()?;
+
+        // No log entries are shown for a real cluster.
         let mut frame = frame::frame(&self.status, &self.chronicle, |_| Vec::new());
         for server in frame.servers.iter_mut().filter(|server| server.role.is_none()) {
             // A real server that does not respond has not necessarily crashed.
@@ -146,17 +157,23 @@ impl ClusterEngine {
         }
         let questions = frame::questions(&self.status, &self.chronicle);
         let frame = Frame { links: self.links(), questions, ..frame };
+
         let track = &self.chronicle.track;
-        let terms = track.terms.clone().into();
-        let marks = track.marks.clone().into();
+        let tape = Tape {
+            title: Some(self.subject()),
+            terms: track.terms.clone().into(),
+            marks: track.marks.clone().into(),
+            ..Tape::default()
+        };
         Ok(Answer {
             frame: Some(frame),
-            tape: Some(Tape { title: Some(self.subject()), terms, marks, ..Tape::default() }),
+            tape: Some(tape),
             happenings: self.chronicle.take_happenings(),
             ..Answer::default()
         })
     }
 
+    /// Returns the name under which the page shows this cluster: the addresses that the user gave.
     fn subject(&self) -> String {
         self.options.endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(", ")
     }
@@ -213,9 +230,10 @@ impl ClusterEngine {
         files.map_err(|error: jangada_client::Error| error.to_string())
     }
 
+    /// Forwards a `why` question to the cluster.
     fn why(&self, inquiry: &AnyInquiry) -> Result<Why, String> {
         let client = match inquiry.question {
-            // Only the server itself can answer these.
+            // A question about one server can only be answered by that server.
             AnyQuestion::LostLeadership(id) | AnyQuestion::RefusedVote(id) => self.client_of(id)?,
             AnyQuestion::NoLeader | AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) => {
                 self.client(self.endpoints.clone())?
@@ -228,21 +246,24 @@ impl ClusterEngine {
     }
 
     /// Executes a console line, which must be a read-only command.
-    fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
+    fn run_line(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let mut answer = self.show()?;
         let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
-        match jangada_script::internal::parse(line, &Variables::new())
-            .map_err(|error| error.to_string())?
-        {
+
+        let statement = jangada_script::internal::parse(line, &Variables::new())
+            .map_err(|error| error.to_string())?;
+        match statement {
             None => {}
             Some(Statement::Status) => transcript.table(&Table::Status(self.status.clone())),
             Some(Statement::Members) => transcript.table(&Table::Members(self.status.clone())),
             Some(Statement::Help(topic)) => transcript.print(&Answer::help_text(topic.as_deref())?),
             Some(Statement::Why(inquiry)) => {
-                transcript.print(&answer.why.insert(self.why(&inquiry)?).text);
+                let why = self.why(&inquiry)?;
+                transcript.print(&why.text);
+                answer.why = Some(why);
             }
-            Some(_) => return Err(ONLY_LOOKS.to_owned()),
+            Some(_) => return Err(READ_ONLY_ERROR.to_owned()),
         }
         Ok(Answer { output: Output::take(&transcript), ..answer })
     }
@@ -250,9 +271,11 @@ impl ClusterEngine {
 
 /// Returns the beginning of a file, if it can be read and is text.
 async fn preview(client: &Client, name: &str) -> Option<String> {
-    let range = Some(0..Files::MAX_TEXT);
-    let consistency = Consistency::Stale;
-    let options = ReadOptions { range, consistency, ..ReadOptions::default() };
+    let options = ReadOptions {
+        range: Some(0..Files::MAX_TEXT),
+        consistency: Consistency::Stale,
+        ..ReadOptions::default()
+    };
     let mut download = client.read(name, options).await.ok()?;
     let mut bytes = Vec::new();
     while let Some(part) = download.next().await.ok()? {
@@ -272,7 +295,7 @@ impl Engine for ClusterEngine {
                 let inquiry = AnyInquiry::parse(&question).map_err(|error| error.to_string())?;
                 Ok(Answer { why: Some(self.why(&inquiry)?), ..Answer::default() })
             }
-            Request::Run { line, columns, .. } => self.look(&line, columns),
+            Request::Run { line, columns, .. } => self.run_line(&line, columns),
             Request::Complete { .. } => {
                 Ok(Asked::Completion { start: 0, candidates: Vec::new() }.into())
             }

@@ -9,8 +9,10 @@ use bytes::Bytes;
 
 use crate::protocol::Example;
 
+/// The path below `examples/` and the content of each embedded file. `build.rs` generates the list.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/examples.rs"));
 
+/// Returns the path, without its extension, and the text of each embedded scenario.
 fn scenarios() -> impl Iterator<Item = (&'static str, &'static str)> {
     FILES.iter().filter_map(|(file, text)| Some((file.strip_suffix(".jangada")?, *text)))
 }
@@ -24,18 +26,20 @@ fn scenarios_of_talks() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// Gives a scenario its first comment line as a title.
+/// Returns the menu item for a scenario. Its title is the comment in the scenario's first line, or
+/// else its name.
 fn titled((name, text): (&'static str, &'static str)) -> Example {
     let comment = text.lines().next().and_then(|line| line.strip_prefix("# "));
     Example { name, title: comment.unwrap_or(name).trim_start_matches("title: ") }
 }
 
+/// Lists the talks for the page's menu.
 pub(crate) fn talks() -> Vec<Example> {
     scenarios_of_talks().map(titled).collect()
 }
 
-/// Returns the top-level scenarios. If a talk has the same name, the scenario's name keeps the file
-/// extension.
+/// Returns the name and the text of each scenario that lies directly in `examples/`. If a talk has
+/// the same name, the scenario's name keeps its `.jangada`, so that the two can be told apart.
 fn other_scenarios() -> impl Iterator<Item = (&'static str, &'static str)> {
     FILES.iter().filter(|(file, _)| !file.contains('/')).filter_map(|(file, text)| {
         let name = file.strip_suffix(".jangada")?;
@@ -44,10 +48,12 @@ fn other_scenarios() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
+/// Lists the scenarios other than talks for the page's menu.
 pub(crate) fn list() -> Vec<Example> {
     other_scenarios().map(titled).collect()
 }
 
+/// Returns the text of the talk or the scenario with this name.
 pub(crate) fn named(name: &str) -> Result<&'static str, String> {
     let found = scenarios_of_talks().chain(other_scenarios()).find(|(known, _)| *known == name);
     found.map(|(_, text)| text).ok_or_else(|| format!("there is no example `{name}`"))

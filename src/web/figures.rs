@@ -7,22 +7,25 @@ use serde::Serialize;
 #[derive(Serialize)]
 pub(crate) struct Rule {
     pub(crate) id: &'static str,
+    /// The box of figure 2 that contains the rule, such as `Followers`.
     #[serde(rename = "box")]
     group: &'static str,
+    /// The section of the Raft paper that explains the rule, or of the Raft thesis if it says so.
     section: &'static str,
     text: &'static str,
 }
 
 /// Returns the rules that servers follow. A student's exercise has only the rules of figure 2.
 pub(crate) fn rules(is_exercise: bool) -> &'static [Rule] {
-    // The no-op is the first rule beyond figure 2.
+    // The rules that are not in figure 2 come last, beginning with `NO_OP`.
     match RULES.iter().position(|rule| rule.id == NO_OP) {
-        Some(beyond) if is_exercise => &RULES[..beyond],
+        Some(figure_2_count) if is_exercise => &RULES[..figure_2_count],
         _ => RULES,
     }
 }
 
-/// Defines [`RULES`], and a constant with the id of each.
+/// Defines [`RULES`], and for each rule a constant that holds its ID. A rule is written as
+/// `CONSTANT "id" "section" "text"`.
 macro_rules! rules {
     ($($group:literal { $($name:ident $id:literal $section:literal $text:literal)* })*) => {
         $($(pub(crate) const $name: &str = $id;)*)*

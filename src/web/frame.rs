@@ -21,26 +21,28 @@ use crate::protocol::{
     self, Dated, Entry, Frame, Lamp, Link, Log, Members, Moment, Peer, Server, Timer, milliseconds,
 };
 
-/// The most log entries for which a frame offers a question, per kind of question.
+/// The maximum number of log entries for which a frame offers a question, per kind of question.
 const MAX_ASKED_ENTRIES: usize = 40;
 
-/// Returns a frame without lamps and questions. `entries` returns the end of a server's log.
+/// Returns a frame without lamps and questions. `entries` returns the last entries of a server's
+/// log. It is called once for each server, in the order of `status.servers`.
 pub(crate) fn frame(
     status: &ClusterStatus,
     chronicle: &Chronicle,
     mut entries: impl FnMut(&ServerStatus) -> Vec<Entry>,
 ) -> Frame {
     let unknown = Past::default();
-    let server = |it: &ServerStatus| {
-        server(it, status, chronicle.servers.get(&it.id).unwrap_or(&unknown), entries(it))
+    let describe = |server: &ServerStatus| {
+        let past = chronicle.servers.get(&server.id).unwrap_or(&unknown);
+        describe_server(server, status, past, entries(server))
     };
 
     // Until a configuration is known, show every server as a voter.
     let members = match status.configuration() {
-        Some(known) => Members {
-            voters: known.incoming().to_vec(),
-            old: Some(known.outgoing().to_vec()).filter(|old| !old.is_empty()),
-            learners: known.learners().to_vec(),
+        Some(configuration) => Members {
+            voters: configuration.incoming().to_vec(),
+            old: Some(configuration.outgoing().to_vec()).filter(|old| !old.is_empty()),
+            learners: configuration.learners().to_vec(),
         },
         None => Members {
             voters: status.servers.iter().map(|it| it.id).collect(),
@@ -51,7 +53,7 @@ pub(crate) fn frame(
     Frame {
         now: Moment(status.at),
         end: Moment(status.at),
-        servers: status.servers.iter().map(server).collect(),
+        servers: status.servers.iter().map(describe).collect(),
         leader: status.leader().map(|leader| leader.id),
         members,
         links: status.servers.iter().flat_map(links).collect(),
@@ -62,22 +64,20 @@ pub(crate) fn frame(
     }
 }
 
+/// Describes a log entry for the page.
 pub(crate) fn entry(LogLine { index, term, command }: LogLine) -> Entry {
     Entry { index, term, kind: entry_kind(&command), text: command }
 }
 
-/// Describes one server for the page. `entries` is the end of its log.
-fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<Entry>) -> Server {
-    let raft = it.raft.as_ref();
-    let timer = it.timer.zip(cluster.timing).map(|(left, timing)| {
-        let (kind, longest) = if it.leads() {
-            ("heartbeat", timing.heartbeat)
-        } else {
-            ("election", timing.election_timeout_max)
-        };
-        Timer { kind, due: Moment(cluster.at + left), longest: milliseconds(longest.max(left)) }
-    });
-
+/// Describes one server for the page. `past` is its recorded history, and `entries` are the last
+/// entries of its log.
+fn describe_server(
+    server: &ServerStatus,
+    cluster: &ClusterStatus,
+    past: &Past,
+    entries: Vec<Entry>,
+) -> Server {
+    let raft = server.raft.as_ref();
     let peer = |peer: &PeerStatus| Peer {
         id: peer.id,
         next_index: peer.next_index,
@@ -86,53 +86,75 @@ fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<
         snapshot: peer.fetched.is_some(),
     };
 
-    let snapshot = raft.map_or(it.sizes.snapshot.index, |raft| raft.snapshot);
+    // Without the status of the Raft core, for example while the server is down, the log's bounds
+    // are derived from the snapshot and the entries.
+    let snapshot = raft.map_or(server.sizes.snapshot.index, |raft| raft.snapshot);
     let before_entries = entries.first().map_or(snapshot, |first| first.index.previous());
-    let campaigns = matches!(it.role, Some(RoleKind::Candidate | RoleKind::PreCandidate));
+
+    // The recorded votes belong to the current election only if the recorded role is up to date.
+    let is_campaigning = matches!(server.role, Some(RoleKind::Candidate | RoleKind::PreCandidate));
+    let shows_votes = is_campaigning && past.role == server.role;
 
     Server {
-        id: it.id,
-        condition: match it.condition {
+        id: server.id,
+        condition: match server.condition {
             Condition::Running => "running",
             Condition::Paused => "paused",
             Condition::Crashed => "crashed",
             Condition::Stopped => "stopped",
             Condition::Failed => "failed",
         },
-        role: it.role.map(role_name),
-        stale: it.stale,
-        membership: match cluster.membership(it.id) {
+        role: server.role.map(role_name),
+        stale: server.stale,
+        membership: match cluster.membership(server.id) {
             Membership::Voter => "voter",
             Membership::Joining => "joining",
             Membership::Leaving => "leaving",
             Membership::Learner => "learner",
             Membership::NonMember => "none",
         },
-        term: it.term,
-        voted_for: it.voted_for,
-        follows: it.leader.filter(|leader| *leader != it.id),
-        votes: (campaigns && past.role == it.role).then(|| past.votes.clone()),
-        timer,
-        speed: match it.latency {
+        term: server.term,
+        voted_for: server.voted_for,
+        follows: server.leader.filter(|leader| *leader != server.id),
+        votes: shows_votes.then(|| past.votes.clone()),
+        timer: timer(server, cluster),
+        speed: match server.latency {
             latency if latency >= SLOW => "slow",
             latency if latency >= NORMAL => "normal",
             _ => "fast",
         },
-        latency: milliseconds(it.latency),
-        notes: notes(it),
+        latency: milliseconds(server.latency),
+        notes: notes(server),
         log: Log {
             base: raft.map_or(before_entries.min(snapshot), |raft| raft.log_base),
             snapshot,
-            durable: raft.map_or(it.last_log.index, |raft| raft.durable_index),
-            commit: it.commit_index,
-            applied: it.applied_index,
-            last: it.last_log.index,
-            last_term: it.last_log.term,
+            durable: raft.map_or(server.last_log.index, |raft| raft.durable_index),
+            commit: server.commit_index,
+            applied: server.applied_index,
+            last: server.last_log.index,
+            last_term: server.last_log.term,
             entries,
             overwritten: past.overwritten.iter().copied().collect(),
         },
         peers: raft.map_or_else(Vec::new, |raft| raft.peers.iter().map(peer).collect()),
     }
+}
+
+/// Describes a leader's heartbeat timer, or another server's election timer. Returns `None` if the
+/// timer or the cluster's timing is unknown.
+fn timer(server: &ServerStatus, cluster: &ClusterStatus) -> Option<Timer> {
+    let remaining = server.timer?;
+    let timing = cluster.timing?;
+    let (kind, longest) = if server.leads() {
+        ("heartbeat", timing.heartbeat)
+    } else {
+        ("election", timing.election_timeout_max)
+    };
+    Some(Timer {
+        kind,
+        due: Moment(cluster.at + remaining),
+        longest: milliseconds(longest.max(remaining)),
+    })
 }
 
 /// Describes the faults that currently affect a server.
@@ -153,6 +175,7 @@ fn notes(server: &ServerStatus) -> Vec<String> {
     notes.into_iter().flatten().collect()
 }
 
+/// Describes the network conditions on a server's outgoing links.
 fn links(server: &ServerStatus) -> impl Iterator<Item = Link> {
     server.links.iter().map(|(to, rule)| Link {
         from: server.id,
@@ -168,15 +191,19 @@ fn links(server: &ServerStatus) -> impl Iterator<Item = Link> {
 
 /// Returns a lamp for each safety property, with its first violation, if any.
 pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
-    let lamp_of = |it: &Violated| {
-        LAMPS.iter().map(|(id, ..)| *id).find(|id| *id == it.property).unwrap_or("other")
+    // A property without a lamp of its own belongs to the lamp `other`.
+    let lamp_id_of = |violated: &Violated| {
+        LAMPS.iter().map(|(id, ..)| *id).find(|id| *id == violated.property).unwrap_or("other")
     };
+
     let lamp = |(id, name, text): (&'static str, _, _)| {
-        let violation = violations.iter().find(|it| lamp_of(it) == id).map(|it| match id {
+        let first_violation = violations.iter().find(|violated| lamp_id_of(violated) == id);
+        let violation = first_violation.map(|violated| match id {
+            // The lamp `other` stands for several properties, so its text names the violated one.
             "other" if !has_student_servers() => {
-                Dated { at: it.at, text: format!("{}: {}", it.property, it.text) }
+                Dated { at: violated.at, text: format!("{}: {}", violated.property, violated.text) }
             }
-            _ => Dated { at: it.at, text: it.text.clone() },
+            _ => Dated { at: violated.at, text: violated.text.clone() },
         });
         match id {
             "other" if has_student_servers() => {
@@ -197,7 +224,7 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
     };
     let mut questions = Vec::new();
 
-    // Ask about the cluster unless a quorum follows a leader.
+    // Offer to explain why there is no leader, unless a quorum follows a leader.
     let has_quorum = |leader: &ServerStatus| {
         let follows =
             |id| status.server(id).is_some_and(|it| it.is_up() && it.leader == Some(leader.id));
@@ -216,17 +243,25 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
         }
     }
 
-    // Ask about the newest entries that are uncommitted, and the newest that were overwritten.
-    let highest =
-        |of: fn(&ServerStatus) -> Index| status.servers.iter().map(of).max().unwrap_or_default();
+    // Offer a question about each of the newest uncommitted entries.
+    let highest = |index_of: fn(&ServerStatus) -> Index| {
+        status.servers.iter().map(index_of).max().unwrap_or_default()
+    };
     let committed = highest(|it| it.commit_index).max(chronicle.committed);
     let last = highest(|it| it.last_log.index);
     let uncommitted = committed.0 + 1..=last.0;
-    let entry = |index| ask(AnyQuestion::NotCommitted(index), "entry", None, Some(index));
-    questions.extend(uncommitted.rev().take(MAX_ASKED_ENTRIES).map(Index).map(entry));
-    let lost = chronicle.servers.values().flat_map(|past| &past.overwritten);
-    let lost: BTreeSet<_> = lost.map(|it| (it.index, it.term)).collect();
-    for (index, term) in lost.into_iter().rev().take(MAX_ASKED_ENTRIES) {
+    let ask_not_committed =
+        |index| ask(AnyQuestion::NotCommitted(index), "entry", None, Some(index));
+    questions.extend(uncommitted.rev().take(MAX_ASKED_ENTRIES).map(Index).map(ask_not_committed));
+
+    // Offer a question about each of the newest entries that any server has overwritten.
+    let overwritten: BTreeSet<_> = chronicle
+        .servers
+        .values()
+        .flat_map(|past| &past.overwritten)
+        .map(|entry| (entry.index, entry.term))
+        .collect();
+    for (index, term) in overwritten.into_iter().rev().take(MAX_ASKED_ENTRIES) {
         questions.push(ask(
             AnyQuestion::Overwritten(index, Some(term)),
             "entry",

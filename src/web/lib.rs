@@ -7,10 +7,12 @@
 //! one replays the black box recordings of a cluster. The page never changes a real cluster.
 //!
 //! `jangada web` serves the page on loopback, and gives each tab an engine on its own thread. The
-//! page's files are embedded as they are, but a debug build serves those in the directory
-//! `JANGADA_PAGE` if that is set. For a page that needs no server, `scripts/page` builds the
-//! sandbox for `wasm32-wasip1`, where every example has the same trace, and puts it into one file
-//! with the page.
+//! page's files are embedded in the binary unchanged. If the environment variable `JANGADA_PAGE` is
+//! set, a debug build serves the files from that directory instead.
+//!
+//! The page can also run without a server. `scripts/page` builds the sandbox for `wasm32-wasip1`,
+//! and puts it into one file with the page. Every example has the same trace there as in a native
+//! build.
 //!
 //! `jangada browse` serves a second page (`browse/`), with the same look and the same access
 //! checks, on which the owner of a file store sees and changes its files.

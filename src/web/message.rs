@@ -6,39 +6,45 @@ use jangada_raft::{AppendOutcome, Message, Position, RoleKind, ServerId, Time};
 
 use crate::protocol::{self, Moment};
 
-/// A message that was sent.
+/// A message that one server has sent to another.
 #[derive(Clone, Copy)]
 pub(crate) struct Sent {
+    /// The number that identifies the message in the trace.
     pub(crate) number: u64,
     pub(crate) from: ServerId,
     pub(crate) to: ServerId,
     pub(crate) message: Message,
+    /// When the message was sent.
     pub(crate) at: Time,
 }
 
 impl Sent {
-    /// Describes the message for the page. `due` is when it arrives or is lost.
+    /// Describes the message for the page. `state` is `flying`, `held`, `delivered` or `lost`.
+    /// `due` is when the message arrives or is lost, if that is known.
     pub(crate) fn view(&self, state: &'static str, due: Option<Time>) -> protocol::Message {
         let Self { number, from, to, message, at } = *self;
         let (kind, reply, ok) = kind(&message);
         let entries = match message {
-            Message::AppendEntries(it) => it.last - it.prev_log.index,
+            Message::AppendEntries(request) => request.last - request.prev_log.index,
             _ => 0,
         };
 
         let mut text = message.to_string();
         let mut fields = fields(from, &message);
         if has_student_servers() {
-            // A student's program follows figure 2, which has neither hints nor rounds.
+            // In an exercise, the servers run a student's program, which follows figure 2 of the
+            // paper. Hide the fields that only jangada's own messages have.
             let extras = [" hint=", " has=", " round="];
             if let Some(start) = extras.iter().find_map(|it| text.find(it)) {
                 text.truncate(start);
             }
             fields.retain(|(name, _)| *name != "hint");
 
-            // The sandbox carries a message type that the student has defined as a `ReadIndex`.
-            if let Message::ReadIndex(it) = message {
-                text = format!("a message of a type that your program defines, term={}", it.term);
+            // A student's program may define message types of its own. The sandbox represents such
+            // a message as a `ReadIndex`.
+            if let Message::ReadIndex(request) = message {
+                text =
+                    format!("a message of a type that your program defines, term={}", request.term);
             }
         }
 
@@ -84,29 +90,35 @@ pub(crate) fn kind(message: &Message) -> (&'static str, bool, Option<bool>) {
 
 /// Returns a message's arguments or results, by their names in the paper.
 fn fields(from: ServerId, message: &Message) -> Vec<(&'static str, String)> {
-    let position =
-        |index, term, it: Position| [(index, it.index.to_string()), (term, it.term.to_string())];
+    let position_fields = |index_name, term_name, position: Position| {
+        [(index_name, position.index.to_string()), (term_name, position.term.to_string())]
+    };
     let mut fields = vec![("term", message.term().to_string())];
     match *message {
-        Message::RequestVote(it) => {
+        Message::RequestVote(request) => {
             fields.push(("candidateId", from.to_string()));
-            fields.extend(position("lastLogIndex", "lastLogTerm", it.last_log));
+            fields.extend(position_fields("lastLogIndex", "lastLogTerm", request.last_log));
         }
-        Message::RequestVoteReply(it) => {
-            fields.push(("voteGranted", it.vote.is_ok().to_string()));
-            fields.extend(it.vote.err().map(|why| ("because", why.to_string())));
+        Message::RequestVoteReply(reply) => {
+            fields.push(("voteGranted", reply.vote.is_ok().to_string()));
+            if let Err(why) = reply.vote {
+                fields.push(("because", why.to_string()));
+            }
         }
-        Message::AppendEntries(it) => {
-            let entries = match it.last - it.prev_log.index {
+        Message::AppendEntries(request) => {
+            let entries = match request.last - request.prev_log.index {
                 0 => "none".to_owned(),
-                1 => it.last.to_string(),
-                _ => format!("{}..{}", it.prev_log.index.next(), it.last),
+                1 => request.last.to_string(),
+                _ => format!("{}..{}", request.prev_log.index.next(), request.last),
             };
             fields.push(("leaderId", from.to_string()));
-            fields.extend(position("prevLogIndex", "prevLogTerm", it.prev_log));
-            fields.extend([("entries", entries), ("leaderCommit", it.leader_commit.to_string())]);
+            fields.extend(position_fields("prevLogIndex", "prevLogTerm", request.prev_log));
+            fields.extend([
+                ("entries", entries),
+                ("leaderCommit", request.leader_commit.to_string()),
+            ]);
         }
-        Message::AppendEntriesReply(it) => fields.extend(match it.outcome {
+        Message::AppendEntriesReply(reply) => fields.extend(match reply.outcome {
             AppendOutcome::Matched(index) => {
                 [("success", true.to_string()), ("matchIndex", index.to_string())]
             }
@@ -114,11 +126,17 @@ fn fields(from: ServerId, message: &Message) -> Vec<(&'static str, String)> {
                 [("success", false.to_string()), ("hint", hint.to_string())]
             }
         }),
-        Message::InstallSnapshot(it) => {
-            fields.extend(position("lastIncludedIndex", "lastIncludedTerm", it.last_included));
+        Message::InstallSnapshot(request) => {
+            fields.extend(position_fields(
+                "lastIncludedIndex",
+                "lastIncludedTerm",
+                request.last_included,
+            ));
         }
-        Message::ReadIndexReply(it) => {
-            fields.extend(it.index.map(|index| ("readIndex", index.to_string())));
+        Message::ReadIndexReply(reply) => {
+            if let Some(index) = reply.index {
+                fields.push(("readIndex", index.to_string()));
+            }
         }
         _ => {}
     }
@@ -134,7 +152,7 @@ pub(crate) fn role_name(role: RoleKind) -> &'static str {
     }
 }
 
-/// Returns the kind of an entry, by its description.
+/// Classifies a log entry for the page, given the `text` that describes the entry.
 pub(crate) fn entry_kind(text: &str) -> &'static str {
     match text {
         "no-op" => "no-op",

@@ -1,5 +1,9 @@
 //! The laboratory page talks to its back end, an [`Engine`], in JSON. This module defines the
 //! requests and the responses. `page/protocol.d.ts` documents each field.
+//!
+//! Most responses carry a *frame*, which is everything that the page draws for one moment. The page
+//! narrates a run in *happenings*, which are single sentences. A *talk* is a scenario whose
+//! comments the page presents as slides. Durations are given in milliseconds.
 
 use std::time::Duration;
 
@@ -12,13 +16,12 @@ use crate::figures::{Rule, rules};
 
 /// A back end of the page: a sandbox, a real cluster or a recording.
 pub(crate) trait Engine {
-    /// Answers a request. The page shows an error to its user.
+    /// Answers a request. An error is a message that the page shows to its user.
     fn answer(&mut self, request: Request) -> Result<Answer, String>;
 
     /// Answers a request in JSON.
     fn answer_json(&mut self, request: &[u8]) -> String {
-        let request = serde_json::from_slice(request);
-        let request = request
+        let request = serde_json::from_slice(request)
             .map_err(|error| format!("the page sent an invalid request: {error}; reload the page"));
         request.and_then(|request| self.answer(request)).unwrap_or_else(Answer::error).json()
     }
@@ -50,47 +53,46 @@ pub(crate) fn milliseconds(time: Duration) -> f64 {
 #[derive(Debug, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub(crate) enum Request {
+    /// Asks what the engine is and what it offers. This is the page's first request.
     Hello,
+    /// Begins a new run.
     Open(Open),
-    Run {
-        line: String,
-        wait: Option<bool>,
-        columns: Option<usize>,
-    },
-    Goto {
-        at: Moment,
-    },
-    Play {
-        to: Moment,
-    },
+    /// Executes a console line. Time passes until the line is done, unless `wait` is `false`.
+    /// `columns` is the width for tables.
+    Run { line: String, wait: Option<bool>, columns: Option<usize> },
+    /// Jumps to a moment in the past or the future.
+    Goto { at: Moment },
+    /// Like `Goto`, but the response includes the output and the happenings on the way.
+    Play { to: Moment },
+    /// Moves to the next arrival of a message or notable happening, or with `back` to the previous
+    /// one.
     Step {
         by: Stride,
         #[serde(default)]
         back: bool,
     },
+    /// Moves to the beginning, or the `end`, of the slide of a talk that has the index `stop`.
     Stop {
         stop: usize,
         #[serde(default)]
         end: bool,
     },
+    /// Adds a teacher's lesson.
     AddLesson(LessonFile),
-    Recall {
-        work: String,
-    },
+    /// Restores a student's prediction or solution for the current lesson from their saved `work`.
+    Recall { work: String },
+    /// Asks for the present frame and the tape.
     Frame,
-    Why {
-        question: String,
-    },
+    /// Asks a `why` question.
+    Why { question: String },
+    /// Asks for the whole run as a scenario.
     Script,
-    Files {
-        server: ServerId,
-    },
-    Complete {
-        line: String,
-    },
-    Help {
-        topic: Option<String>,
-    },
+    /// Asks for the files that one server has applied.
+    Files { server: ServerId },
+    /// Asks for the completions of the last word of `line`.
+    Complete { line: String },
+    /// Asks for the help on a topic, or for the overview.
+    Help { topic: Option<String> },
 }
 
 /// A request to begin a new run, from a scenario's text, an example, a lesson or a seed.
@@ -145,7 +147,7 @@ pub(crate) struct Answer {
     pub(crate) asked: Option<Asked>,
 }
 
-/// The responses that come without a frame.
+/// The data that a request has asked for, in a response that has no frame.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Asked {
@@ -165,11 +167,12 @@ impl Answer {
         Ok(Asked::Help(Self::help_text(topic)?).into())
     }
 
+    /// Returns the console's help on `topic`, or its overview if there is no topic.
     pub(crate) fn help_text(topic: Option<&str>) -> Result<String, String> {
-        topic.map_or_else(
-            || Ok(jangada_script::internal::help()),
-            jangada_script::internal::help_for,
-        )
+        match topic {
+            Some(topic) => jangada_script::internal::help_for(topic),
+            None => Ok(jangada_script::internal::help()),
+        }
     }
 
     pub(crate) fn json(&self) -> String {
@@ -191,14 +194,19 @@ pub(crate) struct Output {
 }
 
 impl Output {
+    /// Removes and returns the text that `transcript` has collected.
     pub(crate) fn take(transcript: &Transcript) -> Vec<Self> {
-        let kind = |kind| match kind {
+        let name_of = |kind| match kind {
             LineKind::Result => "result",
             LineKind::Notice => "notice",
             LineKind::Step => "step",
             LineKind::Error => "error",
         };
-        transcript.take().into_iter().map(|(it, text)| Self { kind: kind(it), text }).collect()
+        transcript
+            .take()
+            .into_iter()
+            .map(|(kind, text)| Self { kind: name_of(kind), text })
+            .collect()
     }
 }
 
@@ -207,40 +215,51 @@ impl Output {
 pub(crate) struct Hello {
     pub(crate) engine: &'static str,
     pub(crate) version: &'static str,
+    /// What was given to `jangada web`: a file, a URL or directories.
     pub(crate) subject: Option<String>,
     pub(crate) examples: Vec<Example>,
     pub(crate) talks: Vec<Example>,
     pub(crate) lessons: Vec<ListedLesson>,
     pub(crate) rules: &'static [Rule],
     pub(crate) limits: Limits,
+    /// Whether the servers run a student's program.
     pub(crate) exercise: bool,
 }
 
 impl Hello {
     pub(crate) fn new(engine: &'static str, subject: Option<String>) -> Self {
-        let version = env!("CARGO_PKG_VERSION");
-        let limits = Limits::DEFAULT;
-        let (examples, talks, lessons) = Default::default();
         let exercise = has_student_servers();
-        let rules = rules(exercise);
-        Self { engine, version, subject, examples, talks, lessons, rules, limits, exercise }
+        Self {
+            engine,
+            version: env!("CARGO_PKG_VERSION"),
+            subject,
+            examples: Vec::new(),
+            talks: Vec::new(),
+            lessons: Vec::new(),
+            rules: rules(exercise),
+            limits: Limits::DEFAULT,
+            exercise,
+        }
     }
 }
 
+/// A scenario or a talk in the page's menu.
 #[derive(Serialize)]
 pub(crate) struct Example {
     pub(crate) name: &'static str,
     pub(crate) title: &'static str,
 }
 
-/// What a run on the page may use.
+/// The resource limits of a run on the page.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Limits {
+    /// The maximum size of the scenario, in bytes.
     pub(crate) script_bytes: usize,
-    /// Virtual time, in milliseconds.
+    /// The maximum length of the run in virtual time, in milliseconds.
     pub(crate) time: u64,
-    /// Lines of the trace. This limits the memory of a run, and the time that rewinding takes.
+    /// The maximum number of lines in the trace. This limits the memory of a run, and the time that
+    /// rewinding takes.
     #[serde(skip)]
     pub(crate) lines: u64,
     /// The wall-clock time that one request may take.
@@ -256,6 +275,7 @@ impl Limits {
         timeout: Duration::from_secs(30),
     };
 
+    /// Returns the latest virtual time that a run may reach.
     pub(crate) fn end(&self) -> Time {
         Time::default() + Duration::from_millis(self.time)
     }
@@ -265,19 +285,26 @@ impl Limits {
 #[derive(Default, Serialize)]
 pub(crate) struct Frame {
     pub(crate) now: Moment,
+    /// The end of the tape.
     pub(crate) end: Moment,
+    /// The number of lines in the trace so far, and their hash. Equal runs have equal fingerprints.
     pub(crate) fingerprint: Option<String>,
+    /// How many of the tape's orders have begun.
     pub(crate) begun: usize,
+    /// Whether the last order that has begun is still running.
     pub(crate) busy: bool,
     pub(crate) servers: Vec<Server>,
     pub(crate) leader: Option<ServerId>,
     pub(crate) members: Members,
     pub(crate) links: Vec<Link>,
+    /// The orders in force that apply to future messages, such as `drop every entries`.
     pub(crate) interceptions: Vec<String>,
     pub(crate) messages: Vec<Message>,
     pub(crate) calls: Vec<Call>,
     pub(crate) locks: Vec<Lock>,
+    /// The latest happening.
     pub(crate) latest: Option<Happening>,
+    /// The latest notable happening.
     pub(crate) headline: Option<Happening>,
     pub(crate) lamps: Vec<Lamp>,
     pub(crate) questions: Vec<Question>,
@@ -293,12 +320,14 @@ pub(crate) struct Members {
     pub(crate) learners: Vec<ServerId>,
 }
 
+/// One server in a frame.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Server {
     pub(crate) id: ServerId,
     pub(crate) condition: &'static str,
     pub(crate) role: Option<&'static str>,
+    /// Whether the server believes that it leads, while another server leads a later term.
     pub(crate) stale: bool,
     pub(crate) membership: &'static str,
     pub(crate) term: Term,
@@ -308,6 +337,7 @@ pub(crate) struct Server {
     pub(crate) timer: Option<Timer>,
     pub(crate) speed: &'static str,
     pub(crate) latency: f64,
+    /// The faults that affect the server, such as a full disk.
     pub(crate) notes: Vec<String>,
     pub(crate) log: Log,
     pub(crate) peers: Vec<Peer>,
@@ -325,6 +355,7 @@ pub(crate) struct Votes {
 pub(crate) struct Timer {
     pub(crate) kind: &'static str,
     pub(crate) due: Moment,
+    /// The longest time that the timer can run, which the page draws as a full ring.
     pub(crate) longest: f64,
 }
 
@@ -336,14 +367,19 @@ pub(crate) struct Peer {
     pub(crate) next_index: Index,
     pub(crate) match_index: Index,
     pub(crate) alive: bool,
+    /// Whether the leader is sending this follower a snapshot.
     pub(crate) snapshot: bool,
 }
 
+/// A server's log.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Log {
+    /// The entries up to this index have been compacted.
     pub(crate) base: Index,
+    /// The last index that the snapshot covers.
     pub(crate) snapshot: Index,
+    /// The entries after this index are only in memory.
     pub(crate) durable: Index,
     pub(crate) commit: Index,
     pub(crate) applied: Index,
@@ -390,6 +426,7 @@ pub(crate) struct Message {
     pub(crate) to: ServerId,
     pub(crate) kind: &'static str,
     pub(crate) reply: bool,
+    /// For a reply, whether it reports success.
     pub(crate) ok: Option<bool>,
     pub(crate) term: Term,
     pub(crate) entries: u64,
@@ -397,7 +434,9 @@ pub(crate) struct Message {
     pub(crate) fields: Vec<(&'static str, String)>,
     pub(crate) state: &'static str,
     pub(crate) sent: Moment,
+    /// When the message will arrive, has arrived or was lost, if that is known.
     pub(crate) due: Option<Moment>,
+    /// For a lost message, why it was lost.
     pub(crate) why: Option<String>,
 }
 
@@ -413,9 +452,11 @@ pub(crate) struct Call {
     pub(crate) text: String,
 }
 
+/// A lock, and the clients that have asked for it.
 #[derive(Serialize)]
 pub(crate) struct Lock {
     pub(crate) name: String,
+    /// The holder's fencing token according to the servers, or `None` if the lock is free.
     pub(crate) token: Option<u64>,
     pub(crate) claims: Vec<Claim>,
 }
@@ -424,6 +465,7 @@ pub(crate) struct Lock {
 #[derive(Serialize)]
 pub(crate) struct Claim {
     pub(crate) holder: String,
+    /// `waits`, `holds` or `lost`. The belief of a stalled client may be wrong.
     pub(crate) belief: &'static str,
     pub(crate) stalled: bool,
     pub(crate) token: Option<u64>,
@@ -501,7 +543,8 @@ pub(crate) struct TermSpan {
     pub(crate) elected: Option<Moment>,
 }
 
-/// A line of the scenario on the tape. `acts` is false for lines such as `wait` and `expect`.
+/// A line of the scenario on the tape. `acts` is false for lines such as `wait` and `expect`, which
+/// do not act on the cluster. `at` is `None` if the run never reaches the line.
 #[derive(Clone, PartialEq, Serialize)]
 pub(crate) struct Order {
     pub(crate) at: Option<Moment>,
@@ -530,28 +573,33 @@ pub(crate) struct Caption {
     pub(crate) to: Moment,
 }
 
-/// The answer to a `why` question. `without` is the same run without the causes.
+/// The answer to a `why` question.
 #[derive(Default, Serialize)]
 pub(crate) struct Why {
+    /// The whole answer, as the console prints it.
     pub(crate) text: String,
+    /// The first sentence of the answer, which states what has happened.
     pub(crate) statement: String,
     pub(crate) causes: Vec<Cause>,
+    /// The events that have led to it, oldest first.
     pub(crate) chain: Vec<Dated>,
+    /// The same run without the orders in `causes`.
     pub(crate) without: Option<Script>,
 }
 
 impl From<jangada_why::Answer> for Why {
     fn from(answer: jangada_why::Answer) -> Self {
-        let cause = |it: &jangada_why::Cause| Cause {
-            order: it.step,
-            at: Moment(it.at),
-            line: it.text.clone(),
+        let to_cause = |cause: &jangada_why::Cause| Cause {
+            order: cause.step,
+            at: Moment(cause.at),
+            line: cause.text.clone(),
         };
-        let link = |it: &jangada_why::ChainLink| Dated { at: Moment(it.at), text: it.text.clone() };
+        let to_dated =
+            |link: &jangada_why::ChainLink| Dated { at: Moment(link.at), text: link.text.clone() };
         Self {
             text: answer.to_string().trim_end().to_owned(),
-            causes: answer.verdict.causes().iter().map(cause).collect(),
-            chain: answer.chain.iter().map(link).collect(),
+            causes: answer.verdict.causes().iter().map(to_cause).collect(),
+            chain: answer.chain.iter().map(to_dated).collect(),
             statement: answer.statement,
             without: None,
         }
@@ -561,14 +609,17 @@ impl From<jangada_why::Answer> for Why {
 /// An order that has caused what a `why` question asks about.
 #[derive(Serialize)]
 pub(crate) struct Cause {
+    /// An index into the tape's `orders`.
     pub(crate) order: usize,
     pub(crate) at: Moment,
     pub(crate) line: String,
 }
 
-/// A run as a scenario, and a moment in it. Opening the two gives the same frame again.
+/// A run as a scenario, and a moment in it. Opening `text` at the moment `at` gives the same frame
+/// again.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Script {
+    /// At a slide of a talk, `text` ends at that slide, and this field has the whole scenario.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) talk: Option<String>,
     pub(crate) text: String,
@@ -581,11 +632,14 @@ pub(crate) struct Files {
     pub(crate) server: ServerId,
     pub(crate) applied: Index,
     pub(crate) files: Vec<File>,
+    /// Whether the server has more files than are listed.
     pub(crate) more: bool,
 }
 
 impl Files {
+    /// The maximum number of files that are listed.
     pub(crate) const MAX_FILES: usize = 100;
+    /// How many bytes from the beginning of each file are shown.
     pub(crate) const MAX_TEXT: u64 = 4 << 10;
 }
 
@@ -598,7 +652,8 @@ pub(crate) struct File {
 }
 
 impl File {
-    /// Returns the beginning of a file as text, if it is text. It may end within a character.
+    /// Converts the first `bytes` of a file to text. Returns `None` if they are not UTF-8, or
+    /// contain a NUL. A character that is cut off at the end is dropped.
     pub(crate) fn text(bytes: &[u8]) -> Option<String> {
         let text = match str::from_utf8(bytes) {
             Err(error) if error.error_len().is_none() => {
@@ -616,8 +671,12 @@ impl File {
 pub(crate) struct Attempt {
     pub(crate) name: String,
     pub(crate) hints_shown: usize,
+    /// The letter of the choice that the student predicted first.
     pub(crate) prediction: Option<char>,
+    /// The result that counts: that of the first prediction, of the last check that has passed, or
+    /// else of the last check.
     pub(crate) verdict: Option<Verdict>,
+    /// The result of the last check or prediction, if that is not the result that counts.
     pub(crate) later: Option<Verdict>,
 }
 

@@ -1,7 +1,8 @@
 //! Writes the files of a restore point into a local directory, for `jangada archive restore --to`.
 //!
-//! Unlike a folder transfer, it fetches files in archive order, many per request, and flushes the
-//! file system to disk once at the end. When run again, it compares the contents of existing files.
+//! Unlike a folder transfer such as `jangada sync`, an extraction fetches files in archive order,
+//! many per request, and flushes the file system to disk once at the end. A file that exists
+//! already with the right content is not written again, so an interrupted run can be repeated.
 //!
 //! An *extent* is a byte range of a chunk in the archive, and a file's content is a list of
 //! extents. A *draft* is a local file that is still being written, under a temporary name.
@@ -32,12 +33,12 @@ const PARALLEL: usize = 4;
 /// A file above this size is streamed on its own, instead of being fetched in a batch.
 const LARGE_BYTES: u64 = 8 << 20;
 /// The minimum size that a file counts for in a batch. This limits the number of files per batch.
-const LEAST_BYTES: usize = 8 << 10;
+const MIN_COUNTED_BYTES: usize = 8 << 10;
 
 /// What an extraction has done.
 #[derive(Default)]
 pub struct Extracted {
-    /// The number of files that were written, or given their time or mode.
+    /// The number of files that were written, or whose time or mode was corrected.
     pub stored: usize,
     /// The number of files that were there already, with the same content.
     pub present: usize,
@@ -51,12 +52,13 @@ struct Extraction<'a> {
     dir: &'a Path,
     replace: bool,
     progress: &'a dyn Fn(u64),
+    /// The outcomes of the files so far.
     done: RefCell<Extracted>,
 }
 
 /// Writes a restore point's files below `dir`, under their full names. An existing file with
-/// different content is kept unless `replace` is set. `progress` receives the number of bytes after
-/// each step.
+/// different content is kept unless `replace` is set. `progress` is called repeatedly, with the
+/// number of bytes that have been handled since its previous call.
 ///
 /// # Errors
 /// If the object store fails, or the directory cannot be written at all.
@@ -68,25 +70,26 @@ pub async fn extract(
 ) -> Result<Extracted, Error> {
     let local = LocalFolder::new(&crate::file_system::RealFileSystem, dir);
     local.create_folder("", None)?;
-    let this =
+    let extraction =
         Extraction { chunks: &point.chunks, dir, replace, progress, done: RefCell::default() };
     for (name, why) in &point.lost {
-        this.record(name, Err(Error::Damaged(why.clone())));
+        extraction.record(name, Err(Error::Damaged(why.clone())));
     }
 
-    // Create the directories, and collect the files that have a place to go.
-    let folders = this.create_folders(&local, point);
+    // Create the directories, and collect the files whose parent directory exists.
+    let folders = extraction.create_folders(&local, point);
     let mut files = Vec::new();
     for file in &point.files {
         match name_of(file) {
+            // An empty file whose name ends in `/` stands for a folder, which was handled above.
             name if is_folder(name) && file.details.info.size == 0 => {}
-            name if is_folder(name) => this.fail(
+            name if is_folder(name) => extraction.fail(
                 name,
                 "the name ends in `/` but the file has content, which a local directory cannot \
                  hold; restore it into a cluster instead",
             ),
             name if folders.contains_key(split(name).0) => files.push(file),
-            name => this.fail(name, "its parent directory could not be created"),
+            name => extraction.fail(name, "its parent directory could not be created"),
         }
     }
 
@@ -97,41 +100,47 @@ pub async fn extract(
         file.details.info.size > LARGE_BYTES && kind == Kind::File
     };
     let (large, small): (Vec<_>, Vec<_>) = files.into_iter().partition(is_large);
-    let small = batches(&small, |it| LEAST_BYTES.max(it.details.info.size as usize));
-    stream::iter(small)
+    let small_batches = batches(&small, |it| MIN_COUNTED_BYTES.max(it.details.info.size as usize));
+    stream::iter(small_batches)
         .map(Ok)
-        .try_for_each_concurrent(PARALLEL, |it| this.write_small(it))
+        .try_for_each_concurrent(PARALLEL, |batch| extraction.write_small(batch))
         .await?;
     stream::iter(large)
         .map(Ok)
         .try_for_each_concurrent(PARALLEL, async |file| {
-            match this.write_large(file).await {
+            match extraction.write_large(file).await {
+                // A failure of the object store ends the extraction. Other errors affect one file.
                 Err(error @ (Error::Unavailable(_) | Error::InvalidRequest(_))) => {
                     return Err(error);
                 }
-                outcome => this.record(name_of(file), outcome),
+                outcome => extraction.record(name_of(file), outcome),
             }
             Ok(())
         })
         .await?;
 
     // Set the directories' times and modes last, children first, because writing into a directory
-    // changes its time and needs permission.
+    // changes its time and needs permission. `Entry::IMPLIED` only requires that the path is still
+    // a directory.
     for (folder, time_and_mode) in folders.into_iter().rev() {
-        let set = local
+        let result = local
             .restore_mode(folder)
             .and_then(|()| local.set_time_and_mode(folder, time_and_mode, &Entry::IMPLIED));
-        if let Err(error) = set {
-            this.record(folder, Err(error));
+        if let Err(error) = result {
+            extraction.record(folder, Err(error));
         }
     }
 
-    File::open(dir).and_then(|it| sync_disk(&it)).map_err(|it| local_error(dir, it))?;
-    Ok(this.done.into_inner())
+    File::open(dir)
+        .and_then(|handle| sync_disk(&handle))
+        .map_err(|error| local_error(dir, error))?;
+    Ok(extraction.done.into_inner())
 }
 
-/// Performs a dry run of [`extract`]. Returns the names that it would write, each with whether a
-/// local file would be replaced, and its report on all other files.
+/// Performs a dry run of [`extract`]. Returns two things:
+///
+/// - The names that would be written, each with `true` if it would replace a local file.
+/// - A report on all other files, which are either present already or would fail.
 pub async fn plan_extraction<'a>(
     point: &'a Files,
     dir: &Path,
@@ -140,10 +149,12 @@ pub async fn plan_extraction<'a>(
     let lost = point.lost.iter().map(|(name, why)| (name.clone(), Error::Damaged(why.clone())));
     let mut written = Vec::new();
     let mut others = Extracted { failed: lost.collect(), ..Extracted::default() };
+
     for file in point.files.iter().filter(|it| !is_folder(name_of(it))) {
         let name = name_of(file);
         match Target::new(dir, file, replace).compare() {
             Ok(Some(_)) => others.present += 1,
+            // The file must be written, so check that the archive can still provide its content.
             Ok(None) => match point.probe(name).await {
                 Ok(()) => written.push((name, dir.join(name).symlink_metadata().is_ok())),
                 Err(error) => drop(others.failed.insert(name.to_owned(), error)),
@@ -151,6 +162,7 @@ pub async fn plan_extraction<'a>(
             Err(error) => drop(others.failed.insert(name.to_owned(), error)),
         }
     }
+
     for folder in point.files.iter().map(name_of).filter(|it| is_folder(it)) {
         if dir.join(folder).is_dir() {
             others.present += 1;
@@ -162,30 +174,32 @@ pub async fn plan_extraction<'a>(
 }
 
 impl Extraction<'_> {
-    /// Creates the directories of a restore point. Returns those that exist afterwards, with their
-    /// attributes. None of them is a link.
+    /// Creates the directories of a restore point. Returns the directories that exist afterwards,
+    /// each with the time and mode that it should get at the end. None of them is a link.
     fn create_folders<'a>(
         &self,
         local: &LocalFolder<'_>,
         point: &'a Files,
     ) -> BTreeMap<&'a str, TimeAndMode> {
+        // Cut each name after its last `/`, and add all ancestors of the resulting folders.
         let parents: BTreeSet<_> = point
             .files
             .iter()
             .filter_map(|it| name_of(it).get(..=name_of(it).rfind('/')?))
             .collect();
+        let folders = BTreeSet::from_iter(parents.into_iter().flat_map(|it| downwards(it).skip(1)));
 
         // Sorted order puts each directory before those inside it.
         let mut created = BTreeMap::from([("", TimeAndMode::NONE)]);
-        for folder in BTreeSet::from_iter(parents.into_iter().flat_map(|it| downwards(it).skip(1)))
-        {
+        for folder in folders {
             let time_and_mode = point.named(folder).map_or(TimeAndMode::NONE, |it| form_of(it).1);
             let found = local.find(folder);
             let is_new = found.is_err();
-            let made = match found {
-                Ok(found) if found.is_dir() => {
-                    time_and_mode.mode().map_or(Ok(()), |mode| local.restrict(folder, mode))
-                }
+            let prepared = match found {
+                Ok(found) if found.is_dir() => match time_and_mode.mode() {
+                    Some(mode) => local.restrict(folder, mode),
+                    None => Ok(()),
+                },
                 Ok(_) => Err(Error::Conflict(
                     "a local file or link is in the place of this directory; move it away, \
                          or restore elsewhere"
@@ -194,9 +208,10 @@ impl Extraction<'_> {
                 Err(_) => local.create_folder(folder, time_and_mode.mode()),
             };
 
-            match made {
+            match prepared {
                 Ok(()) => {
-                    // A folder with a marker is a file in the store, so it counts in the report.
+                    // The report counts stored files. So a folder counts only if it has a marker:
+                    // an empty file under the folder's own name.
                     if point.named(folder).is_some() {
                         self.record(folder, Ok(is_new));
                     }
@@ -218,8 +233,10 @@ impl Extraction<'_> {
         let examined = on_thread(move || Vec::from_iter(targets.into_iter().map(examine))).await;
 
         // Fetch the contents of those files.
-        let needed = batch.iter().zip(&examined);
-        let needed = needed.filter(|(_, (needs_write, _))| matches!(needs_write, Ok(true)));
+        let needed = batch
+            .iter()
+            .zip(&examined)
+            .filter(|(_, (needs_write, _))| matches!(needs_write, Ok(true)));
         let extents = Vec::from_iter(needed.flat_map(|(file, _)| file.extents.iter().cloned()));
         let fetched = self.chunks.fetch_extents(&extents).await?;
 
@@ -238,6 +255,7 @@ impl Extraction<'_> {
                 }
             }));
         let outcomes = on_thread(|| Vec::from_iter(jobs.into_iter().map(|job| job()))).await;
+
         for (file, outcome) in batch.iter().zip(outcomes) {
             self.record(name_of(file), outcome);
         }
@@ -245,15 +263,19 @@ impl Extraction<'_> {
         Ok(())
     }
 
-    /// Streams a large file to disk. Returns whether the file had to be written, or given its time
-    /// or mode.
+    /// Streams a large file to disk. Returns whether the local file has changed, which includes a
+    /// mere correction of its time or mode.
     async fn write_large(&self, file: &ArchivedFile) -> Result<bool, Error> {
         let mut target = Target::new(self.dir, file, self.replace);
-        // Without a hash of the whole file, an existing file is compared extent by extent.
+
+        // Without a hash of the whole file, an existing file is compared extent by extent, using
+        // the hashes of the chunks. The last extent may be only a part of its chunk, so fetch its
+        // bytes to compute its own hash.
         if let Some(last) = file.extents.last_chunk::<1>()
             && !file.details.info.hash.is_known()
         {
-            target.set_last_extent(&self.chunks.fetch_extents(last).await?.pieces(last)?[0]);
+            let fetched = self.chunks.fetch_extents(last).await?;
+            target.set_last_extent(&fetched.pieces(last)?[0]);
         }
 
         // Skip a file that is already there. Otherwise resume the draft of an earlier run, if any.
@@ -267,11 +289,12 @@ impl Extraction<'_> {
             (self.progress)(file.details.info.size);
             return Ok(target.is_repaired);
         };
-        let (mut draft, kept) = resumed.map_err(|it| target.error(it))?;
-        (self.progress)(file.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum());
+        let (mut draft, intact_count) = resumed.map_err(|error| target.error(error))?;
+        let intact = &file.extents[..intact_count];
+        (self.progress)(intact.iter().map(|(_, range)| range.len() as u64).sum());
 
         // Write the remaining extents, fetching the next pieces while the current ones are written.
-        let mut rest = self.chunks.stream(&file.extents[kept..]);
+        let mut rest = self.chunks.stream(&file.extents[intact_count..]);
         let mut next = rest.try_next().await;
         while let Some(pieces) = next? {
             (self.progress)(pieces.iter().map(|it| it.len() as u64).sum());
@@ -279,13 +302,15 @@ impl Extraction<'_> {
                 pieces.iter().try_for_each(|it| draft.write_all(it)).map(|()| draft)
             });
             let (written, following) = futures_util::future::join(write, rest.try_next()).await;
-            draft = written.map_err(|it| target.error(it))?;
+            draft = written.map_err(|error| target.error(error))?;
             next = following;
         }
 
-        target.finish(&draft).map(|()| true).map_err(|it| target.error(it))
+        target.finish(&draft).map_err(|error| target.error(error))?;
+        Ok(true)
     }
 
+    /// Records the outcome of one file. `Ok(false)` means that the local file was already right.
     fn record(&self, name: &str, was_written: Result<bool, Error>) {
         let done = &mut *self.done.borrow_mut();
         match was_written {
@@ -315,7 +340,7 @@ async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
     tokio::task::spawn_blocking(work).await.expect("invariant: the work does not panic")
 }
 
-/// Waits until all that was written to the file system of a folder is durable.
+/// Flushes the whole file system that contains `folder`, and waits until the writes are durable.
 fn sync_disk(folder: &File) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::fs::syncfs(folder)?;

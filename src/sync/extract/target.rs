@@ -58,8 +58,10 @@ impl Target {
         }
     }
 
-    /// Replaces the last extent with the hash of its `bytes`. That extent may cover only a part of
-    /// its chunk, and then the chunk's hash cannot verify it.
+    /// Makes the last extent verifiable, given its content `bytes`.
+    ///
+    /// Local data is verified against the hash in each extent, which is the hash of a whole chunk.
+    /// The last extent may cover only a part of its chunk, so it gets the hash of `bytes` instead.
     pub(super) fn set_last_extent(&mut self, bytes: &[u8]) {
         self.extents.pop();
         self.extents.push((blake3::hash(bytes).into(), 0..bytes.len()));
@@ -72,22 +74,24 @@ impl Target {
     /// Returns whether the file must be written. If the content is right and `replace` is set,
     /// repairs a wrong time or mode in place. Fails if a local file is in the way.
     pub(super) fn repair_or_needs_write(&mut self) -> Result<bool, Error> {
-        let Some(found) = self.compare()? else { return Ok(true) };
-        if self.replace && !self.time_and_mode.holds_for(found) {
-            let set = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
-            self.is_repaired = set.is_ok();
-            if_supported(set).map_err(|it| self.error(it))?;
+        let Some(local_time_and_mode) = self.compare()? else { return Ok(true) };
+        if self.replace && !self.time_and_mode.holds_for(local_time_and_mode) {
+            let result = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
+            self.is_repaired = result.is_ok();
+            ignore_unsupported(result).map_err(|error| self.error(error))?;
         }
         Ok(false)
     }
 
-    /// Returns the time and the mode of the local file if that has the right content, and `None` if it
-    /// has to be written.
+    /// Compares the local file with the archived file. Returns the local file's time and mode if
+    /// the contents are equal, and `None` if the file has to be written. Fails if the path holds
+    /// something that may not be replaced.
     pub(super) fn compare(&self) -> Result<Option<TimeAndMode>, Error> {
         let conflict = |why: &str| Err(Error::Conflict(why.to_owned()));
         if self.kind == Kind::Link && self.size > MAX_TARGET {
             return conflict("it is marked as a symbolic link, but its target is too long");
         }
+
         let found = match RealFileSystem.symlink_metadata(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             found => found.map_err(|it| self.error(it))?,
@@ -96,19 +100,20 @@ impl Target {
         if has_kind_and_size && self.has_content().unwrap_or(false) {
             return Ok(Some(TimeAndMode::of_local(&found)));
         }
-        match (found.is_dir(), self.replace) {
-            (true, _) => conflict(
+
+        if found.is_dir() {
+            conflict(
                 "a local directory has the same name; restore this file separately to another \
                  place",
-            ),
-            (false, true) => Ok(None),
-            (false, false) => {
-                conflict("it already exists with different content; --replace overwrites it")
-            }
+            )
+        } else if self.replace {
+            Ok(None)
+        } else {
+            conflict("it already exists with different content; --replace overwrites it")
         }
     }
 
-    /// Whether the local file has the archived content.
+    /// Returns whether the local file has the archived content.
     fn has_content(&self) -> io::Result<bool> {
         if self.kind == Kind::Link {
             return Ok(self.hash == blake3::hash(&RealFileSystem.read_link(&self.path)?).into());
@@ -122,8 +127,8 @@ impl Target {
     }
 
     fn open_draft(&self, truncate: bool) -> io::Result<File> {
-        // A draft is private until `finish` sets its mode. Without a stored mode, the umask
-        // decides.
+        // If the archive has a mode for the file, only the owner can access the draft until
+        // `finish` sets that mode. Otherwise the file gets the usual 0o666 minus the umask.
         let mode = if self.time_and_mode.mode().is_some() { 0o600 } else { 0o666 };
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(truncate);
@@ -134,11 +139,11 @@ impl Target {
     /// file, positioned at its end, and the number of those extents.
     pub(super) fn resume(&self) -> io::Result<(File, usize)> {
         let mut draft = self.open_draft(false)?;
-        let kept = intact_extents(&mut draft, &self.extents);
-        let end = self.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum();
+        let intact_count = intact_extents(&mut draft, &self.extents);
+        let end = self.extents[..intact_count].iter().map(|(_, range)| range.len() as u64).sum();
         draft.set_len(end)?;
         draft.seek(SeekFrom::Start(end))?;
-        Ok((draft, kept))
+        Ok((draft, intact_count))
     }
 
     /// Writes the whole file or link. Removes the draft if that fails.
@@ -146,13 +151,20 @@ impl Target {
         let write = || {
             if self.kind == Kind::Link {
                 RealFileSystem.create_link(&self.path, &pieces.concat(), self.replace)?;
-                return if_supported(self.time_and_mode.apply_to(&RealFileSystem, &self.path));
+                return ignore_unsupported(
+                    self.time_and_mode.apply_to(&RealFileSystem, &self.path),
+                );
             }
             let mut draft = self.open_draft(true)?;
             pieces.iter().try_for_each(|piece| draft.write_all(piece))?;
             self.finish(&draft)
         };
-        write().inspect_err(|_| _ = fs::remove_file(&self.draft)).map_err(|it| self.error(it))
+
+        let result = write();
+        if result.is_err() {
+            let _ = fs::remove_file(&self.draft);
+        }
+        result.map_err(|error| self.error(error))
     }
 
     /// Sets the mode and the time of a complete draft, and renames it into place.
@@ -163,10 +175,10 @@ impl Target {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         if let Some(mode) = self.time_and_mode.mode() {
-            if_supported(draft.set_permissions(Permissions::from_mode(mode)))?;
+            ignore_unsupported(draft.set_permissions(Permissions::from_mode(mode)))?;
         }
         if let Some(time) = self.time_and_mode.modified {
-            if_supported(rustix::fs::futimens(draft, &timestamps(time)).map_err(Into::into))?;
+            ignore_unsupported(rustix::fs::futimens(draft, &timestamps(time)).map_err(Into::into))?;
         }
         fs::rename(&self.draft, &self.path)
     }
@@ -174,6 +186,6 @@ impl Target {
 
 /// Ignores the error of a file system that cannot set a mode or a time, so that the content is
 /// still restored.
-fn if_supported(set: io::Result<()>) -> io::Result<()> {
-    set.or_else(|error| if is_refusal(&error) { Ok(()) } else { Err(error) })
+fn ignore_unsupported(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if is_refusal(&error) { Ok(()) } else { Err(error) })
 }

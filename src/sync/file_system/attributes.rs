@@ -9,7 +9,7 @@ use jangada_files::{Attributes, Timestamp};
 
 use crate::file_system::{FileSystem, Metadata, NewFile};
 
-/// The time and the permissions of a file, as far as they are known.
+/// The modification time and the permissions of a file. Each is `None` if it is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TimeAndMode {
     pub(crate) modified: Option<Timestamp>,
@@ -19,32 +19,36 @@ pub struct TimeAndMode {
 /// The mode bits that are copied for a file. Set-user-ID, set-group-ID and the sticky bit are left
 /// out, because a server must not be able to set them on a client's files.
 const PERMISSIONS: u32 = 0o777;
-/// A folder keeps its sticky bit, without which it would be more open.
+/// The sticky bit, which is copied for a folder. Without it, anyone who can write to the folder
+/// could delete the files of other users.
 const STICKY: u32 = 0o1000;
 
 impl TimeAndMode {
     pub(crate) const NONE: Self = Self { modified: None, mode: None };
 
-    /// The time and the mode of a file.
+    /// Creates the time and mode of a file, keeping only the permission bits of `mode`.
     pub fn new(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
         Self { modified, mode: mode.map(|mode| mode & PERMISSIONS) }
     }
 
+    /// Creates the time and mode of a folder, keeping the permission bits and the sticky bit.
     pub(crate) fn of_folder(modified: Option<Timestamp>, mode: Option<u32>) -> Self {
         Self { modified, mode: mode.map(|mode| mode & (PERMISSIONS | STICKY)) }
     }
 
     /// Reads the time and the mode of a local file or folder. A link has no mode.
     pub fn of_local(file: &Metadata) -> Self {
-        let new = if file.is_dir() { Self::of_folder } else { Self::new };
-        new(Some(file.modified), (!file.is_symlink()).then_some(file.mode))
+        let modified = Some(file.modified);
+        let mode = if file.is_symlink() { None } else { Some(file.mode) };
+        if file.is_dir() { Self::of_folder(modified, mode) } else { Self::new(modified, mode) }
     }
 
     pub(crate) fn mode(self) -> Option<u32> {
         self.mode
     }
 
-    /// Whether a local file has this mode. Any file does if the mode is not known.
+    /// Returns whether the local `file` has the same permission bits as `self`. Returns `true` if
+    /// the mode in `self` is unknown.
     pub(crate) fn has_mode_of(self, file: &Metadata) -> bool {
         self.mode.is_none_or(|mode| (mode ^ file.mode) & PERMISSIONS == 0)
     }
@@ -54,7 +58,8 @@ impl TimeAndMode {
         Self { modified: self.modified.or(other.modified), mode: self.mode.or(other.mode) }
     }
 
-    /// Whether `other` has this time and this mode. An unknown time or mode in `self` matches any.
+    /// Returns whether `other` has the same time and mode as `self`. An unknown time or mode in
+    /// `self` matches any value.
     pub(crate) fn holds_for(self, other: Self) -> bool {
         self.or(other) == other
     }
@@ -66,10 +71,12 @@ impl TimeAndMode {
         attributes
     }
 
+    /// Sets the mode of `file`, unless the mode is unknown.
     pub(crate) fn set_mode_of(self, file: &mut dyn NewFile) -> io::Result<()> {
         self.mode.map_or(Ok(()), |mode| file.set_mode(mode))
     }
 
+    /// Sets the modification time of `file`, unless the time is unknown.
     pub(crate) fn set_time_of(self, file: &mut dyn NewFile) -> io::Result<()> {
         self.modified.map_or(Ok(()), |time| file.set_time(time))
     }
@@ -78,26 +85,31 @@ impl TimeAndMode {
     /// keeps its set-ID and sticky bits, which its owner has set for the users who share it.
     pub(crate) fn apply_to(self, files: &dyn FileSystem, path: &Path) -> io::Result<()> {
         let found = files.symlink_metadata(path)?;
-        let kept = if found.is_dir() { found.mode & 0o7000 } else { 0 };
-        let present_mode = found.mode & (PERMISSIONS | kept);
+        // 0o7000 covers set-user-ID, set-group-ID and the sticky bit.
+        let kept_bits = if found.is_dir() { found.mode & 0o7000 } else { 0 };
+        let current_mode = found.mode & (PERMISSIONS | kept_bits);
 
-        // A link has no mode of its own.
-        let mut mode_set = Ok(());
+        // Set the mode if it differs. A link has no mode of its own.
+        let mut mode_result = Ok(());
         if let Some(mode) = self.mode
             && !found.is_symlink()
-            && (mode | kept) != present_mode
+            && (mode | kept_bits) != current_mode
         {
-            mode_set = files.set_mode(path, mode | kept);
+            mode_result = files.set_mode(path, mode | kept_bits);
         }
+
         // Set the time even if setting the mode failed: a file system without modes may have times.
-        if let Some(time) = self.modified.filter(|time| *time != found.modified) {
+        if let Some(time) = self.modified
+            && time != found.modified
+        {
             files.set_time(path, time)?;
         }
-        mode_set
+        mode_result
     }
 }
 
-/// Adds the content type that the name's extension suggests. A folder gets none.
+/// Returns `options` with the content type that the extension of `name` suggests. No type is
+/// guessed for a folder.
 pub fn with_guessed_type(mut options: PutOptions, name: &str) -> PutOptions {
     let guess = mime_guess::from_path(name).first_raw().filter(|_| !name.ends_with('/'));
     options.guessed_type = guess.map(str::to_owned);

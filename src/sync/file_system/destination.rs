@@ -22,7 +22,8 @@ const OPEN_FILES: &str = "/dev/fd";
 /// The flag of `open` that creates a file without a name.
 #[cfg(target_os = "linux")]
 const WITHOUT_NAME: i32 = rustix::fs::OFlags::TMPFILE.bits() as i32;
-/// Other systems have no such files, and refuse to open a folder for writing.
+/// Only Linux can create a file without a name. Elsewhere, `create_in` passes no flag, so its
+/// attempt to open the folder for writing fails, and it falls back to a temporary name.
 #[cfg(not(target_os = "linux"))]
 const WITHOUT_NAME: i32 = 0;
 
@@ -34,7 +35,7 @@ pub enum Destination {
     File {
         /// The open file.
         file: File,
-        /// Its temporary name.
+        /// Its temporary name, or `None` if it has no name.
         name: Option<TempPath>,
         /// Its final name.
         dest: PathBuf,
@@ -47,28 +48,35 @@ impl Destination {
     /// Opens the destination. If `dest` is a symbolic link, the link stays and its target is
     /// written.
     pub fn open(dest: &Path, time_and_mode: TimeAndMode) -> io::Result<Self> {
-        let there = match fs::metadata(dest) {
-            Ok(there) => Some(Metadata::from(there)),
+        let existing = match fs::metadata(dest) {
+            Ok(metadata) => Some(Metadata::from(metadata)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        if there.as_ref().is_some_and(|there| !there.is_file()) {
+        if existing.as_ref().is_some_and(|metadata| !metadata.is_file()) {
             return OpenOptions::new().write(true).open(dest).map(Self::Stream);
         }
-        let dest = if there.is_some() { dest.canonicalize()? } else { end_of_links(dest) };
+
+        let dest = if existing.is_some() { dest.canonicalize()? } else { end_of_links(dest) };
         let default_mode = if time_and_mode.mode().is_none() { Some(0o666) } else { None };
-        let mut destination = Self::create(dest, there.as_ref(), default_mode)?;
+        let mut destination = Self::create(dest, existing.as_ref(), default_mode)?;
         time_and_mode.set_mode_of(&mut destination)?;
         Ok(destination)
     }
 
-    /// Implements [`create_file`](super::FileSystem::create_file).
+    /// Creates the file that will be renamed to `dest`. This implements
+    /// [`create_file`](super::FileSystem::create_file).
+    ///
+    /// `old` is the regular file that will be replaced, if any. With a `default_mode`, the new file
+    /// gets the permissions of `old`, or else `default_mode` minus the umask. Without one, the
+    /// caller sets the mode.
     pub(super) fn create(
         dest: PathBuf,
         old: Option<&Metadata>,
         default_mode: Option<u32>,
     ) -> io::Result<Self> {
-        // The file starts private if its mode will come from the old file or from the caller.
+        // If the mode will be set later, from the old file or by the caller, only the owner may
+        // access the file until then.
         let mode = match (old, default_mode) {
             (None, Some(mode)) => mode,
             _ => 0o600,
@@ -129,8 +137,14 @@ impl NewFile for Destination {
 
     fn rename(self: Box<Self>, replace: bool) -> io::Result<()> {
         let Self::File { file, name, dest } = *self else { return Ok(()) };
-        // Only a file that has a name can replace another one.
-        let mut name = name.map_or_else(|| name_in(folder_of(&dest), &file), Ok)?;
+
+        // Only a rename can replace an existing file, so an unnamed file first needs a temporary
+        // name.
+        let mut name = match name {
+            Some(name) => name,
+            None => name_in(folder_of(&dest), &file)?,
+        };
+
         if !replace {
             match name.persist_noclobber(&dest) {
                 // The file system may not support an exclusive rename, so fall back to a plain one.
@@ -144,10 +158,12 @@ impl NewFile for Destination {
     }
 }
 
-/// Creates a file in a folder, without a name if the file system supports that.
+/// Creates a file in `folder`, without a name if the file system supports that. Returns the file,
+/// and its temporary name if it has one.
 fn create_in(folder: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
     match OpenOptions::new().write(true).mode(mode).custom_flags(WITHOUT_NAME).open(folder) {
-        // Such a file can only be given a name through its link in `/dev/fd`.
+        // An unnamed file can be given a name later only through its link in `/dev/fd`, so it is
+        // usable only if that folder exists.
         Ok(file) if Path::new(OPEN_FILES).exists() => Ok((file, None)),
         _ if matches!(folder.try_exists(), Ok(false)) => {
             let why = format!("the directory {} does not exist: create it first", folder.display());
@@ -166,14 +182,14 @@ fn create_in(folder: &Path, mode: u32) -> io::Result<(File, Option<TempPath>)> {
 
 /// Links an unnamed file into `folder` under a temporary name.
 fn name_in(folder: &Path, file: &File) -> io::Result<TempPath> {
-    let open = format!("{OPEN_FILES}/{}", file.as_raw_fd());
+    let fd_link = format!("{OPEN_FILES}/{}", file.as_raw_fd());
     let named = tempfile::Builder::new().prefix(TEMPORARY_PREFIX).make_in(folder, |path| {
-        linkat(CWD, open.as_str(), CWD, path, AtFlags::SYMLINK_FOLLOW).map_err(io::Error::from)
+        linkat(CWD, fd_link.as_str(), CWD, path, AtFlags::SYMLINK_FOLLOW).map_err(io::Error::from)
     })?;
     Ok(named.into_temp_path())
 }
 
-/// The folder that a file is in.
+/// Returns the folder that contains `path`, which is `.` for a bare file name.
 pub(super) fn folder_of(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if folder != Path::new("") => folder,
@@ -181,10 +197,11 @@ pub(super) fn folder_of(path: &Path) -> &Path {
     }
 }
 
-/// Resolves a chain of links whose target does not exist. Returns the path itself if it is no link.
+/// Follows a chain of symbolic links to its final target. Unlike `canonicalize`, this works if the
+/// target does not exist. Returns `path` itself if it is not a link.
 fn end_of_links(path: &Path) -> PathBuf {
     let mut end = path.to_owned();
-    // The system follows at most 40 links, too.
+    // Stop after 40 links, as the operating system does, in case the links form a cycle.
     for _ in 0..40 {
         let Ok(next) = fs::read_link(&end) else { break };
         end.pop();
@@ -193,12 +210,14 @@ fn end_of_links(path: &Path) -> PathBuf {
     end
 }
 
+/// The number of nanoseconds in a second.
 pub(super) const NANOS: i64 = 1_000_000_000;
 
 /// The bits of an `st_mode` other than the file type.
 pub(super) const MODE_BITS: u32 = 0o7777;
 
-/// The argument that sets the modification time of a file, and keeps its access time.
+/// Returns the argument for `futimens` or `utimensat` that sets a file's modification time, and
+/// leaves its access time unchanged.
 pub(crate) fn timestamps(modified: Timestamp) -> Timestamps {
     let nanos = modified.nanos();
     let tv_sec = nanos.div_euclid(NANOS);

@@ -17,20 +17,21 @@ pub use self::real::RealFileSystem;
 
 /// A local file system.
 pub trait FileSystem {
-    /// The effective user ID with which files are accessed.
+    /// Returns the effective user ID with which files are accessed.
     fn user(&self) -> u32;
 
-    /// Describes a file, and follows links.
+    /// Returns the metadata of a file. A symbolic link is followed.
     fn metadata(&self, path: &Path) -> io::Result<Metadata>;
 
-    /// Describes a file, or a link itself.
+    /// Returns the metadata of a file. A symbolic link is not followed.
     fn symlink_metadata(&self, path: &Path) -> io::Result<Metadata>;
 
     /// Lists a folder, in any order.
     fn children(&self, folder: &Path) -> io::Result<Vec<Child>>;
 
-    /// Whether the parent folder lists the file under exactly this name. A case-insensitive file
-    /// system also finds a file under names that it does not list.
+    /// Returns whether the parent folder lists the file under exactly this name. For example, a
+    /// case-insensitive file system finds `README` under the name `readme`, but does not list it
+    /// so.
     fn is_listed(&self, path: &Path) -> bool;
 
     /// Opens a file for an upload.
@@ -45,8 +46,8 @@ pub trait FileSystem {
     /// Creates a folder and its missing parents.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Creates a file that gets `path` as its name when it is renamed. `old` is the regular file
-    /// that it will replace, if any.
+    /// Creates a file that appears at `path` only when `NewFile::rename` is called. `old` is the
+    /// regular file that it will replace, if any.
     ///
     /// With a `default_mode`, the new file gets the permissions of `old`, or else `default_mode`
     /// minus the umask. Without one, the file is private, and the caller sets its mode.
@@ -85,7 +86,7 @@ pub trait NewFile: Write {
     /// Sets its modification time, which a later write changes again.
     fn set_time(&mut self, time: Timestamp) -> io::Result<()>;
 
-    /// Waits until all that was written is on the disk.
+    /// Flushes the file to disk, as `fsync` does.
     fn sync(&mut self) -> io::Result<()>;
 
     /// Gives the file its final name. Unless `replace` is set, this fails if the name is taken,
@@ -93,12 +94,13 @@ pub trait NewFile: Write {
     fn rename(self: Box<Self>, replace: bool) -> io::Result<()>;
 }
 
-/// The kinds of things that are transferred.
+/// The types of file that a transfer can copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// A regular file.
     File,
-    /// A directory, or its marker.
+    /// A local directory, or a folder in the file store. The latter is represented by its *marker*,
+    /// an empty file whose name ends in `/`.
     Folder,
     /// A symbolic link.
     Link,
@@ -107,7 +109,7 @@ pub enum Kind {
 /// What `stat` says about a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Metadata {
-    /// A device, a pipe or a socket has no kind.
+    /// The type of the file, or `None` for a device, a pipe or a socket.
     pub kind: Option<Kind>,
     /// The size in bytes.
     pub size: u64,
@@ -133,7 +135,7 @@ pub struct Child {
     pub name: OsString,
     /// Whether the entry is a directory. This is known even if the metadata cannot be read.
     pub is_dir: bool,
-    /// For a link, this describes the link itself.
+    /// The entry's metadata. A symbolic link is not followed.
     pub metadata: io::Result<Metadata>,
 }
 

@@ -41,8 +41,8 @@ impl FileSystem for RealFileSystem {
     }
 
     fn is_listed(&self, path: &Path) -> bool {
-        let mut children = fs::read_dir(folder_of(path)).into_iter().flatten().flatten();
-        children.any(|child| Some(&*child.file_name()) == path.file_name())
+        let Ok(children) = fs::read_dir(folder_of(path)) else { return false };
+        children.flatten().any(|child| Some(&*child.file_name()) == path.file_name())
     }
 
     fn content(&self, path: &Path) -> Result<Content, Error> {
@@ -75,6 +75,8 @@ impl FileSystem for RealFileSystem {
         if !replace {
             return symlink(target, path);
         }
+
+        // `symlink` cannot overwrite, so create the link under a temporary name and rename it.
         let link = temporary_name().make_in(folder_of(path), |name| symlink(target, name))?;
         Ok(link.into_temp_path().persist(path)?)
     }
@@ -87,13 +89,14 @@ impl FileSystem for RealFileSystem {
         Ok(utimensat(CWD, path, &timestamps(time), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Goes through a temporary name, because renaming a file to another spelling of its own name
-    /// does nothing.
+    /// Renames the file to a temporary name, and from there to `path`. A direct rename, such as
+    /// from `A.TXT` to `a.txt`, would do nothing on a case-insensitive file system.
     fn respell(&self, path: &Path) -> io::Result<()> {
-        let mut names = temporary_name();
-        let names = names.rand_bytes(16).disable_cleanup(true);
-        let aside = names.make_in(folder_of(path), |name| fs::rename(path, name))?;
-        fs::rename(aside.path(), path)
+        // Disable the cleanup, which would delete the user's file if the second rename failed.
+        let mut builder = temporary_name();
+        builder.rand_bytes(16).disable_cleanup(true);
+        let temporary = builder.make_in(folder_of(path), |name| fs::rename(path, name))?;
+        fs::rename(temporary.path(), path)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

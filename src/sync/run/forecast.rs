@@ -1,5 +1,15 @@
-//! Asks the cluster what it will do with the files of an upload, before the first of them is sent. A
-//! dry run and a real run act on the same answer, so they agree.
+//! Asks the cluster what it will do with the files of an upload, before the first of them is sent.
+//! A dry run and a real run act on the same answer, so they agree.
+//!
+//! This *forecast* has three phases:
+//!
+//! 1. Ask which of the planned writes and deletions the cluster will refuse.
+//! 2. Fail if one of these refusals would stop the whole transfer.
+//! 3. Check that the remaining files fit within the cluster's limits and quotas.
+//!
+//! A *step* is the path of a source entry that may have to be copied or updated, together with how
+//! the destination differs. An *implied* entry is a folder that exists only as a prefix of stored
+//! names, so it takes no space and needs no deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +31,9 @@ pub(super) type Refusals = BTreeMap<String, PlannedRefusal>;
 /// What an upload is going to change, as far as the listings tell.
 pub(super) struct Changes<'a> {
     pub(super) steps: &'a [Step<'a>],
-    /// The paths that are deleted before the steps.
+    /// The paths that are deleted before the steps, because they block a copy.
     pub(super) in_the_way: &'a [&'a str],
-    /// The paths that are deleted after the steps.
+    /// The other paths that only the destination has. They are deleted after the steps.
     pub(super) surplus: &'a [&'a str],
 }
 
@@ -32,7 +42,8 @@ impl Run<'_> {
     /// server is too old to make the forecast itself.
     ///
     /// # Errors
-    /// If the transfer would stop before its end. The path is that of the file that would stop it.
+    /// If the transfer would stop before its end. The error comes with the path of the file that
+    /// would stop it, or with an empty path if no single file is the cause.
     pub(super) async fn forecast(
         &self,
         folder: &StoredFolder<'_>,
@@ -40,21 +51,25 @@ impl Run<'_> {
         now: Timestamp,
     ) -> Result<Refusals, (String, Error)> {
         let without_path = |error| (String::new(), error);
+
+        // A step whose path is blocked in the destination never sends a write.
         let mut steps = changes.steps.to_vec();
-        steps.retain(|(path, _)| self.is_free(path));
+        steps.retain(|(path, _)| self.is_unblocked(path));
         let deleted = [changes.in_the_way, changes.surplus].concat();
         if steps.is_empty() && deleted.is_empty() {
             return Ok(Refusals::new());
         }
 
-        let refusals = self.judge(folder, &steps, &deleted, now).await.map_err(without_path)?;
+        let refusals =
+            self.ask_for_refusals(folder, &steps, &deleted, now).await.map_err(without_path)?;
 
         // Fail early if a write or a deletion would get an error that stops the whole transfer. A
         // step that only compares hashes is left out, because it may need no write.
         let written = steps.iter().filter(|step| self.is_sure_to_write(step)).map(|step| step.0);
         for path in written.chain(deleted) {
-            let refusal = refusals.get(path).cloned().map(Error::from);
-            if let Some(error) = refusal.filter(affects_all_files) {
+            let Some(refusal) = refusals.get(path) else { continue };
+            let error = Error::from(refusal.clone());
+            if affects_all_files(&error) {
                 return Err((path.to_owned(), error));
             }
         }
@@ -64,8 +79,9 @@ impl Run<'_> {
         Ok(refusals)
     }
 
-    /// Returns whether nothing is in the way of a path, once `--delete` has done its work.
-    fn is_free(&self, path: &str) -> bool {
+    /// Returns whether nothing in the destination blocks `path`, apart from entries that `--delete`
+    /// will remove.
+    fn is_unblocked(&self, path: &str) -> bool {
         match plan::obstacle(path, self.source, &self.dest) {
             None => true,
             Some(Obstacle::OtherKind(_)) => self.settings.delete,
@@ -76,20 +92,21 @@ impl Run<'_> {
     /// Returns whether a step needs a write, whatever a comparison of the hashes shows.
     fn is_sure_to_write(&self, (path, difference): &Step<'_>) -> bool {
         let wanted = self.source.entries[*path].time_and_mode;
-        let has_time_and_mode = |there: &Entry| wanted.holds_for(there.time_and_mode);
+        let has_time_and_mode = |existing: &Entry| wanted.holds_for(existing.time_and_mode);
         *difference == Difference::Content
             || !self.dest.entries.get(*path).is_some_and(has_time_and_mode)
     }
 
-    /// Gets a verdict on each path, and reports what the bucket's rules do to the accepted files.
-    async fn judge(
+    /// Asks the cluster which of the `steps` and the `deleted` paths it will refuse. Also reports
+    /// what the bucket's rules will do to the files that it accepts.
+    async fn ask_for_refusals(
         &self,
         folder: &StoredFolder<'_>,
         steps: &[Step<'_>],
         deleted: &[&str],
         now: Timestamp,
     ) -> Result<Refusals, Error> {
-        let written = steps.iter().map(|(path, _)| {
+        let writes = steps.iter().map(|(path, _)| {
             let entry = &self.source.entries[*path];
             PlannedFile {
                 name: folder.name(path),
@@ -98,21 +115,22 @@ impl Run<'_> {
                 ..PlannedFile::default()
             }
         });
-        let deleted = deleted.iter().filter(|path| !self.dest.entries[**path].is_implied());
-        let deleted =
-            deleted.map(|path| PlannedFile { name: folder.name(path), ..PlannedFile::default() });
+        let deletions = deleted
+            .iter()
+            .filter(|path| !self.dest.entries[**path].is_implied())
+            .map(|path| PlannedFile { name: folder.name(path), ..PlannedFile::default() });
 
         let mut refusals = Refusals::new();
         let mut effects = RuleEffects::default();
-        for mut request in in_batches(written.chain(deleted)) {
+        for mut request in in_batches(writes.chain(deletions)) {
             request.is_upload = true;
             let plan = folder.client.plan(&request, now).await?;
-            for (file, verdict) in request.files.iter().zip(&plan.files) {
+            for (file, prediction) in request.files.iter().zip(&plan.files) {
                 let path = &file.name[folder.prefix.len()..];
-                if let Some(refusal) = &verdict.refusal {
+                if let Some(refusal) = &prediction.refusal {
                     refusals.insert(path.to_owned(), refusal.clone());
                 } else if self.source.entries.contains_key(path) {
-                    effects.add_from(&plan, &file.name, verdict);
+                    effects.add_from(&plan, &file.name, prediction);
                 }
             }
         }
@@ -130,19 +148,22 @@ impl Run<'_> {
     ) -> Result<(), Error> {
         let paths = steps.iter().map(|step| step.0);
         let added = Vec::from_iter(paths.clone().map(|path| &self.source.entries[path]));
-        let gone = paths.chain(in_the_way.iter().copied());
-        let gone = gone.filter_map(|path| self.dest.entries.get(path));
-        let gone = Vec::from_iter(gone.filter(|entry| !entry.is_implied()));
+        let removed: Vec<_> = paths
+            .chain(in_the_way.iter().copied())
+            .filter_map(|path| self.dest.entries.get(path))
+            .filter(|entry| !entry.is_implied())
+            .collect();
 
         // Only the net growth counts: entries that are replaced or in the way free their space.
-        let size =
+        let total_size =
             |entries: &[&Entry]| entries.iter().map(|it| it.size).fold(0, u64::saturating_add);
-        let bytes = size(&added).saturating_sub(size(&gone));
-        let files = added.len().saturating_sub(gone.len()) as u64;
+        let bytes = total_size(&added).saturating_sub(total_size(&removed));
+        let files = added.len().saturating_sub(removed.len()) as u64;
         if bytes == 0 && files == 0 {
             return Ok(());
         }
 
+        // `obstacles_to` returns a message for each limit or quota that a growth would exceed.
         let planned = BTreeSet::from_iter(steps.iter().map(|step| folder.name(step.0)));
         let is_planned = |name: &str| planned.contains(name);
         let obstacles_to = |growth| folder.client.obstacles_to(growth, &is_planned, now);
@@ -157,7 +178,8 @@ impl Run<'_> {
             return Err(Error::Refused(Refusal { status: 507, code, detail, retry_after: None }));
         }
 
-        // Equal contents are stored once, so a disk may need much less than this.
+        // A lack of disk space is only a warning. The cluster stores equal contents once, so the
+        // upload may need much less than `bytes`.
         for obstacle in obstacles_to(Growth { disk_bytes: bytes, ..Growth::default() }).await? {
             self.report.warn(format!("unless the cluster has these contents already, {obstacle}"));
         }

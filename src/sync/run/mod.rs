@@ -7,7 +7,11 @@
 //!
 //! A *step* copies or updates one entry. The *surplus* is the set of entries that only the
 //! destination has, which `--delete` removes. The *top* is the root folder of the transfer, and its
-//! path is empty.
+//! path is empty. A path is *left out* of a listing if the transfer must not touch it, for example
+//! because it is excluded or unreadable.
+//!
+//! In the file store, a folder's attributes are kept in its *marker*, an empty file whose name ends
+//! in `/`. A folder without a marker is *implied*: it exists only as a prefix of other names.
 
 mod forecast;
 mod local_folders;
@@ -53,13 +57,14 @@ pub struct Settings {
     pub compare: Compare,
     /// Whether times and modes are copied.
     pub preserve: bool,
-    /// Whether folders are copied for their own sake, and not only made for the files in them.
+    /// Whether folders are copied as entries of their own, including empty folders. Otherwise a
+    /// folder is created only if a file needs it.
     pub folders: bool,
     /// Whether a file fails if the destination has its name already.
     pub no_replace: bool,
     /// Whether entries that only the destination has are deleted.
     pub delete: bool,
-    /// If more than this would be deleted, nothing is.
+    /// The maximum number of deletions. If the transfer would exceed it, nothing is deleted.
     pub max_delete: Option<usize>,
     /// Whether changes are only reported.
     pub dry_run: bool,
@@ -78,7 +83,7 @@ struct Run<'a> {
     /// The source paths that exist in the destination in a different letter case, each with its
     /// name in the destination.
     respelled: BTreeMap<String, String>,
-    /// The local folders that nothing may be written to.
+    /// The local folders that could not be created or restricted. Nothing is written into them.
     unusable: RefCell<BTreeSet<&'a str>>,
     /// The files that the cluster has said it will refuse.
     refusals: Refusals,
@@ -89,8 +94,8 @@ struct Run<'a> {
 type Step<'a> = (&'a str, Difference);
 
 impl Route<'_> {
-    /// Makes the destination like the source, as far as the settings say. All errors go to the
-    /// report.
+    /// Copies, updates and deletes entries so that the destination matches the source, within the
+    /// `settings`. Errors are not returned, but go to `report`.
     pub async fn transfer(
         self,
         source: &Side,
@@ -104,10 +109,16 @@ impl Route<'_> {
             }
             Route::Up(..) | Route::Within(..) => BTreeMap::new(),
         };
-        let unusable = RefCell::default();
-        let refusals = Refusals::new();
-        let run =
-            Run { route: self, source, dest, settings, report, respelled, unusable, refusals };
+        let run = Run {
+            route: self,
+            source,
+            dest,
+            settings,
+            report,
+            respelled,
+            unusable: RefCell::default(),
+            refusals: Refusals::new(),
+        };
         run.run().await;
     }
 }
@@ -117,23 +128,26 @@ impl<'a> Run<'a> {
         self.report_left_out();
         let steps = self.steps();
         let surplus = self.surplus();
-        let (in_the_way, others): (Vec<&str>, Vec<&str>) = surplus
+        let (in_the_way, other_surplus): (Vec<&str>, Vec<&str>) = surplus
             .iter()
             .map(String::as_str)
             .partition(|path| plan::is_in_the_way(path, self.source, &surplus));
 
         // Before an upload changes anything, ask the cluster what it would refuse.
         if let (Route::Up(_, folder, _), Some(now)) = (self.route, self.settings.forecast_at) {
-            let changes = Changes { steps: &steps, in_the_way: &in_the_way, surplus: &others };
+            let changes =
+                Changes { steps: &steps, in_the_way: &in_the_way, surplus: &other_surplus };
             match self.forecast(folder, &changes, now).await {
                 Ok(refusals) => self.refusals = refusals,
                 Err((path, error)) => return self.give_up(&steps, &path, &error),
             }
         }
 
-        // Delete the entries that block a copy.
         self.prepare_local_folders(&steps, &surplus);
-        if self.delete(&in_the_way).await {
+
+        // Delete the entries that block a copy, and remove them from the destination's listing.
+        let are_all_deleted = self.delete(&in_the_way).await;
+        if are_all_deleted {
             for path in &in_the_way {
                 self.dest.entries.remove(*path);
                 self.respelled.remove(*path);
@@ -142,20 +156,20 @@ impl<'a> Run<'a> {
 
         // Copy the folders, and then the files.
         self.report.set_steps(steps.len());
-        let (folders, files): (Vec<Step<'_>>, _) = steps.iter().partition(|it| is_folder(it.0));
+        let (folders, files): (Vec<Step<'_>>, _) = steps.iter().partition(|step| is_folder(step.0));
         // The top folder is copied first and alone, which shows whether the destination accepts
         // anything.
-        let (top, folders) = folders.split_at(folders.partition_point(|it| it.0.is_empty()));
+        let (top, subfolders) = folders.split_at(folders.partition_point(|step| step.0.is_empty()));
         self.create_local_folders(&steps);
-        for steps in [top, folders, &files] {
-            let Ok(()) = for_each(steps, async |step: &Step<'_>| {
+        for phase in [top, subfolders, &files] {
+            let Ok(()) = for_each(phase, async |step: &Step<'_>| {
                 self.take(*step).await;
                 Ok::<_, Infallible>(())
             })
             .await;
         }
 
-        self.delete(&others).await;
+        self.delete(&other_surplus).await;
         self.finish_local_folders();
     }
 
@@ -167,7 +181,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Reports what is not copied from the source, and what `--delete` spares.
+    /// Reports the left-out paths: those of the source, which are not copied, and with `--delete`
+    /// those of the destination, which are not deleted.
     fn report_left_out(&self) {
         for (path, reason) in &self.source.left_out {
             match reason {
@@ -177,17 +192,18 @@ impl<'a> Run<'a> {
                 _ => self.report.skip(path, reason),
             }
         }
+
         if !self.settings.delete {
             return;
         }
         for (path, reason) in &self.dest.left_out {
-            let is_wanted = |path| self.source.entries.contains_key(path);
+            let is_in_source = |path| self.source.entries.contains_key(path);
             match reason {
                 Reason::Unreadable(_) => self.report.skip_and_fail(path, reason),
                 // The loop above has already reported this path.
                 _ if self.source.left_out.contains_key(path) => {}
                 // The source has this path too, so `--delete` does not apply to it.
-                _ if str::from_utf8(path).is_ok_and(is_wanted) => {}
+                _ if str::from_utf8(path).is_ok_and(is_in_source) => {}
                 _ => self.report.skip(path, reason),
             }
         }
@@ -204,8 +220,9 @@ impl<'a> Run<'a> {
             if let Some(difference) = compare.difference(entry, self.dest.entries.get(path)) {
                 steps.push((path.as_str(), difference));
             } else if plan::obstacle(path, self.source, &self.dest).is_some() {
-                // An equal entry behind an obstacle also gets a step, which fails unless the
-                // obstacle is deleted.
+                // The entries are equal, but something in the destination blocks the path, such as
+                // a file `a` for the path `a/b`. Add a step anyway, so that the conflict is
+                // reported unless the obstacle is deleted first.
                 steps.push((path.as_str(), Difference::TimeAndMode));
             }
         }
@@ -213,14 +230,15 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the paths to delete. If there are more than `--max-delete` allows, reports a failure
-    /// and returns none.
+    /// and returns an empty set.
     fn surplus(&self) -> BTreeSet<String> {
         if !self.settings.delete {
             return BTreeSet::new();
         }
         let surplus = plan::surplus(self.source, &self.dest);
-        let doomed = || surplus.iter().filter(|path| !self.dest.entries[*path].is_implied());
-        let count = doomed().count();
+        // An implied folder needs no deletion of its own, so it does not count.
+        let deletions = || surplus.iter().filter(|path| !self.dest.entries[*path].is_implied());
+        let count = deletions().count();
         if count > 0 && self.source.entries.keys().all(|path| is_folder(path)) {
             self.report.warn(format!(
                 "the source has no files to copy, so --delete applies to everything in the \
@@ -228,15 +246,17 @@ impl<'a> Run<'a> {
                  to guard against such a mistake"
             ));
         }
-        let Some(most) = self.settings.max_delete.filter(|most| count > *most) else {
+
+        let Some(limit) = self.settings.max_delete else { return surplus };
+        if count <= limit {
             return surplus;
-        };
+        }
         let reason = format!(
-            "{count} would be deleted, but --max-delete is {most}, so nothing is deleted; check \
+            "{count} would be deleted, but --max-delete is {limit}, so nothing is deleted; check \
              the source, or raise --max-delete"
         );
         self.report.fail("", &Error::Conflict(reason));
-        for path in doomed() {
+        for path in deletions() {
             self.report.skip(path.as_bytes(), &Reason::MaxDelete);
         }
         BTreeSet::new()
@@ -247,11 +267,16 @@ impl<'a> Run<'a> {
     /// After any failure it deletes nothing: an entry that seems to be missing from the source may
     /// only be unreadable, or may have been renamed there and failed to copy under its new name.
     async fn delete(&self, paths: &[&str]) -> bool {
-        let entries = paths.iter().rev().map(|path| (*path, &self.dest.entries[*path]));
-        let (folders, files): (Vec<_>, Vec<_>) =
-            entries.filter(|it| !it.1.is_implied()).partition(|it| is_folder(it.0));
+        // The paths are sorted, so the reverse order puts each folder after its subfolders.
+        let (folders, files): (Vec<_>, Vec<_>) = paths
+            .iter()
+            .rev()
+            .map(|path| (*path, &self.dest.entries[*path]))
+            .filter(|(_, entry)| !entry.is_implied())
+            .partition(|(path, _)| is_folder(path));
 
-        // Delete files first. If one of them stays, its folder keeps its marker, and thus its mode.
+        // Delete the files before the folders. If a file cannot be deleted, the folders are
+        // skipped, so the file's folder keeps the marker that holds its mode.
         for entries in [files, folders] {
             let record = |path: &str, deleted: Result<(), Error>| match deleted {
                 Ok(()) => self.report.done(Action::Delete, path, 0),
@@ -259,23 +284,24 @@ impl<'a> Run<'a> {
             };
             match self.route {
                 _ if self.report.has_failures() => {
-                    for entry in &entries {
-                        self.report.skip(entry.0.as_bytes(), &Reason::AfterFailure);
+                    for (path, _) in &entries {
+                        self.report.skip(path.as_bytes(), &Reason::AfterFailure);
                     }
                 }
                 _ if self.settings.dry_run => {
-                    for entry in &entries {
-                        record(entry.0, Ok(()));
+                    for (path, _) in &entries {
+                        record(path, Ok(()));
                     }
                 }
                 Route::Down(_, local) => {
-                    for (path, it) in &entries {
-                        record(path, local.delete(path, it));
+                    for (path, entry) in &entries {
+                        record(path, local.delete(path, entry));
                     }
                 }
                 Route::Up(_, stored, _) | Route::Within(_, stored, _) => {
-                    let files: Vec<_> = entries.iter().filter_map(|it| it.1.stored()).collect();
-                    delete_listed(stored.client, &files, stored.prefix, self.report).await;
+                    let listed: Vec<_> =
+                        entries.iter().filter_map(|(_, entry)| entry.stored()).collect();
+                    delete_listed(stored.client, &listed, stored.prefix, self.report).await;
                 }
             }
         }

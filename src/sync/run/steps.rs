@@ -1,8 +1,11 @@
 //! Executes one step of a folder transfer: makes one file, link or folder in the destination match
 //! the source, by copying it or by updating its time and mode.
 //!
-//! `entry` always names the source's entry, and `there` the entry that the destination's listing
+//! `entry` always names the source's entry, and `existing` the entry that the destination's listing
 //! has at the same path. The empty path is the *top*, the root folder of the transfer.
+//!
+//! In the file store, a folder's attributes are kept in its *marker*, an empty file whose name ends
+//! in `/`. A folder without a marker is *implied*: it exists only as a prefix of other names.
 
 use std::io;
 
@@ -17,10 +20,11 @@ use crate::plan::{self, Difference, Obstacle};
 use crate::reporter::Action;
 use crate::side::{Entry, Reason, downwards, is_folder};
 
-/// What has become of a step that has not failed.
+/// The result of a step that has not failed.
 enum Outcome {
     Done(Action),
     Skipped(Reason),
+    /// The step has nothing to report, usually because the destination is already right.
     Nothing,
 }
 
@@ -41,13 +45,15 @@ impl Run<'_> {
         }
     }
 
-    /// Reports a change. For the top folder, only a new mode is reported: that folder is not among
-    /// the files that the user counts, and its time changes with them.
+    /// Reports a change.
+    ///
+    /// For the top folder, only a new mode is reported. Users do not count that folder among the
+    /// transferred files, and its time changes whenever a file is added to it or removed.
     pub(super) fn done(&self, action: Action, path: &str) {
         let entry = &self.source.entries[path];
-        let there = self.dest.entries.get(path);
+        let existing = self.dest.entries.get(path);
         let has_new_mode =
-            there.and_then(|it| it.time_and_mode.mode()) != entry.time_and_mode.mode();
+            existing.and_then(|it| it.time_and_mode.mode()) != entry.time_and_mode.mode();
         match action {
             Action::Copy if !path.is_empty() => self.report.done(action, path, entry.size),
             Action::Update if !path.is_empty() || has_new_mode => self.report.done(action, path, 0),
@@ -62,9 +68,9 @@ impl Run<'_> {
         }
 
         let entry = &self.source.entries[path];
-        let there = self.dest.entries.get(path);
-        let there = there.filter(|there| !there.is_implied());
-        if self.settings.no_replace && there.is_some() {
+        let existing = self.dest.entries.get(path);
+        let existing = existing.filter(|existing| !existing.is_implied());
+        if self.settings.no_replace && existing.is_some() {
             let reason =
                 "the destination file already exists, and --no-replace is given".to_owned();
             return if path.is_empty() {
@@ -73,35 +79,40 @@ impl Run<'_> {
                 Err(Error::Conflict(reason))
             };
         }
+
         // As with `cp`, a folder that exists keeps its permissions, unless `-p` is given.
         let keeps_folders = matches!(self.route, Route::Within(..)) && !self.settings.preserve;
-        if keeps_folders && entry.kind == Kind::Folder && there.is_some() {
+        if keeps_folders && entry.kind == Kind::Folder && existing.is_some() {
             return Ok(Outcome::Nothing);
         }
 
-        // `equal` is the destination's entry if its content need not be copied.
-        let equal = match difference {
-            // The top folder's marker may be the record of a bucket, with attributes of its own.
-            Difference::Content if path.is_empty() && !matches!(self.route, Route::Down(..)) => {
-                there
-            }
+        // `same_content` is the destination's entry if its content need not be copied.
+        let is_stored_top = path.is_empty() && !matches!(self.route, Route::Down(..));
+        let same_content = match difference {
+            // Never replace the marker of a stored top folder. It may be the record of a bucket,
+            // with attributes of its own that a copy would lose.
+            Difference::Content if is_stored_top => existing,
             Difference::Content => None,
             Difference::Unknown if !self.has_equal_hashes(path, entry).await? => None,
-            Difference::Unknown | Difference::TimeAndMode => there,
+            Difference::Unknown | Difference::TimeAndMode => existing,
         };
 
-        // Do the least that is needed: nothing, an update of the time and mode, or a copy.
-        // A refusal for size (413) applies only to a copy: a file that exceeds the current limit
-        // can still get a new time.
+        // Before an upload, the cluster may have said that it will refuse this file. A refusal for
+        // size (413) applies only to a copy: a file that exceeds the current limit can still get a
+        // new time.
+        let needs_copy = same_content.is_none();
         let is_refused =
-            self.refusals.get(path).is_some_and(|it| equal.is_none() || it.status != 413);
-        match (equal, self.respelled.get(path)) {
-            (Some(there), _) if entry.time_and_mode.holds_for(there.time_and_mode) => {
+            self.refusals.get(path).is_some_and(|refusal| needs_copy || refusal.status != 413);
+
+        // Do the least that is needed: nothing, an update of the time and mode, or a copy.
+        match (same_content, self.respelled.get(path)) {
+            (Some(existing), _) if entry.time_and_mode.holds_for(existing.time_and_mode) => {
                 Ok(Outcome::Nothing)
             }
             _ if is_refused => Err(self.refusals[path].clone().into()),
             (Some(_), _) if self.settings.dry_run => Ok(Outcome::Done(Action::Update)),
-            (Some(there), _) => self.update(path, entry, there).await,
+            (Some(existing), _) => self.update(path, entry, existing).await,
+            // The local file has the same name in another letter case. Only `--delete` replaces it.
             (None, Some(name)) if !self.settings.delete && entry.kind != Kind::Folder => {
                 Err(Error::Conflict(format!(
                     "the file system treats this name as equal to the existing `{name}`; rename \
@@ -109,14 +120,15 @@ impl Run<'_> {
                 )))
             }
             (None, _) if self.settings.dry_run => Ok(Outcome::Done(Action::Copy)),
-            (None, _) => self.copy(path, entry, there).await,
+            (None, _) => self.copy(path, entry, existing).await,
         }
     }
 
-    /// Checks that nothing blocks a path in the destination. Returns a reason if the path is to be
-    /// skipped without an error.
+    /// Checks that nothing blocks `path` in the destination. Returns `Ok(None)` if the path can be
+    /// written, and `Ok(Some(reason))` if it should be skipped without an error.
     pub(super) fn check_way(&self, path: &str) -> Result<Option<Reason>, Error> {
         let reason = match plan::obstacle(path, self.source, &self.dest) {
+            // The destination has a lock, or another file with a TTL, under this very name.
             Some(Obstacle::LeftOut(name, Reason::TimeToLive)) if name == path => {
                 return Ok(Some(Reason::TimeToLive));
             }
@@ -137,7 +149,7 @@ impl Run<'_> {
                     "the destination has the {has} `{other}` in the place of a {needs}: {advice}"
                 )
             }
-            None if downwards(path).any(|it| it != path && self.is_unusable(it)) => {
+            None if downwards(path).any(|parent| parent != path && self.is_unusable(parent)) => {
                 "its parent directory could not be prepared; see the error for that directory"
                     .to_owned()
             }
@@ -155,20 +167,24 @@ impl Run<'_> {
         })
     }
 
-    /// Whether a download would create a local file whose name the source also uses for a folder.
+    /// Returns whether a download would create a local file whose name the source also uses for a
+    /// folder.
     fn is_file_and_folder(&self, path: &str) -> bool {
         matches!(self.route, Route::Down(..))
             && self.source.entries.contains_key(&format!("{path}/"))
             && !self.dest.entries.contains_key(path)
     }
 
-    /// Whether the local file and the stored file have the same content. Returns `false` for a copy
-    /// within the cluster, and if the stored hash is unknown.
+    /// Returns whether the local file and the stored file have the same content. Returns `false`
+    /// for a copy within the cluster, and if the stored hash is unknown.
     async fn has_equal_hashes(&self, path: &str, entry: &Entry) -> Result<bool, Error> {
         let (Route::Up(local, ..) | Route::Down(_, local)) = self.route else { return Ok(false) };
         let stored = entry.stored().or_else(|| self.dest.entries[path].stored());
         let Some(hash) = stored.and_then(|it| it.file.hash.as_ref()) else { return Ok(false) };
-        let local_hash = local.content(path, entry.kind)?.0.hash().await?;
+        let local_hash = {
+            let (content, _) = local.content(path, entry.kind)?;
+            content.hash().await?
+        };
         if local_hash.to_string() != *hash {
             return Ok(false);
         }
@@ -183,15 +199,16 @@ impl Run<'_> {
         }
     }
 
-    /// Copies an entry to the destination, where it replaces the entry `there`, if any.
+    /// Copies an entry to the destination, where it replaces the entry `existing`, if any.
     async fn copy(
         &self,
         path: &str,
         entry: &Entry,
-        there: Option<&Entry>,
+        existing: Option<&Entry>,
     ) -> Result<Outcome, Error> {
         let preserve = self.settings.preserve;
-        // The outcome if a file with a TTL has taken the source's name since the listing.
+        // The outcome if the source file has been replaced, since the listing, by a lock or another
+        // file with a TTL. Such files are never copied.
         let has_become_lock = Ok(Outcome::Skipped(Reason::TimeToLive));
 
         match self.route {
@@ -201,39 +218,45 @@ impl Run<'_> {
                 if preserve {
                     options.attributes = time_and_mode.added_to(options.attributes);
                 }
-                stored.put(path, entry.kind, &content, options, there).await?;
+                stored.put(path, entry.kind, &content, options, existing).await?;
             }
-            Route::Within(from, to, attributes) => {
+            Route::Within(from, to, map_attributes) => {
                 let Some(original) = from.current(path).await? else { return has_become_lock };
-                let attributes = attributes(original.attributes);
-                to.copy(&original.file.name, path, attributes.as_ref(), there).await?;
+                let attributes = map_attributes(original.attributes);
+                to.copy(&original.file.name, path, attributes.as_ref(), existing).await?;
             }
             // Local directories were created before this step, so only check the folder's marker.
             Route::Down(_, local) if entry.kind == Kind::Folder => {
                 if self.is_unusable(path) {
                     return Ok(Outcome::Nothing);
                 } else if entry.size > 0 {
-                    let lost = format!(
+                    let reason = format!(
                         "the stored name ends in `/` but has {} bytes of content, which a \
                              local directory cannot hold; read them with `jangada cat`",
                         entry.size
                     );
-                    return Err(local.error(path, io::Error::other(lost)));
+                    return Err(local.error(path, io::Error::other(reason)));
                 }
             }
             Route::Down(stored, local) => {
-                let Some(mut read) = stored.read(path, entry).await? else {
+                let Some(mut download) = stored.read(path, entry).await? else {
                     return has_become_lock;
                 };
-                let is_kept = match entry.kind {
-                    Kind::Link => local.write_link(path, &mut read, preserve, there).await?,
+                let has_attributes = match entry.kind {
+                    Kind::Link => local.write_link(path, &mut download, preserve, existing).await?,
                     _ => {
                         local
-                            .write_file(path, &mut read, entry.time_and_mode, preserve, there)
+                            .write_file(
+                                path,
+                                &mut download,
+                                entry.time_and_mode,
+                                preserve,
+                                existing,
+                            )
                             .await?
                     }
                 };
-                if !is_kept {
+                if !has_attributes {
                     self.report.skip(path.as_bytes(), &Reason::AttributesNotKept);
                 }
             }
@@ -241,21 +264,24 @@ impl Run<'_> {
         Ok(Outcome::Done(Action::Copy))
     }
 
-    /// Sets the time and the mode of `entry` on the destination's entry `there`, which has the same
-    /// content.
-    async fn update(&self, path: &str, entry: &Entry, there: &Entry) -> Result<Outcome, Error> {
-        match (self.route, there.stored()) {
+    /// Sets the time and the mode of `entry` on the destination's entry `existing`, which has the
+    /// same content.
+    async fn update(&self, path: &str, entry: &Entry, existing: &Entry) -> Result<Outcome, Error> {
+        match (self.route, existing.stored()) {
             (Route::Up(_, stored, _) | Route::Within(_, stored, _), Some(details)) => {
                 stored
-                    .set_time_and_mode(details, entry.time_and_mode.or(there.time_and_mode))
+                    .set_time_and_mode(details, entry.time_and_mode.or(existing.time_and_mode))
                     .await?;
                 Ok(Outcome::Done(Action::Update))
             }
-            // Hard links to the file, such as those in a snapshot, must keep their time and mode.
-            (Route::Down(..), _) if there.is_shared() => self.copy(path, entry, Some(there)).await,
+            // The local file has other hard links, for example in a backup made of hard links. An
+            // update in place would change their time and mode too, so write a new file instead.
+            (Route::Down(..), _) if existing.is_shared() => {
+                self.copy(path, entry, Some(existing)).await
+            }
             (Route::Down(_, local), _) if entry.kind != Kind::Folder => {
                 let has_changed =
-                    self.set_local_time_and_mode(local, path, entry.time_and_mode, there)?;
+                    self.set_local_time_and_mode(local, path, entry.time_and_mode, existing)?;
                 Ok(if has_changed { Outcome::Done(Action::Update) } else { Outcome::Nothing })
             }
             // A local folder is updated at the end of the transfer, when its contents no longer
@@ -264,19 +290,19 @@ impl Run<'_> {
         }
     }
 
-    /// Sets the time and the mode of a local entry. Returns whether they have changed. They have
-    /// not if the file system rounds the new time to the old value.
+    /// Sets the time and the mode of a local entry, and returns whether either has changed. The
+    /// result can be `false` for a different time, if the file system rounds it to the old value.
     pub(super) fn set_local_time_and_mode(
         &self,
         local: &LocalFolder<'_>,
         path: &str,
         time_and_mode: TimeAndMode,
-        there: &Entry,
+        existing: &Entry,
     ) -> Result<bool, Error> {
-        let (now, is_kept) = local.set_time_and_mode(path, time_and_mode, there)?;
-        if !is_kept {
+        let (actual, is_accepted) = local.set_time_and_mode(path, time_and_mode, existing)?;
+        if !is_accepted {
             self.report.skip(path.as_bytes(), &Reason::AttributesNotKept);
         }
-        Ok(now != there.time_and_mode)
+        Ok(actual != existing.time_and_mode)
     }
 }

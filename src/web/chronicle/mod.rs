@@ -4,6 +4,10 @@
 //! A [`Chronicle`] is fed with the lines of the trace, and with *facts*: the reports, such as log
 //! writes, that servers make to the invariant monitor. It produces *happenings*, which are the
 //! sentences of the page's narration, and a [`Track`], which is the data for the tape.
+//!
+//! A happening is *notable*, such as an election, or routine, such as a heartbeat. A *mark* is an
+//! event that the tape shows, such as a crash. A *stop* is a moment to which the page's step button
+//! can move.
 
 mod narration;
 
@@ -20,20 +24,19 @@ use crate::protocol::{self, Happening, Mark, Moment, Overwritten, Stride, TermSp
 
 /// How long a message is shown after it has arrived or was lost.
 const AFTERGLOW: Duration = Duration::from_millis(100);
-/// The most messages in a frame.
+/// The maximum number of messages that the page draws at one moment.
 pub(crate) const MAX_MESSAGES: usize = 400;
-/// The most entries that are shown of a log.
+/// The maximum number of entries that the page shows of each server's log.
 pub(crate) const MAX_ENTRIES: usize = 40;
-/// The most sent messages that are remembered, so that a delivery or loss can be matched to its
-/// message.
+/// How many sent messages are remembered, so that a delivery or loss can be matched to its message.
 const MAX_SENT: usize = 16_384;
-/// The most entries of a log whose terms are remembered, to tell whether they are overwritten.
+/// For how many entries of each log the term is remembered, to detect when an entry is overwritten.
 const MAX_TERMS: usize = 1024;
-/// The most happenings that wait to be taken.
+/// The maximum number of happenings that wait to be sent to the page; the oldest are dropped.
 const MAX_HAPPENINGS: usize = 200;
-/// The most terms, and the most marks, on a tape; the oldest are dropped.
+/// The maximum number of terms, and of marks, on a tape; the oldest are dropped.
 const MAX_MARKS: usize = 2000;
-/// The most moments that are remembered as targets for stepping backwards.
+/// How many stops of each kind are remembered, as targets for stepping backwards.
 const MAX_MOMENTS: usize = 1 << 18;
 
 /// The history of one run, up to the moment that the page shows.
@@ -43,7 +46,8 @@ pub(crate) struct Chronicle {
     pub(crate) servers: BTreeMap<ServerId, Past>,
     /// The latest messages that were sent, by their number in the trace.
     sent: BTreeMap<u64, Sent>,
-    /// The latest messages that have arrived or were lost: when, and why if they were lost.
+    /// The latest messages that have arrived or were lost. Each comes with the time at which that
+    /// happened, and a lost message also with the reason.
     ended: VecDeque<(Sent, Time, Option<String>)>,
     /// The happenings that have not been sent to the page yet.
     happenings: VecDeque<Happening>,
@@ -69,8 +73,9 @@ pub(crate) struct Violated {
 /// the future.
 #[derive(Default)]
 pub(crate) struct Track {
-    /// How many lines of the trace it covers, and the time of the last.
+    /// How many lines of the trace have been recorded.
     pub(crate) lines: u64,
+    /// The time of the last recorded line.
     pub(crate) end: Time,
     pub(crate) terms: VecDeque<TermSpan>,
     pub(crate) marks: VecDeque<Mark>,
@@ -80,9 +85,9 @@ pub(crate) struct Track {
     events: VecDeque<Time>,
 }
 
-/// Appends an item, and drops the oldest one if the queue already has `most` items.
-pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
-    if queue.len() == most {
+/// Appends an item, and drops the oldest one if the queue already has `limit` items.
+pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, limit: usize) {
+    if queue.len() == limit {
         queue.pop_front();
     }
     queue.push_back(item);
@@ -115,7 +120,8 @@ impl Track {
         push_bounded(&mut self.marks, mark, MAX_MARKS);
     }
 
-    /// Records that a server has this role in this term.
+    /// Records that `server` has `role` in `term`. A new term begins a new span on the tape, and
+    /// the first leader of a term is noted in its span.
     fn enter(&mut self, at: Time, server: ServerId, role: RoleKind, term: Term) {
         if term > self.terms.back().map_or(Term(0), |last| last.term) {
             let span = TermSpan { term, from: Moment(at), leader: None, elected: None };
@@ -141,7 +147,7 @@ impl Chronicle {
         self.track.end = line.at;
 
         // Find the message that this line delivers or loses.
-        let about = match &line.kind {
+        let ended_message = match &line.kind {
             TraceKind::Delivered { number, .. } | TraceKind::Lost { number, .. } => {
                 self.sent.get(number).copied()
             }
@@ -149,13 +155,13 @@ impl Chronicle {
         };
 
         // Narrate the line first, because its sentence depends on the state before it.
-        if let Some(happening) = narration::of_line(line, about.as_ref(), &self.servers) {
+        if let Some(happening) = narration::of_line(line, ended_message.as_ref(), &self.servers) {
             if let TraceKind::Applied { command, .. } = &line.kind
                 && narration::is_expiry(command)
             {
                 self.track.mark(line.at, "expiry", happening.server, &happening.text);
             }
-            self.tell(happening);
+            self.add_happening(happening);
         }
 
         // Update what is remembered of the messages and the servers, and mark the tape.
@@ -172,13 +178,13 @@ impl Chronicle {
             }
             TraceKind::Delivered { .. } => {
                 Track::add_stop(&mut self.track.arrivals, at);
-                if let Some(sent) = about {
+                if let Some(sent) = ended_message {
                     self.past(sent.to).receive(&sent);
                     push_bounded(&mut self.ended, (sent, at, None), MAX_MESSAGES);
                 }
             }
             TraceKind::Lost { ref why, .. } => {
-                if let Some(sent) = about {
+                if let Some(sent) = ended_message {
                     push_bounded(&mut self.ended, (sent, at, Some(why.clone())), MAX_MESSAGES);
                 }
             }
@@ -201,9 +207,11 @@ impl Chronicle {
                 self.track.mark(at, "down", Some(server), &line.kind);
             }
             TraceKind::Violated { ref property, ref text, .. } => {
-                let property = property.clone();
-                let text = text.clone();
-                self.violations.push(Violated { at: Moment(at), property, text });
+                self.violations.push(Violated {
+                    at: Moment(at),
+                    property: property.clone(),
+                    text: text.clone(),
+                });
                 self.track.mark(at, "violation", None, &line.kind);
             }
             _ => {}
@@ -215,14 +223,17 @@ impl Chronicle {
         match *fact {
             Fact::WroteEntries { server, first, entries, .. } if !entries.is_empty() => {
                 let past = self.past(server);
-                let lost = past.replace(at, first, entries);
-                // The leaders of an exercise need not begin with a no-op.
+                let first_overwritten = past.replace(at, first, entries);
+
+                // While `just_elected` is set, the write is narrated as a new leader's no-op. But a
+                // student's leader in an exercise need not begin with a no-op, so check the entry.
                 let no_op = Entry { term: past.term, payload: Payload::NoOp };
                 past.just_elected &= entries[0] == EntryDigest::of(&no_op);
                 let last = Index(first.0 + entries.len() as u64 - 1);
-                let happening = narration::of_write(at, server, past, first..=last, lost);
+                let happening =
+                    narration::of_write(at, server, past, first..=last, first_overwritten);
                 past.just_elected = false;
-                self.tell(happening);
+                self.add_happening(happening);
             }
             Fact::Started { server, disk } => {
                 let past = self.past(server);
@@ -251,7 +262,7 @@ impl Chronicle {
             if let Some(role) = server.role {
                 self.track.enter(status.at, server.id, role, server.term);
             }
-            self.tell(happening);
+            self.add_happening(happening);
         }
     }
 
@@ -270,7 +281,7 @@ impl Chronicle {
     }
 
     /// Adds a happening to the narration.
-    fn tell(&mut self, happening: Happening) {
+    fn add_happening(&mut self, happening: Happening) {
         if happening.notable {
             Track::add_stop(&mut self.track.events, happening.at.0);
             self.headline = Some(happening.clone());
@@ -297,13 +308,15 @@ impl Chronicle {
 /// What is remembered of one server.
 #[derive(Default)]
 pub(crate) struct Past {
-    /// `None` while it is down.
+    /// The server's role, or `None` while it is down.
     pub(crate) role: Option<RoleKind>,
     pub(crate) term: Term,
+    /// Whether the server has run before, so that its next start is a restart.
     pub(crate) has_run: bool,
     /// The votes and refusals that it has received in its latest election.
     pub(crate) votes: Votes,
-    /// The term of the latest `AppendEntries` from each server.
+    /// For each sender, the term of the latest `AppendEntries` that this server has received from
+    /// it.
     pub(crate) heard: BTreeMap<ServerId, Term>,
     /// Whether it leads, and has appended nothing yet.
     pub(crate) just_elected: bool,
@@ -313,6 +326,7 @@ pub(crate) struct Past {
     pub(crate) refused_vote: bool,
     /// The terms of its latest entries.
     log: BTreeMap<Index, Term>,
+    /// The latest entries that were overwritten in its log, or removed from it.
     pub(crate) overwritten: VecDeque<Overwritten>,
 }
 
@@ -323,8 +337,8 @@ impl Past {
         self.role = role;
     }
 
-    /// Whether a message is a vote reply for the server's current election, from a server that has
-    /// not replied yet.
+    /// Returns whether `sent` is a vote reply for the server's current election, from a server that
+    /// has not replied yet.
     pub(crate) fn counts_vote(&self, sent: &Sent) -> bool {
         let Message::RequestVoteReply(reply) = sent.message else { return false };
         if self.votes.granted.contains(&sent.from) || self.votes.refused.contains(&sent.from) {
@@ -337,6 +351,7 @@ impl Past {
         }
     }
 
+    /// Records that this server has received a message.
     fn receive(&mut self, sent: &Sent) {
         match sent.message {
             Message::RequestVoteReply(reply) if self.counts_vote(sent) => match reply.vote {
@@ -353,16 +368,19 @@ impl Past {
     /// Replaces the server's log from index `first` on. Returns the first entry that is overwritten
     /// or truncated, if any.
     fn replace(&mut self, at: Time, first: Index, entries: &[EntryDigest]) -> Option<Overwritten> {
-        let old = self.log.split_off(&first);
+        let old_suffix = self.log.split_off(&first);
         self.log.extend((first.0..).map(Index).zip(entries.iter().map(|entry| entry.term)));
+
+        // An old entry is lost unless the new log has the same term at its index.
         let mut first_lost = None;
-        for (index, term) in old {
+        for (index, term) in old_suffix {
             if self.log.get(&index) != Some(&term) {
                 let lost = Overwritten { index, term, at: Moment(at) };
                 first_lost.get_or_insert(lost);
                 push_bounded(&mut self.overwritten, lost, MAX_ENTRIES);
             }
         }
+
         while self.log.len() > MAX_TERMS {
             self.log.pop_first();
         }

@@ -3,7 +3,10 @@
 //! either *routine*, such as a heartbeat, or *notable*, such as an election.
 //!
 //! In an exercise, the servers run a student's program (`has_student_servers`). The sentences then
-//! do not claim that a server's step is justified.
+//! do not claim that a server's step is justified, because the program may be wrong.
+//!
+//! A parameter named `past` is what is known about a server from the earlier lines of the trace,
+//! such as its role and term.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -22,10 +25,14 @@ use crate::protocol::{Happening, Moment, Overwritten, Transition};
 
 /// Returns a routine happening. Its time is zero until the caller sets it.
 fn routine(server: ServerId, rule: impl Into<Option<&'static str>>, text: String) -> Happening {
-    let at = Moment::default();
-    let server = Some(server);
-    let rule = rule.into();
-    Happening { at, server, text, notable: false, rule, transition: None }
+    Happening {
+        at: Moment::default(),
+        server: Some(server),
+        text,
+        notable: false,
+        rule: rule.into(),
+        transition: None,
+    }
 }
 
 /// Returns a notable happening. Its time is zero until the caller sets it.
@@ -33,25 +40,27 @@ fn notable(server: ServerId, rule: impl Into<Option<&'static str>>, text: String
     Happening { notable: true, ..routine(server, rule, text) }
 }
 
-/// Narrates a line of a trace. `about` is the message that has arrived or was lost, and `servers`
-/// is what was known before the line.
+/// Narrates a line of a trace, or returns `None` if the line gets no sentence.
+///
+/// If the line delivers or loses a message, `ended_message` is that message. `servers` is what was
+/// known about each server before the line.
 pub(crate) fn of_line(
     line: &TraceEvent,
-    about: Option<&Sent>,
+    ended_message: Option<&Sent>,
     servers: &BTreeMap<ServerId, Past>,
 ) -> Option<Happening> {
     let unknown = Past::default();
     let past = |server| servers.get(&server).unwrap_or(&unknown);
-    let plain = || format!("{}.", line.kind);
+    let trace_text = || format!("{}.", line.kind);
     let transition_to =
         |server, to| Some(Transition { from: past(server).role.map_or("down", role_name), to });
 
     let happening = match line.kind {
         TraceKind::Sent { from, to, message, .. } => sent(from, to, &message, past(from))?,
-        TraceKind::Delivered { to, .. } => delivered(about?, past(to))?,
+        TraceKind::Delivered { to, .. } => delivered(ended_message?, past(to))?,
         TraceKind::Lost { from, to, ref why, .. } => {
-            let (kind, reply, _) = message::kind(&about?.message);
-            let reply = if reply { "Reply" } else { "" };
+            let (kind, is_reply, _) = message::kind(&ended_message?.message);
+            let reply = if is_reply { "Reply" } else { "" };
             routine(from, None, format!("{from}'s {kind}{reply} does not reach {to}: {why}."))
         }
         TraceKind::Became { server, role, term, why, .. } => Happening {
@@ -59,11 +68,11 @@ pub(crate) fn of_line(
             ..became(server, role, term, why, past(server))
         },
         TraceKind::Follows { server, leader, term, .. } => {
-            let Past { role, term: before, .. } = *past(server);
+            let Past { role, term: previous_term, .. } = *past(server);
             let transition = transition_to(server, "follower");
             let was_follower = role == Some(RoleKind::Follower);
             let rule = match role {
-                _ if term > before => rule::HIGHER_TERM,
+                _ if term > previous_term => rule::HIGHER_TERM,
                 Some(RoleKind::Candidate | RoleKind::PreCandidate) => rule::CANDIDATE_YIELD,
                 _ => rule::FOLLOWER_ANSWER,
             };
@@ -87,6 +96,7 @@ pub(crate) fn of_line(
         TraceKind::Applied { server, index, ref command, .. } => {
             let why = if is_expiry(command) { "No renewal has come in time, so " } else { "" };
             let text = format!("{why}{server} applies entry {index}: {command}.");
+            // A client's command is notable, unless it only renews a lock.
             let notable = entry_kind(command) == "command" && !command.starts_with("renew ");
             Happening { notable, ..routine(server, rule::APPLY, text) }
         }
@@ -114,26 +124,27 @@ pub(crate) fn of_line(
         }
         TraceKind::Stopped { server, .. } | TraceKind::Failed { server, .. } => Happening {
             transition: transition_to(server, "down"),
-            ..notable(server, None, plain())
+            ..notable(server, None, trace_text())
         },
         TraceKind::Configured { server, .. } => Happening {
             notable: past(server).role == Some(RoleKind::Leader),
-            ..routine(server, rule::MEMBERS, plain())
+            ..routine(server, rule::MEMBERS, trace_text())
         },
         TraceKind::Snapshotted { server, .. } | TraceKind::Installed { server, .. } => {
-            notable(server, rule::SNAPSHOT, plain())
+            notable(server, rule::SNAPSHOT, trace_text())
         }
         TraceKind::HandingOver { server, .. } | TraceKind::HandoverAborted { server, .. } => {
-            notable(server, rule::HANDOVER, plain())
+            notable(server, rule::HANDOVER, trace_text())
         }
         TraceKind::Paused { server, .. } | TraceKind::Resumed { server, .. } => {
-            notable(server, None, plain())
+            notable(server, None, trace_text())
         }
         TraceKind::Scenario { .. } => return None,
-        // The orders at time zero only set the scene.
+        // The orders at time zero only set up the cluster, so they are not narrated.
         TraceKind::OrderIssued { .. } if line.at == Time::default() => return None,
+        // Any other line is quoted from the trace, and is attributed to no server.
         _ => {
-            let mut text = plain();
+            let mut text = trace_text();
             if let Some(first) = text.get_mut(..1) {
                 first.make_ascii_uppercase();
             }
@@ -144,7 +155,7 @@ pub(crate) fn of_line(
     Some(Happening { at: Moment(line.at), ..happening })
 }
 
-/// Whether the description of a log entry is that of a lock expiry.
+/// Returns whether `command`, the description of a log entry, describes the expiry of a lock.
 pub(crate) fn is_expiry(command: &str) -> bool {
     command.starts_with("expire ")
 }
@@ -159,7 +170,7 @@ fn became(
 ) -> Happening {
     use RoleChangeReason as Why;
     let (rule, text) = match (role, why) {
-        // A student's server may be wrong about its majority.
+        // A student's server may become leader without a majority, so do not claim that it has one.
         (RoleKind::Leader, _) if has_student_servers() => {
             (Some(rule::CANDIDATE_WIN), format!("{server} leads term {term}."))
         }
@@ -201,23 +212,24 @@ fn became(
     };
 
     // A follower that stays a follower is routine.
-    let stays = role == RoleKind::Follower && past.role == Some(role);
-    Happening { notable: !stays, ..routine(server, rule, text) }
+    let stays_follower = role == RoleKind::Follower && past.role == Some(role);
+    Happening { notable: !stays_follower, ..routine(server, rule, text) }
 }
 
-/// Narrates the sending of a message. `past` is that of the sender.
+/// Narrates the sending of a message, or returns `None` for a kind of message that gets no
+/// sentence. `past` describes the sender.
 fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<Happening> {
     Some(match *message {
-        Message::RequestVote(it) if it.pre_vote => {
+        Message::RequestVote(request) if request.pre_vote => {
             routine(from, rule::PRE_VOTE, format!("{from} asks whether {to} would vote for it."))
         }
         Message::RequestVote(_) => {
             routine(from, rule::CANDIDATE_ASK, format!("{from} asks {to} for its vote."))
         }
-        Message::RequestVoteReply(it) => {
-            let kind = if it.pre_vote { "pre-vote" } else { "vote" };
-            let (rule, why) = match it.vote {
-                Ok(()) if it.pre_vote => {
+        Message::RequestVoteReply(reply) => {
+            let kind = if reply.pre_vote { "pre-vote" } else { "vote" };
+            let (rule, why) = match reply.vote {
+                Ok(()) if reply.pre_vote => {
                     return Some(routine(
                         from,
                         rule::PRE_VOTE,
@@ -225,11 +237,11 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
                     ));
                 }
                 Ok(()) => {
-                    let text = format!("{from} votes for {to} in term {}.", it.term);
+                    let text = format!("{from} votes for {to} in term {}.", reply.term);
                     return Some(notable(from, rule::VOTE_ONCE, text));
                 }
                 Err(VoteRefusal::StaleTerm) => {
-                    (Some(rule::VOTE_STALE), format!("it is in term {} already", it.term))
+                    (Some(rule::VOTE_STALE), format!("it is in term {} already", reply.term))
                 }
                 Err(VoteRefusal::AlreadyVoted(other)) if other == from => {
                     (Some(rule::VOTE_ONCE), "it has voted for itself".to_owned())
@@ -245,22 +257,24 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
             };
             notable(from, rule, format!("{from} refuses {to} its {kind}: {why}."))
         }
-        Message::AppendEntries(it) if it.last > it.prev_log.index => {
-            let entries = entries(&(it.prev_log.index.next()..=it.last));
+        Message::AppendEntries(request) if request.last > request.prev_log.index => {
+            let entries = describe_entries(&(request.prev_log.index.next()..=request.last));
             routine(from, rule::LEADER_SEND, format!("{from} sends {to} {entries}."))
         }
         Message::AppendEntries(_) => {
             routine(from, rule::LEADER_HEARTBEAT, format!("{from} sends {to} a heartbeat."))
         }
-        Message::AppendEntriesReply(it) => match it.outcome {
+        Message::AppendEntriesReply(reply) => match reply.outcome {
             AppendOutcome::Matched(index) => {
                 let text = format!("{from} tells {to} that their logs agree up to {index}.");
                 routine(from, rule::FOLLOWER_ANSWER, text)
             }
-            _ if past.heard.get(&to).is_some_and(|term| *term < it.term) => {
+            // A rejection does not state its cause. If the latest request from `to` had an older
+            // term than this reply, the cause is that stale term, and not a mismatch of the logs.
+            _ if past.heard.get(&to).is_some_and(|request_term| *request_term < reply.term) => {
                 let text = format!(
                     "{from} refuses {to} as its leader: it is in term {} already.",
-                    it.term
+                    reply.term
                 );
                 notable(from, rule::APPEND_STALE, text)
             }
@@ -270,8 +284,9 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
                 notable(from, rule::APPEND_GAP, text)
             }
         },
-        Message::InstallSnapshot(it) => {
-            let text = format!("{from} sends {to} its snapshot up to {}.", it.last_included.index);
+        Message::InstallSnapshot(request) => {
+            let text =
+                format!("{from} sends {to} its snapshot up to {}.", request.last_included.index);
             routine(from, rule::SNAPSHOT, text)
         }
         Message::TimeoutNow(_) => {
@@ -282,19 +297,20 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
 }
 
 /// Narrates the arrival of a reply. A request's arrival is not narrated, because its reply shows
-/// the effect.
+/// the effect. `past` describes the receiver.
 fn delivered(sent: &Sent, past: &Past) -> Option<Happening> {
     let Sent { from, to, .. } = *sent;
     match sent.message {
-        Message::RequestVoteReply(it) if it.vote.is_ok() && past.counts_vote(sent) => {
-            let kind = if it.pre_vote { "pre-vote" } else { "vote" };
+        Message::RequestVoteReply(reply) if reply.vote.is_ok() && past.counts_vote(sent) => {
+            let kind = if reply.pre_vote { "pre-vote" } else { "vote" };
+            // `past` does not include this vote yet.
             let votes = pluralize(past.votes.granted.len() + 1, kind);
             Some(routine(to, None, format!("With that of {from}, {to} has {votes}.")))
         }
-        Message::AppendEntriesReply(it)
-            if past.role == Some(RoleKind::Leader) && it.term == past.term =>
+        Message::AppendEntriesReply(reply)
+            if past.role == Some(RoleKind::Leader) && reply.term == past.term =>
         {
-            Some(match it.outcome {
+            Some(match reply.outcome {
                 AppendOutcome::Matched(index) => {
                     let text = format!("{to} knows that {from} has its log up to {index}.");
                     routine(to, rule::LEADER_MATCH, text)
@@ -318,7 +334,7 @@ pub(crate) fn of_write(
     written: RangeInclusive<Index>,
     lost: Option<Overwritten>,
 ) -> Happening {
-    let entries = entries(&written);
+    let entries = describe_entries(&written);
     let happening = match lost {
         Some(Overwritten { index, term, .. }) => {
             let text = format!(
@@ -337,33 +353,38 @@ pub(crate) fn of_write(
     Happening { at: Moment(at), ..happening }
 }
 
-/// Narrates how a server's role, term or leader has changed since the previous poll, if at all.
+/// Narrates how the role, term or leader of a real cluster's server has changed since the previous
+/// poll. Returns `None` if none of them has changed.
 pub(crate) fn of_status(
     at: Time,
     before: Option<&ServerStatus>,
     now: &ServerStatus,
 ) -> Option<Happening> {
-    let state = |it: &ServerStatus| (it.role, it.term, it.leader);
+    let state = |status: &ServerStatus| (status.role, status.term, status.leader);
+    if before.is_some_and(|before| state(before) == state(now)) {
+        return None;
+    }
+
     let server = now.id;
     let term = now.term;
     let text = match (now.role, now.leader) {
-        _ if before.is_some_and(|before| state(before) == state(now)) => return None,
         (None, _) => format!("{server} does not answer."),
         (Some(RoleKind::Leader), _) => format!("{server} leads term {term}."),
         (_, Some(leader)) => format!("{server} follows {leader} in term {term}."),
         (Some(role), None) => format!("{server} is a {role} in term {term}, and knows no leader."),
     };
-    let name = |it: &ServerStatus| it.role.map_or("down", role_name);
+
+    let role_of = |status: &ServerStatus| status.role.map_or("down", role_name);
+    let has_new_role = before.is_some_and(|before| before.role != now.role);
     Some(Happening {
         at: Moment(at),
-        notable: now.role != Some(RoleKind::Follower)
-            || before.is_some_and(|it| it.role != now.role),
-        transition: before.map(|before| Transition { from: name(before), to: name(now) }),
+        notable: now.role != Some(RoleKind::Follower) || has_new_role,
+        transition: before.map(|before| Transition { from: role_of(before), to: role_of(now) }),
         ..routine(server, None, text)
     })
 }
 
-fn entries(range: &RangeInclusive<Index>) -> String {
+fn describe_entries(range: &RangeInclusive<Index>) -> String {
     if range.start() == range.end() {
         format!("entry {}", range.start())
     } else {

@@ -10,7 +10,7 @@ use jangada_raft::{Index, Node, Position, ServerId, Time};
 use crate::chronicle::{Chronicle, MAX_ENTRIES, push_bounded};
 use crate::protocol::{Moment, Overwritten};
 
-/// The most overwritten entries that are remembered; the oldest are dropped.
+/// How many overwritten entries are remembered; the oldest are dropped.
 const MAX_LOSSES: usize = 4096;
 
 /// The entries that servers have overwritten.
@@ -19,6 +19,7 @@ pub(super) struct Losses {
     /// The oldest uncommitted entries of each running server. Only uncommitted entries can be
     /// overwritten.
     uncommitted: BTreeMap<ServerId, Vec<Position>>,
+    /// The overwritten entries, oldest first, each with the server that has lost it.
     lost: VecDeque<(ServerId, Overwritten)>,
 }
 
@@ -29,7 +30,8 @@ impl Losses {
         let uncommitted = self.uncommitted.entry(node.id()).or_default();
         let last = node.last_log().index;
         for Position { index, term } in uncommitted.drain(..) {
-            if index > last || node.term_at(index).is_some_and(|now| now != term) {
+            // The entry was truncated, or replaced by an entry of another term.
+            if index > last || node.term_at(index).is_some_and(|new_term| new_term != term) {
                 let lost = Overwritten { index, term, at: Moment(at) };
                 push_bounded(&mut self.lost, (node.id(), lost), MAX_LOSSES);
             }
@@ -37,8 +39,11 @@ impl Losses {
 
         // Remember the uncommitted entries for the next step.
         let indexes = (node.commit_index().0 + 1..=last.0).take(MAX_ENTRIES).map(Index);
-        uncommitted
-            .extend(indexes.filter_map(|index| Some(Position::new(node.term_at(index)?, index))));
+        for index in indexes {
+            if let Some(term) = node.term_at(index) {
+                uncommitted.push(Position::new(term, index));
+            }
+        }
     }
 
     /// Forgets the log of a server that restarts, so that entries lost in a crash do not count as
@@ -51,8 +56,10 @@ impl Losses {
     pub(super) fn tell(&self, chronicle: &mut Chronicle, now: Time) {
         for (id, past) in &mut chronicle.servers {
             past.overwritten.clear();
-            for (_, lost) in self.lost.iter().filter(|(of, it)| of == id && it.at.0 <= now) {
-                push_bounded(&mut past.overwritten, *lost, MAX_ENTRIES);
+            for (server, entry) in &self.lost {
+                if server == id && entry.at.0 <= now {
+                    push_bounded(&mut past.overwritten, *entry, MAX_ENTRIES);
+                }
             }
         }
     }

@@ -1,5 +1,5 @@
-//! This engine shows on the laboratory page what the black boxes of a cluster's servers have
-//! recorded.
+//! Shows on the laboratory page what the black boxes of a cluster's servers have recorded. This is
+//! the page's back end, or *engine*, for `jangada web DIR...`.
 //!
 //! A *replay* feeds the recordings to new Raft cores, and yields a sequence of *items*. An item is
 //! a line of the trace, or the state of a core after one of its records.
@@ -7,6 +7,10 @@
 //! A recording can be far larger than memory, and a replay only runs forwards. So a first replay
 //! builds the tape, and only a *window* of items around the current moment stays in memory. Moving
 //! the window takes another replay.
+//!
+//! A response has a *frame*, which is everything that the page draws for one moment. It may also
+//! have *happenings*, the sentences that narrate what led there. A `Chronicle` derives them from
+//! the trace.
 
 mod losses;
 mod why;
@@ -40,31 +44,36 @@ use losses::Losses;
 
 /// How many items the window holds.
 const WINDOW: usize = 100_000;
-/// The distance between the items whose times are indexed.
+/// The time of one in this many items is kept in an index, to find the items around a given moment.
 const DISTANCE: usize = 100;
 
-const ONLY_LOOKS: &str = "a recording is read-only and contains no files: use `status`, `members`, `goto`, or `why` \
+const READ_ONLY_ERROR: &str = "a recording is read-only and contains no files: use `status`, `members`, `goto`, or `why` \
      with a question";
 
 /// A summary of a cluster's recordings, from the first replay. All browser tabs share it.
 pub(crate) struct Incident {
+    /// The directories that hold the recordings.
     folders: Vec<PathBuf>,
+    /// The data for the tape.
     track: Track,
     /// The time of every [`DISTANCE`]th item.
     times: Vec<Time>,
     /// When the recording of each server begins.
     begun: BTreeMap<ServerId, Time>,
+    /// The time of the last item.
     end: Time,
+    /// The log entries that the servers have overwritten.
     losses: Losses,
     violation: Option<Violated>,
     /// The output of `jangada replay` for the recordings.
     report: String,
 }
 
-/// A step of a replay.
+/// One output of a replay.
 enum Item<'a> {
+    /// A line of the trace, not yet parsed.
     Line(&'a str),
-    /// A core after one of its records, and the time by its clock.
+    /// A Raft core after it has processed one record, and the time on that server's own clock.
     Core(&'a Node, Time),
 }
 
@@ -74,7 +83,7 @@ enum Kept {
     State(Time, Box<State>),
 }
 
-/// What is shown of a core.
+/// The part of a Raft core's state that the page shows.
 #[derive(Clone)]
 struct State {
     raft: Status,
@@ -94,9 +103,9 @@ struct States(BTreeMap<ServerId, State>);
 /// The consecutive items that are in memory.
 #[derive(Default)]
 struct Window {
-    /// The moments that it can show.
+    /// The moments that can be shown from these items.
     covers: Range<Time>,
-    /// The state of each server before its first item.
+    /// The state of each server just before the window's first item.
     before: States,
     items: Vec<Kept>,
 }
@@ -106,15 +115,15 @@ pub(crate) struct RecordingEngine {
     incident: Arc<Incident>,
     window: Window,
     now: Time,
-    /// How many items of the window are in `chronicle` and `states`.
+    /// How many items of the window have been applied to `chronicle` and `states`.
     played: usize,
     chronicle: Chronicle,
     states: States,
 }
 
 impl Incident {
+    /// Replays the recordings in `folders` once, to build the tape and the index of times.
     pub(crate) fn open(folders: &[PathBuf]) -> Result<Self, String> {
-        // Replay everything once, to build the time axis.
         let mut chronicle = Chronicle::default();
         let mut times = Vec::new();
         let mut end = Time::default();
@@ -144,20 +153,29 @@ impl Incident {
             Violated { at: Moment(at), property: property.to_owned(), text: text.to_owned() }
         });
 
-        let folders = folders.to_vec();
-        let track = chronicle.track;
-        let report = report.to_string();
-        Ok(Self { folders, track, times, begun, end, losses, violation, report })
+        Ok(Self {
+            folders: folders.to_vec(),
+            track: chronicle.track,
+            times,
+            begun,
+            end,
+            losses,
+            violation,
+            report: report.to_string(),
+        })
     }
 
     fn name(&self) -> String {
         self.folders.iter().map(|it| it.to_string_lossy()).collect::<Vec<_>>().join(", ")
     }
 
-    /// Replays the recordings, and keeps the items around this moment.
+    /// Replays the recordings, and returns a window with the items around `time`.
     fn window_at(&self, time: Time) -> Result<Window, String> {
+        // Look up the approximate number of the item at `time`, and centre the window on it.
         let middle = self.times.partition_point(|at| *at <= time) * DISTANCE;
         let first = middle.saturating_sub(WINDOW / 2);
+
+        // The window initially covers all time. Each item outside it narrows that range.
         let mut window =
             Window { covers: Time::default()..Time::from_nanos(u64::MAX), ..Window::default() };
         replay(&self.folders, |number, at, item| {
@@ -165,26 +183,28 @@ impl Incident {
                 window.covers.end = window.covers.end.min(at);
                 return;
             }
+
+            let is_before_window = number < first;
             let kept = match item {
                 Item::Core(node, local) => Some(Kept::State(at, State::of(node, local, at).into())),
-                Item::Line(line) if number < first && is_routine(line) => None,
+                Item::Line(line) if is_before_window && is_routine(line) => None,
                 Item::Line(line) => line.parse().ok().map(Kept::Line),
             };
-            if number < first {
+            if is_before_window {
                 window.covers.start = at;
                 if let Some(kept) = &kept {
                     window.before.apply(kept);
                 }
-            } else {
-                window.items.extend(kept);
+            } else if let Some(kept) = kept {
+                window.items.push(kept);
             }
         })?;
         Ok(window)
     }
 }
 
-/// Whether a trace line is about a message or a commit, as nearly all are. The tape needs none of
-/// these lines, and parsing them would take most of the replay's time.
+/// Returns whether a trace line is about a message or a commit, as nearly all are. The tape needs
+/// none of these lines, and parsing them would take most of the replay's time.
 fn is_routine(line: &str) -> bool {
     [" -> ", " <- ", " commit_index "].iter().any(|part| line.contains(part))
 }
@@ -197,37 +217,40 @@ fn replay(
     let recordings: Result<Vec<_>, _> = folders.iter().map(|it| Recording::open(it)).collect();
     let recordings = recordings.map_err(|error| error.to_string())?;
 
-    // The replay writes its trace as text. Pass on the pending lines before each state of a core,
-    // and once more at the end, so that the items are numbered in order.
+    // The replay has two outputs: it writes trace lines into a text buffer, and calls back with
+    // each state of a core. To merge them in order, flush the buffered lines before each state, and
+    // once more at the end.
     let mut trace = SharedText::default();
     let mut number = 0;
-    let written = trace.clone();
-    let mut next = |at, item: Item<'_>| {
+    let buffer = trace.clone();
+    let mut emit = |at, item: Item<'_>| {
         visit(number, at, item);
         number += 1;
     };
-    let lines = |next: &mut dyn FnMut(Time, Item<'_>)| {
-        let text = written.0.take();
-        // Skip messages that were sent before the sender's recording begins, because the page
-        // cannot draw them.
+    let flush_lines = |emit: &mut dyn FnMut(Time, Item<'_>)| {
+        let text = buffer.0.take();
+        // The trace says "from the dark" if a message was sent before its sender's recording
+        // begins. Skip such a line, because the page cannot draw the message.
         for line in
             String::from_utf8_lossy(&text).lines().filter(|it| !it.contains("from the dark"))
         {
             let at = line.split(' ').next().and_then(Seconds::parse);
-            next(at.unwrap_or_default(), Item::Line(line));
+            emit(at.unwrap_or_default(), Item::Line(line));
         }
     };
 
     let report = replay_watched(&recordings, Some(&mut trace), &mut |at, node, local| {
-        lines(&mut next);
-        // Round to microseconds, as the lines are, so that the items stay in order.
-        next(Time::from_nanos(at.as_nanos() / 1000 * 1000), Item::Core(node, local));
+        flush_lines(&mut emit);
+        // The times of trace lines are whole microseconds. Round this time down likewise, so that
+        // the items stay in order.
+        emit(Time::from_nanos(at.as_nanos() / 1000 * 1000), Item::Core(node, local));
     });
-    lines(&mut next);
+    flush_lines(&mut emit);
     report.map_err(|error| error.to_string())
 }
 
-/// The lines of a trace that were not read yet.
+/// A buffer for the trace lines that a replay has written and that have not been read yet. Clones
+/// share the buffer.
 #[derive(Clone, Default)]
 struct SharedText(Rc<RefCell<Vec<u8>>>);
 
@@ -251,11 +274,15 @@ impl Kept {
 }
 
 impl State {
+    /// Captures the state of `node`. The same moment is `local` on the server's own clock, and `at`
+    /// in the time of the trace.
     fn of(node: &Node, local: Time, at: Time) -> Self {
         let mut raft = node.status(local);
         // An initial member starts in recovery, like a server that has lost its disk. Do not show
         // that as a fault.
         raft.recovering &= !node.may_bootstrap();
+
+        // Show the last `MAX_ENTRIES` entries, as far as they have not been compacted.
         let last = raft.last_log.index.0;
         let before_shown = raft.log_base.0.max(last.saturating_sub(MAX_ENTRIES as u64));
         let shown = before_shown + 1..=last;
@@ -269,6 +296,7 @@ impl State {
         }
     }
 
+    /// Returns the server's status at `now`. A server that is down shows only its persistent state.
     fn status(&self, now: Time) -> ServerStatus {
         let mut status = ServerStatus::new(self.raft.id, self.condition);
         if status.is_down() {
@@ -283,6 +311,8 @@ impl State {
         status
     }
 
+    /// Returns the last entries of the log. Only their terms are known, so each appears as a
+    /// command without a text.
     fn entries(&self) -> Vec<Entry> {
         let first = self.raft.last_log.index.0 + 1 - self.terms.len() as u64;
         let entry = |(index, &term)| Entry {
@@ -296,6 +326,7 @@ impl State {
 }
 
 impl States {
+    /// Updates the states with an item: a new state of a core, or a line about a crash or a stop.
     fn apply(&mut self, kept: &Kept) {
         let (server, condition) = match kept {
             Kept::State(_, state) => {
@@ -314,8 +345,14 @@ impl States {
 
 impl RecordingEngine {
     pub(crate) fn new(incident: Arc<Incident>) -> Self {
-        let (window, chronicle, states) = Default::default();
-        Self { incident, window, now: Time::default(), played: 0, chronicle, states }
+        Self {
+            incident,
+            window: Window::default(),
+            now: Time::default(),
+            played: 0,
+            chronicle: Chronicle::default(),
+            states: States::default(),
+        }
     }
 
     /// Moves to a moment, and loads another window if necessary.
@@ -347,20 +384,26 @@ impl RecordingEngine {
                 self.chronicle.add_line(line);
             }
         }
+
+        // The trace does not show overwritten entries, so add those that the first replay has
+        // found.
         self.incident.losses.tell(&mut self.chronicle, time);
         self.now = time;
         Ok(())
     }
 
-    /// Returns the moment that a step leads to. If there is no further stop, that is the edge of
-    /// the window when stepping by message, and the edge of the recording otherwise.
-    fn stop(&self, stride: Stride, back: bool) -> Time {
+    /// Returns the moment to which the page's step button moves: the next arrival of a message or
+    /// the next notable happening, depending on `stride`. With `back`, it is the previous one.
+    ///
+    /// If there is no such moment, returns the edge of the window when stepping by message, and the
+    /// edge of the recording otherwise.
+    fn step_target(&self, stride: Stride, back: bool) -> Time {
         let Window { covers, items, .. } = &self.window;
         let arrival = |kept: &Kept| match kept {
             Kept::Line(TraceEvent { at, kind: TraceKind::Delivered { .. }, .. }) => Some(*at),
             _ => None,
         };
-        let (stops, first, last): (Vec<_>, _, _) = match stride {
+        let (stops, start_edge, end_edge): (Vec<_>, _, _) = match stride {
             Stride::Message => {
                 // One microsecond before the window, so that going there moves the window.
                 let before = Time::from_nanos(covers.start.as_nanos().saturating_sub(1000));
@@ -372,9 +415,9 @@ impl RecordingEngine {
             }
         };
         if back {
-            stops.into_iter().rfind(|at| *at < self.now).unwrap_or(first)
+            stops.into_iter().rfind(|at| *at < self.now).unwrap_or(start_edge)
         } else {
-            stops.into_iter().find(|at| *at > self.now).unwrap_or(last)
+            stops.into_iter().find(|at| *at > self.now).unwrap_or(end_edge)
         }
     }
 
@@ -386,16 +429,21 @@ impl RecordingEngine {
     /// Moves to a moment, and responds with its frame and with the happenings on the way.
     fn show(&mut self, time: Time) -> Result<Answer, String> {
         self.goto(time)?;
-        let entries =
-            |it: &ServerStatus| self.states.0.get(&it.id).map_or_else(Vec::new, State::entries);
+
+        let entries = |server: &ServerStatus| {
+            self.states.0.get(&server.id).map_or_else(Vec::new, State::entries)
+        };
         let status = self.status();
-        let questions = frame::questions(&status, &self.chronicle);
-        let frame = Frame { questions, ..frame::frame(&status, &self.chronicle, entries) };
         let violation = self.incident.violation.clone().filter(|it| it.at.0 <= self.now);
-        let end = Moment(self.incident.end);
-        let lamps = frame::lamps(violation.as_slice());
+        let frame = Frame {
+            end: Moment(self.incident.end),
+            lamps: frame::lamps(violation.as_slice()),
+            questions: frame::questions(&status, &self.chronicle),
+            ..frame::frame(&status, &self.chronicle, entries)
+        };
+
         let happenings = self.chronicle.take_happenings();
-        Ok(Answer { frame: Some(Frame { end, lamps, ..frame }), happenings, ..Answer::default() })
+        Ok(Answer { frame: Some(frame), happenings, ..Answer::default() })
     }
 
     /// Like `show`, but omits the happenings.
@@ -403,41 +451,45 @@ impl RecordingEngine {
         Ok(Answer { happenings: Vec::new(), ..self.show(time)? })
     }
 
+    /// Adds the tape of the whole recording to `answer`.
     fn with_tape(&self, answer: Answer) -> Answer {
         let Incident { track, violation, .. } = &*self.incident;
-        let violation = violation.iter().map(|it| Mark {
-            at: it.at,
+        let violation_mark = violation.iter().map(|violated| Mark {
+            at: violated.at,
             kind: "violation",
             server: None,
-            text: it.text.clone(),
+            text: violated.text.clone(),
         });
         let tape = Tape {
             title: Some(self.incident.name()),
             terms: track.terms.clone().into(),
-            marks: track.marks.iter().cloned().chain(violation).collect(),
+            marks: track.marks.iter().cloned().chain(violation_mark).collect(),
             ..Tape::default()
         };
         Answer { tape: Some(tape), ..answer }
     }
 
     /// Executes a console line, which must be a read-only command.
-    fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
+    fn run_line(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
         let mut time = self.now;
         let mut why = None;
-        match jangada_script::internal::parse(line, &Variables::new())
-            .map_err(|error| error.to_string())?
-        {
+
+        let statement = jangada_script::internal::parse(line, &Variables::new())
+            .map_err(|error| error.to_string())?;
+        match statement {
             None => {}
             Some(Statement::Status) => transcript.table(&Table::Status(self.status())),
             Some(Statement::Members) => transcript.table(&Table::Members(self.status())),
             Some(Statement::Help(topic)) => transcript.print(&Answer::help_text(topic.as_deref())?),
             Some(Statement::TimeTravel(TimeTravel::Goto(to))) => time = Time::default() + to,
             Some(Statement::Why(inquiry)) => {
-                transcript.print(&why.insert(Why::from(self.explain(&inquiry)?)).text);
+                let explanation = Why::from(self.explain(&inquiry)?);
+                transcript.print(&explanation.text);
+                why = Some(explanation);
             }
-            Some(_) => return Err(ONLY_LOOKS.to_owned()),
+            Some(_) => return Err(READ_ONLY_ERROR.to_owned()),
         }
         Ok(Answer { output: Output::take(&transcript), why, ..self.jump(time)? })
     }
@@ -466,10 +518,10 @@ impl Engine for RecordingEngine {
             }
             Request::Play { to } => self.show(to.0),
             Request::Step { by, back } => {
-                let time = self.stop(by, back);
+                let time = self.step_target(by, back);
                 if back { self.jump(time) } else { self.show(time) }
             }
-            Request::Run { line, columns, .. } => self.look(&line, columns),
+            Request::Run { line, columns, .. } => self.run_line(&line, columns),
             Request::Complete { .. } => {
                 Ok(Asked::Completion { start: 0, candidates: Vec::new() }.into())
             }
@@ -477,7 +529,7 @@ impl Engine for RecordingEngine {
                 let inquiry = AnyInquiry::parse(&question).map_err(|error| error.to_string())?;
                 Ok(Answer { why: Some(self.explain(&inquiry)?.into()), ..Answer::default() })
             }
-            Request::Script | Request::Files { .. } => Err(ONLY_LOOKS.to_owned()),
+            Request::Script | Request::Files { .. } => Err(READ_ONLY_ERROR.to_owned()),
         }
     }
 }

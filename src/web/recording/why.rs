@@ -1,6 +1,10 @@
 //! This module answers the laboratory page's `why` questions from black box recordings. In a
 //! sandbox, an answer names the console commands that caused an event. A recording has no such
-//! commands, so an answer only lists the events that led to it.
+//! commands, so an answer only lists the earlier events that led to the event in question.
+//!
+//! Each question replays the recordings again, to collect an `Observation`: the events and messages
+//! that `jangada_why` analyses. The replay yields numbered *items*, each of which is a line of the
+//! trace or a state of a Raft core.
 
 use std::collections::BTreeSet;
 
@@ -24,11 +28,12 @@ impl RecordingEngine {
             return Ok(Answer::not_true(format!("The recordings end at {end} s.")));
         }
 
-        // Visit that moment to get its status, and the voters that have no recording.
+        // Move to that moment to get the cluster's status and the voters that have no recording,
+        // and then move back.
         self.goto(at)?;
         let status = self.status();
         let voters = self.states.0.values().flat_map(|it| it.raft.configuration.voters());
-        let missing: BTreeSet<_> =
+        let unrecorded: BTreeSet<_> =
             voters.filter(|id| !self.incident.begun.contains_key(id)).collect();
         self.jump(now)?;
 
@@ -39,9 +44,10 @@ impl RecordingEngine {
                 "there is no recording of {id}: give `jangada web` its directory, too"
             ));
         }
+
         let mut answer = self.incident.explain(inquiry.question, status)?;
-        if !missing.is_empty() {
-            let who = ServerId::comma_separated(&missing);
+        if !unrecorded.is_empty() {
+            let who = ServerId::comma_separated(&unrecorded);
             answer
                 .statement
                 .push_str(&format!(" (This may be wrong: there is no recording of {who}.)"));
@@ -59,33 +65,42 @@ impl Incident {
         if !question.is_about_event() {
             observation.statuses.push(status);
         }
+
+        // The symptom is the event or the state that the question asks about. An error says why the
+        // question's premise is not true.
         let mut found = Symptom::find(question, at, &observation);
 
-        // The event may lie far back. If so, observe again, to get the messages just before it.
-        if let Some(then) = found.as_ref().ok().map(Symptom::at)
-            && then < at
+        // An observation has all messages only for the time just before its end. If the symptom
+        // lies earlier, observe again, ending at the symptom.
+        if let Some(symptom_time) = found.as_ref().ok().map(Symptom::at)
+            && symptom_time < at
         {
-            observation = self.observe(question, then)?;
-            found = Symptom::find(question, then, &observation);
+            observation = self.observe(question, symptom_time)?;
+            found = Symptom::find(question, symptom_time, &observation);
         }
-        Ok(found.map_or_else(Answer::not_true, |it| it.into_answer(None, &observation, timing)))
+
+        Ok(match found {
+            Ok(symptom) => symptom.into_answer(None, &observation, timing),
+            Err(reason) => Answer::not_true(reason),
+        })
     }
 
-    /// Gathers all events and votes up to this moment, and the other messages of the last
-    /// [`WINDOW`] items.
+    /// Replays the recordings, and collects all events and all messages about votes up to `until`.
+    /// Other messages are too many, so they are collected only from the last [`WINDOW`] items.
     fn observe(&self, question: AnyQuestion, until: Time) -> Result<Observation, String> {
-        let last = self.times.partition_point(|at| *at <= until) * DISTANCE;
-        let thorough = true;
-        let mut run_log = RunLog::new(thorough).watching(question.overwritten_index());
+        // `times` has the time of every `DISTANCE`th item, so this approximates the item at
+        // `until`.
+        let last_number = self.times.partition_point(|at| *at <= until) * DISTANCE;
+        let keeps_all_messages = true;
+        let mut run_log = RunLog::new(keeps_all_messages).watching(question.overwritten_index());
         let mut down = BTreeSet::new();
         replay(&self.folders, |number, at, item| match item {
             _ if at > until => {}
             Item::Core(node, _) => run_log.record_core(at, node),
             Item::Line(line) => {
-                let is_recent = number + WINDOW >= last;
-                if (is_recent || !is_routine(line) || line.contains("Vote"))
-                    && let Ok(line) = line.parse()
-                {
+                let is_recent = number + WINDOW >= last_number;
+                let is_wanted = is_recent || !is_routine(line) || line.contains("Vote");
+                if is_wanted && let Ok(line) = line.parse() {
                     run_log.record(TraceItem::Line(&line));
                     if let Some(loss) = loss_after(&line, &mut down) {
                         run_log.record(TraceItem::Line(&loss));
@@ -106,6 +121,7 @@ fn loss_after(line: &TraceEvent, down: &mut BTreeSet<ServerId>) -> Option<TraceE
         | TraceKind::Failed { server, .. } => _ = down.insert(server),
         TraceKind::Started { server, .. } => _ = down.remove(&server),
         TraceKind::Sent { from, to, number, .. } if down.contains(&to) => {
+            // Build the line as text, with the timestamp of the send. `-x` denotes a lost message.
             let sent = line.to_string();
             let (time, _) = sent.split_once(&format!("{from} -> "))?;
             return format!("{time}{from} -x {to} #{number} the server is down").parse().ok();

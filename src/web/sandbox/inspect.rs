@@ -1,5 +1,8 @@
 //! These methods answer the laboratory page's read-only requests about a sandbox: for the frame to
 //! draw, a server's files, completions and `why` questions. None of them changes the run.
+//!
+//! A *frame* is everything that the page draws for one moment. A local named `present` gives access
+//! to the live sandbox, at the moment that the page shows.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,7 +30,7 @@ use crate::protocol::{
     Verdict, Why,
 };
 
-/// The most characters of a client's command that a frame shows.
+/// The maximum number of characters that a frame shows of a client's command.
 const MAX_CALL: usize = 200;
 
 impl Run {
@@ -42,28 +45,36 @@ impl Run {
         let interceptions =
             interventions.iter().filter(|it| matches!(it, Intervention::Messages { .. }));
 
-        // Read the end of each server's log.
-        let entries = |server: &ServerStatus| {
+        // Read the last entries of each server's log.
+        let read_log = |server: &ServerStatus| {
             let last = server.last_log.index;
             let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
             let after = Index(last.0.saturating_sub(MAX_ENTRIES as u64)).max(base);
             let lines = present.inspect(present.sandbox().log(server.id, after, last));
             lines.unwrap_or_default().into_iter().map(frame::entry).collect::<Vec<_>>()
         };
-        // Collect the logs first: the chronicle must not be borrowed while the sandbox runs.
-        let mut logs = status.servers.iter().map(entries).collect::<Vec<_>>().into_iter();
+        // Reading a log runs the sandbox, which may add to the chronicle (the record of events). So
+        // collect all logs before borrowing the chronicle.
+        let mut logs = status.servers.iter().map(read_log).collect::<Vec<_>>().into_iter();
         let chronicle = &*self.chronicle.borrow();
         let frame = frame::frame(&status, chronicle, |_| logs.next().unwrap_or_default());
 
-        // Messages in flight take precedence over those that have ended.
-        let flying = present.sandbox().messages().into_iter().take(MAX_MESSAGES).map(message);
-        let messages = flying.chain(frame.messages).take(MAX_MESSAGES).collect();
+        // `frame.messages` has the messages that have just arrived or were lost. If there are too
+        // many to show, the messages in flight take precedence.
+        let in_flight = present.sandbox().messages().into_iter().take(MAX_MESSAGES).map(message);
+        let messages = in_flight.chain(frame.messages).take(MAX_MESSAGES).collect();
 
-        // Ask the invariant monitor for the violations, because the trace has only the first. Add
-        // the server panic ahead (the `wall`) once the run has reached the tick before it.
+        // Ask the invariant monitor for the violations, because the trace has only the first.
         let violations = present.sandbox().events().timed_violations().into_iter();
         let mut violations: Vec<_> = violations.map(violated).collect();
-        violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));
+
+        // `wall` is a known panic of a server. The run always stops one clock tick before it, so
+        // show the panic as a violation from that tick on.
+        if let Some(wall) = &self.wall
+            && status.at >= tick_before(wall.at)
+        {
+            violations.push(wall.clone());
+        }
 
         let fingerprint = present.fingerprint();
         let (begun, busy) = debugger.progress();
@@ -93,6 +104,8 @@ impl Run {
         let status =
             present.status().ok_or("the simulated cluster has stopped: reload the page")?;
         let status = status.server(server).ok_or_else(|| format!("there is no {server}"))?;
+
+        // Queries the server's state machine directly. Returns its applied index and its answer.
         let ask = |query: Query| {
             let (applied, answer) =
                 present.inspect(present.sandbox().peek(server, query.encode()))?;
@@ -103,8 +116,9 @@ impl Run {
             return Ok(Files { server, applied: Index(0), files: Vec::new(), more: false });
         };
 
-        // Contents in a snapshot are read from the disk. Skip them unless the disk is in memory,
-        // because the read could hit a disk fault, and so change the run.
+        // Once the server has a snapshot, fetching a file's content may read from the disk. That
+        // read could hit a disk fault, and so change the run. Omit the contents in that case,
+        // unless the disk is in memory.
         let can_read = present.sandbox().disks() == DiskKind::Memory
             || status.sizes.snapshot.index == Index(0);
         let file = |info: FileInfo| {
@@ -120,6 +134,7 @@ impl Run {
         Ok(Files { server, applied, files: files.into_iter().map(file).collect(), more })
     }
 
+    /// Returns the completions for the last word of a console line.
     pub(super) fn complete(&self, line: &str) -> Asked {
         let debugger = self.debugger();
         let status = debugger.present().status();
@@ -130,38 +145,52 @@ impl Run {
             variables: debugger.variables().keys().cloned().collect(),
         };
         let completion = jangada_script::internal::complete(line, line.len(), &context);
-        // JavaScript counts in UTF-16.
+        // Convert the byte offset to UTF-16 code units, in which JavaScript indexes strings.
         let start = line[..completion.start].encode_utf16().count();
         Asked::Completion { start, candidates: completion.candidates }
     }
 
+    /// Answers a `why` question.
     pub(super) fn why(&self, inquiry: &AnyInquiry) -> Result<Why, String> {
-        rescue::note(|it| it.moves = false);
+        // The explanation replays the run in other sandboxes. Record that the page's sandbox does
+        // not advance, so that a panic in a replay is not attributed to it.
+        rescue::note(|notes| notes.moves = false);
+
+        let is_cancelled = || false;
         let timeline = &self.debugger().shown_timeline();
-        let answer =
-            jangada_lab::internal::explain_unless(&|| false, timeline, &[], inquiry, self.now());
+        let answer = jangada_lab::internal::explain_unless(
+            &is_cancelled,
+            timeline,
+            &[],
+            inquiry,
+            self.now(),
+        );
         let why = Why::from(answer.map_err(text)?);
         Ok(Why { without: self.without(&why.causes)?, ..why })
     }
 
-    /// Returns the run up to now without the orders in `causes`, positioned at the moment of the
-    /// first one.
+    /// Returns a scenario for the run up to now without the orders in `causes`, positioned at the
+    /// moment of the first cause. Returns `None` if there are no causes.
     fn without(&self, causes: &[Cause]) -> Result<Option<Script>, String> {
         /// A screen that discards all output.
         struct Unseen;
         impl Screen for Unseen {}
+
         let Some(at) = causes.iter().map(|cause| cause.at).min() else { return Ok(None) };
         let steps = causes.iter().map(|cause| cause.order).collect();
         let timeline = self.debugger().shown_timeline().without(&steps);
         let watcher = || -> Watcher { Box::new(|_, _| {}) };
-        let mut other = Debugger::new(timeline, Rc::new(Unseen), watcher).map_err(text)?;
-        // Lines may fail now, such as the recovery of a server that has not crashed.
-        other.goto(self.now()).map_err(text)?;
-        Ok(Some(Script { text: other.script().map_err(text)?, at, talk: None }))
+        let mut replay = Debugger::new(timeline, Rc::new(Unseen), watcher).map_err(text)?;
+
+        // Run the shortened timeline before taking its scenario. Without the causes, other lines
+        // may fail, such as the recovery of a server that has not crashed.
+        replay.goto(self.now()).map_err(text)?;
+        Ok(Some(Script { text: replay.script().map_err(text)?, at, talk: None }))
     }
 }
 
-/// Adds the network-wide latency to the rule of each link.
+/// Adds the network-wide latency to each link in `status`, so that the page shows a link's total
+/// latency. A link without any delay or fault is not listed.
 fn add_latency(status: &mut ClusterStatus, interventions: &[Intervention]) {
     let ids: Vec<_> = status.servers.iter().map(|server| server.id).collect();
     for intervention in interventions {
@@ -180,12 +209,13 @@ fn violated((at, Violation { property, text }): (Time, Violation)) -> Violated {
     Violated { at: Moment(at), property: property.name().to_owned(), text }
 }
 
+/// Describes a student's attempt at a lesson for the page.
 fn attempt(attempt: &lesson::Attempt) -> Attempt {
     let goal = |(line, unmet)| Goal { line, unmet };
-    let verdict = |it: &lesson::Verdict| Verdict {
-        passed: it.passed,
-        at: Moment(it.at),
-        goals: it.goals.iter().cloned().map(goal).collect(),
+    let verdict = |result: &lesson::Verdict| Verdict {
+        passed: result.passed,
+        at: Moment(result.at),
+        goals: result.goals.iter().cloned().map(goal).collect(),
     };
     Attempt {
         name: attempt.lesson().name.clone(),
@@ -196,10 +226,12 @@ fn attempt(attempt: &lesson::Attempt) -> Attempt {
     }
 }
 
+/// Describes a message in flight for the page.
 fn message(InFlight { number, from, to, message, sent, due, held, .. }: InFlight) -> Message {
     Sent { number, from, to, message, at: sent }.view(if held { "held" } else { "flying" }, due)
 }
 
+/// Describes a client's file command and its outcome for the page.
 fn call(ShownCall { number, command, server, began, ended, done, text }: ShownCall) -> Call {
     let line = FileCall { at: server.map(OneServer::Number), command }.to_string();
     let outcome = match (ended, done) {
@@ -208,8 +240,13 @@ fn call(ShownCall { number, command, server, began, ended, done, text }: ShownCa
         (_, Some(false)) => "refused",
         (_, None) => "unknown",
     };
-    let line = line.chars().take(MAX_CALL).collect();
-    let began = Moment(began);
-    let ended = ended.map(Moment);
-    Call { id: number, line, server, began, ended, outcome, text }
+    Call {
+        id: number,
+        line: line.chars().take(MAX_CALL).collect(),
+        server,
+        began: Moment(began),
+        ended: ended.map(Moment),
+        outcome,
+        text,
+    }
 }

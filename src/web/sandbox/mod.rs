@@ -1,9 +1,13 @@
-//! This engine runs a sandbox in virtual time, in which the laboratory page can give orders and
-//! travel in time.
+//! Runs a sandbox in virtual time, in which the laboratory page can give orders and travel in time.
+//! This is one of the page's back ends, or *engines*.
 //!
-//! Scenarios are untrusted, so the engine's thread is confined. It reads no files but the examples
-//! and those that the scenario of the command line names, and writes none. A run has [`Limits`],
-//! and a request that breaks the engine leaves the run as it was before (`rescue`).
+//! Scenarios are untrusted, so the engine's thread is confined. A scenario can read only the
+//! embedded examples, and the files used by the scenario that was named on the command line. It
+//! cannot write any file. A run also has [`Limits`].
+//!
+//! If a request panics or times out, the run is reopened as it was before that request. This is
+//! called a *rescue*. `rescue::note` accesses the thread-local notes from which the run is
+//! reopened.
 
 mod inspect;
 pub(crate) mod lessons;
@@ -49,9 +53,12 @@ pub(crate) struct Given {
 /// The name for a lesson that the page opens as plain text, without a file name.
 const UNNAMED: &str = "lesson";
 
+/// The engine that runs a sandbox.
 pub(crate) struct SandboxEngine {
     given: Option<Given>,
+    /// The limits of a run, and the deadline of the current request.
     budget: Rc<Budget>,
+    /// The run that the page shows, or `None` if none is open.
     run: Option<Run>,
 }
 
@@ -60,14 +67,21 @@ impl SandboxEngine {
     /// access.
     pub(crate) fn new(given: Option<Given>, limits: Limits) -> Self {
         let budget = Rc::new(Budget::new(limits));
+
+        // Allow only these files, and abort any run on this thread that exceeds the budget.
         let mut files = examples::files();
         files.extend(given.iter().flat_map(|given| given.files.clone()));
-        let watched = budget.clone();
-        Confinement { files, gives_up: Box::new(move |lines| watched.is_spent(lines)) }.enter();
-        rescue::note(|it| it.lessons = given.iter().flat_map(|it| it.lessons.clone()).collect());
+        let shared_budget = budget.clone();
+        Confinement { files, gives_up: Box::new(move |lines| shared_budget.is_spent(lines)) }
+            .enter();
+
+        rescue::note(|notes| {
+            notes.lessons = given.iter().flat_map(|given| given.lessons.clone()).collect();
+        });
         Self { given, budget, run: None }
     }
 
+    /// Executes a request. The caller catches panics.
     fn carry_out(&mut self, request: Request) -> Result<Answer, String> {
         match request {
             Request::Hello => Ok(Asked::Hello(self.hello()).into()),
@@ -78,6 +92,7 @@ impl SandboxEngine {
                 let run = self.run()?;
                 run.transcript.set_columns(columns);
                 match jangada_script::internal::parse(&line, run.session.debugger.variables()) {
+                    // Handle `why` here, so that the page also gets the answer as structured data.
                     Ok(Some(Statement::Why(inquiry))) => {
                         let why = run.why(&inquiry)?;
                         jangada_lab::run::Screen::print(&*run.transcript, &why.text);
@@ -91,11 +106,16 @@ impl SandboxEngine {
             Request::Step { by, back } => self.run()?.step(by, back),
             Request::Stop { stop, end } => self.run()?.go_to_stop(stop, end),
             Request::AddLesson(file) => {
-                let doubts = Transcript::new(|| false);
-                for doubt in doubts_about(&lessons::add(file)?) {
-                    doubts.add(LineKind::Error, &doubt);
+                let transcript = Transcript::new(|| false);
+                let lesson = lessons::add(file)?;
+                // Warn the author of a lesson that loads but seems wrong.
+                for warning in doubts_about(&lesson) {
+                    transcript.add(LineKind::Error, &warning);
                 }
-                Ok(Answer { output: Output::take(&doubts), ..Asked::Hello(self.hello()).into() })
+                Ok(Answer {
+                    output: Output::take(&transcript),
+                    ..Asked::Hello(self.hello()).into()
+                })
             }
             Request::Recall { work } => self.run()?.recall(&work),
             Request::Why { question } => {
@@ -109,6 +129,7 @@ impl SandboxEngine {
         }
     }
 
+    /// Returns the open run, or an error if there is none.
     fn run(&mut self) -> Result<&mut Run, String> {
         self.run.as_mut().ok_or_else(|| "no run is open: reload the page".to_owned())
     }
@@ -127,6 +148,7 @@ impl SandboxEngine {
     /// lesson, the file from the command line, and the default scenario.
     fn open(&mut self, Open { text, example, lesson, seed, at }: Open) -> Result<Answer, String> {
         let (title, text) = match (text, example, lesson, &self.given) {
+            // The text is a lesson file rather than a scenario.
             (Some(text), ..) if Lesson::is_in(&text) => {
                 lessons::add(LessonFile { name: UNNAMED.to_owned(), text })?;
                 return self.open_lesson(UNNAMED, at);
@@ -134,14 +156,17 @@ impl SandboxEngine {
             (Some(text), ..) => (None, text),
             (_, Some(name), ..) => (Some(name.clone()), examples::named(&name)?.to_owned()),
             (_, _, Some(name), _) => return self.open_lesson(&name, at),
+            // A request with a seed asks for the default scenario, even if a file was given.
             (.., Some(given)) if seed.is_none() => match given.lessons.first().cloned() {
                 Some(first) => return self.open_lesson(&first.name, at),
                 None => (Some(given.name.clone()), given.text.clone()),
             },
             _ => (None, playground(seed.unwrap_or(jangada_script::Scenario::SEED))),
         };
+
+        // Note the scenario first, so that it can be reopened if a server panics while it runs.
         let script = Script { text, at: at.unwrap_or_default(), talk: None };
-        rescue::note(|it| it.opening = Some((title.clone(), script.clone())));
+        rescue::note(|notes| notes.opening = Some((title.clone(), script.clone())));
         let run = Run::open(title, &script, None, self.budget.clone())?;
         self.run.insert(run).show_all()
     }
@@ -156,14 +181,20 @@ impl SandboxEngine {
 
     /// Reopens the run after a request has panicked or timed out, and responds with that request's
     /// error.
+    ///
+    /// If a simulated server has panicked, `wall` has the time and the cause, and the reopened run
+    /// stops just before that time. `line` is the console line that was being executed then, if
+    /// any.
     pub(crate) fn rescue(&mut self, rescue: Rescue) -> Answer {
         let Rescue { title, script, line, wall, error, lessons } = rescue;
-        rescue::note(|it| it.lessons = lessons);
+        rescue::note(|notes| notes.lessons = lessons);
         self.run = None;
         self.budget.renew();
+
         let reopen = |script: Script| {
-            // If the typed line causes the panic at the very moment it is given, drop the line.
-            // There is then no panic to stop before.
+            // If the typed line causes the panic without any time passing, the run cannot stop
+            // between the line and the panic. Drop the wall then, so that the line is not repeated
+            // either.
             let wall = wall.filter(|wall| line.is_none() || wall.at > script.at);
             let run = Run::open(title, &script, wall.clone(), self.budget.clone())?;
             let run = self.run.insert(run);
@@ -175,6 +206,8 @@ impl SandboxEngine {
             }
             run.show_all()
         };
+
+        // If the run cannot be reopened, respond with the original error alone.
         let answer = script.map(reopen).and_then(Result::ok).unwrap_or_default();
         Answer { error: Some(error), ..answer }
     }
@@ -183,11 +216,13 @@ impl SandboxEngine {
 impl Engine for SandboxEngine {
     fn answer(&mut self, request: Request) -> Result<Answer, String> {
         self.budget.renew();
-        rescue::note(|it| {
-            it.opening = None;
-            it.line = None;
-            it.moves = false;
+        // Clear what the previous request has noted about itself.
+        rescue::note(|notes| {
+            notes.opening = None;
+            notes.line = None;
+            notes.moves = false;
         });
+
         catch_unwind(AssertUnwindSafe(|| self.carry_out(request))).unwrap_or_else(|payload| {
             let rescue = Rescue::before(panic_message(&*payload).unwrap_or_default());
             Ok(self.rescue(rescue))
@@ -195,19 +230,19 @@ impl Engine for SandboxEngine {
     }
 }
 
-/// Returns the scenario with which the page begins: the Raft of the paper, with messages that take
-/// long enough to be seen.
+/// Returns the default scenario: five servers that run Raft as the paper describes it, with enough
+/// latency that the user can watch their messages.
 fn playground(seed: u64) -> String {
     format!("servers 5\nseed {seed}\nraft paper\nlatency 15ms\n")
 }
 
-/// Returns the last tick of the virtual clock that is not after this time.
+/// Rounds `time` down to a tick of the virtual clock, which ticks once per millisecond.
 fn tick(time: Time) -> Time {
     const TICK: u64 = 1_000_000;
     Time::from_nanos(time.as_nanos() / TICK * TICK)
 }
 
-/// Returns the last tick before this moment.
+/// Returns the last tick of the virtual clock that is strictly before this moment.
 fn tick_before(Moment(time): Moment) -> Time {
     tick(Time::from_nanos(time.as_nanos().saturating_sub(1)))
 }
