@@ -15,13 +15,17 @@ use crate::violation::{Check, Violation};
 /// The time of the wall clock at which every run begins, in January 2027.
 pub(crate) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
+/// The record of one run, which all tasks of the run share.
 pub(crate) struct Journal {
+    /// The virtual time at which the run began.
     pub(crate) began: Instant,
     /// Receives each line of the trace, up to the first violation.
     trace: Option<fn(String)>,
     /// The running hash of all lines, which shows whether two runs were identical.
     digest: RefCell<Xxh3>,
+    /// How often each named event has happened.
     counts: RefCell<BTreeMap<&'static str, u64>>,
+    /// The first violation. Later ones are not kept.
     violation: OnceCell<Violation>,
     /// Wakes `outcome_of` when a task reports a violation.
     violated: Notify,
@@ -41,10 +45,16 @@ pub struct Outcome {
 }
 
 impl Journal {
-    /// Begins a journal now, which passes each of its lines to `trace`.
+    /// Creates the journal of a run that begins now. Each line of the trace is passed to `trace`.
     pub(crate) fn new(trace: Option<fn(String)>) -> Self {
-        let (digest, counts, violation, violated) = Default::default();
-        Self { began: Instant::now(), trace, digest, counts, violation, violated }
+        Self {
+            began: Instant::now(),
+            trace,
+            digest: RefCell::default(),
+            counts: RefCell::default(),
+            violation: OnceCell::new(),
+            violated: Notify::new(),
+        }
     }
 
     /// Adds a line to the trace, prefixed with the virtual time in seconds.

@@ -1,15 +1,17 @@
 //! This crate simulates all of jangada under one seed: the processes of `jangada serve`, the real
 //! clients and tools, and an operator. Everything runs on one thread in virtual time, over a
-//! simulated network and on simulated drives. Only TLS, signals and the kernel stay outside.
+//! simulated network and on simulated drives. Only TLS, signals and the kernel are left out.
 //!
 //! A seed generates a *plan*: a list of steps, each of which starts an *activity* at some time.
-//! When the faults are over, the cluster has to heal. Some plans continue with a disaster, after
-//! which the operator creates a new cluster; the life of each cluster is an *era*.
+//! An activity is a workload, a fault or an administrative task. When the faults are over, the
+//! cluster must become healthy again. Some plans continue with a disaster, such as the loss of all
+//! disks, after which the operator creates a new cluster. The life of each cluster is an *era*.
 //!
 //! The modules share a few more terms:
 //!
 //! - A *user* is an activity that acts as a client, and checks the responses that it gets.
-//! - The *operator* stands for the activities that administer the cluster.
+//! - The *operator* is the simulated administrator, who performs the administrative tasks.
+//! - A *machine* is a simulated host, which runs one server.
 //! - A *property* is a named guarantee, such as `nothing_leaks`. A failed check is a *violation* of
 //!   a property, and ends the run.
 //! - A cluster is *healed* once the faults of its era have ended and it is healthy again.

@@ -1,5 +1,7 @@
 //! A [`Plan`] is the list of steps that the simulation generates from a seed. Each step starts one
-//! activity at a given time, within an *era*: the life of one cluster.
+//! activity at a given time. An *activity* is a workload (a *use*), or a fault or operator's task
+//! (a *disturbance*). Each step belongs to an *era*, the life of one cluster. A plan has one era,
+//! or two with a disaster between them.
 //!
 //! Each step has a number and its own random stream. So a failing plan can be shrunk by leaving
 //! steps out, and replayed from the seed and the numbers of the remaining steps.
@@ -31,11 +33,14 @@ pub struct Plan {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Step {
+    /// The step's position in the seed's whole plan, from 1. Leaving out steps does not change it.
     pub(crate) number: usize,
-    /// The era that it belongs to, from 0.
+    /// The era that the step belongs to, from 0.
     pub(crate) era: usize,
-    /// When it begins, counted from the beginning of that era. A disaster waits for the era's end.
+    /// When the step begins, counted from the beginning of its era. For a disaster, it is counted
+    /// from the end of the era.
     pub(crate) at: Duration,
+    /// The seed of the step's own random stream.
     pub(crate) seed: u64,
     pub(crate) action: Action,
 }
@@ -66,16 +71,19 @@ impl Plan {
 
         let mut steps = Vec::new();
         let eras = if rng.chance(0.3) { 2 } else { 1 };
-        // `most` bounds the number of uses, and of faults, in an era. `length` is in milliseconds.
-        for (era, most) in [14, 5].into_iter().enumerate().take(eras) {
+        // An era has fewer than `limit` uses, and fewer than `limit` faults.
+        for (era, limit) in [14, 5].into_iter().enumerate().take(eras) {
             // In a short era, the activities overlap more with each other and with the bootstrap.
-            let length = most * *rng.pick(&[200, 1000]);
-            let uses = choose(USES, rng.range(most / 3..most), rng).into_iter().map(Action::Use);
+            let length_ms = limit * *rng.pick(&[200, 1000]);
+            let uses = choose(USES, rng.range(limit / 3..limit), rng).into_iter().map(Action::Use);
             let faults =
-                choose(DISTURBANCES, rng.below(most), rng).into_iter().map(Action::Disturb);
+                choose(DISTURBANCES, rng.below(limit), rng).into_iter().map(Action::Disturb);
+
+            // Give each action a random start time within the era.
             let mut actions: Vec<_> =
-                uses.chain(faults).map(|it| (rng.millis(0..length), it)).collect();
+                uses.chain(faults).map(|action| (rng.millis(0..length_ms), action)).collect();
             actions.sort_by_key(|(at, _)| *at);
+
             // A disaster ends each era but the last.
             if era + 1 < eras {
                 actions.push((Duration::ZERO, Action::Destroy(choose(DISASTERS, 1, rng)[0])));
@@ -85,13 +93,14 @@ impl Plan {
             }
         }
 
-        // The extra uses are drawn last, so that adding one does not change a seed's other steps.
-        let first_era = steps.partition_point(|it| it.era == 0);
+        // The extra uses are drawn last, so that a new row in `EXTRA_USES` does not change a seed's
+        // other steps. In that table, the weight is the percentage of plans that get the activity.
+        let first_era_end = steps.partition_point(|step| step.era == 0);
         for activity in EXTRA_USES {
             if rng.below(100) < activity.weight {
                 // The activity begins together with a step of the first era, so that the two
                 // overlap.
-                let at = rng.pick(&steps[..first_era]).at;
+                let at = rng.pick(&steps[..first_era_end]).at;
                 let action = Action::Use(activity);
                 steps.push(Step { number: steps.len() + 1, era: 0, at, seed: rng.seed(), action });
             }
@@ -100,7 +109,8 @@ impl Plan {
         Self { bug: None, trace: None, seed, steps }
     }
 
-    /// Keeps only the steps whose number and activity are `wanted`.
+    /// Keeps only the steps for which `wanted` returns true, given the step's number and the name
+    /// of its activity.
     pub fn retain(&mut self, wanted: impl Fn(usize, &str) -> bool) {
         self.steps.retain(|step| wanted(step.number, step.name()));
     }
@@ -110,7 +120,7 @@ impl Plan {
         self.steps.len()
     }
 
-    /// Returns a line for the cluster, and one for each step.
+    /// Describes the plan, in one line for the cluster's setup and one line for each step.
     pub fn describe(&self) -> String {
         let line = |step: &Step| {
             let time = match step.action {
@@ -131,7 +141,9 @@ impl Plan {
             command += " --steps ";
             command += &if numbers.is_empty() { "0".to_owned() } else { numbers.join(",") };
         }
-        command.extend(self.bug.map(|bug| format!(" --bug {bug}")));
+        if let Some(bug) = self.bug {
+            command += &format!(" --bug {bug}");
+        }
         command
     }
 
@@ -143,24 +155,35 @@ impl Plan {
         })
     }
 
-    /// Leaves out ever shorter runs of consecutive steps while the plan still `fails`. Stops when
-    /// no single step can be removed, or after `MAX_RUNS` runs.
+    /// Removes as many steps as possible, so that the plan still `fails`.
+    ///
+    /// Each pass goes through the plan from its end, and tries to remove one group of consecutive
+    /// steps after the other. The groups begin as half of the plan, and halve with each pass.
+    /// Shrinking stops when no single step can be removed, or after `MAX_RUNS` calls of `fails`.
     fn shrink_while(&self, fails: impl Fn(&Self) -> bool) -> Self {
         let mut best = Self { trace: None, ..self.clone() };
-        let mut stretch = self.steps.len().div_ceil(2);
-        let mut runs = 0..MAX_RUNS;
-        while stretch > 0 {
-            let before = best.steps.len();
-            for (end, _) in (1..=before).rev().step_by(stretch).zip(&mut runs) {
+        let mut group_size = self.steps.len().div_ceil(2);
+        let mut runs_left = MAX_RUNS;
+        while group_size > 0 {
+            let length_before = best.steps.len();
+            for end in (1..=length_before).rev().step_by(group_size) {
+                if runs_left == 0 {
+                    return best;
+                }
+                runs_left -= 1;
+
                 let mut shorter = best.clone();
-                shorter.steps.drain(end.saturating_sub(stretch)..end);
+                shorter.steps.drain(end.saturating_sub(group_size)..end);
                 if fails(&shorter) {
                     best = shorter;
                 }
             }
-            // Halve the stretch, but repeat the pass over single steps as long as it removes any.
-            let has_shrunk = best.steps.len() < before;
-            stretch = (stretch / 2).max(usize::from(has_shrunk));
+
+            // Halve the groups, but repeat the pass over single steps as long as it removes any.
+            let has_shrunk = best.steps.len() < length_before;
+            if group_size > 1 || !has_shrunk {
+                group_size /= 2;
+            }
         }
         best
     }
@@ -174,10 +197,13 @@ fn choose<T>(
     count: u64,
     rng: &mut Rng,
 ) -> Vec<&'static Activity<T>> {
-    let kinds: Vec<_> =
+    // Always include one random row, so that the subset is not empty.
+    let subset: Vec<_> =
         [rng.pick(table)].into_iter().chain(table.iter().filter(|_| rng.chance(0.6))).collect();
-    let lots: Vec<_> = kinds.into_iter().flat_map(|it| vec![it; it.weight as usize]).collect();
-    (0..count).map(|_| *rng.pick(&lots)).collect()
+    // Repeat each activity as often as its weight says, so that a uniform pick honours the weights.
+    let weighted: Vec<_> =
+        subset.into_iter().flat_map(|activity| vec![activity; activity.weight as usize]).collect();
+    (0..count).map(|_| *rng.pick(&weighted)).collect()
 }
 
 #[cfg(test)]

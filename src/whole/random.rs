@@ -1,6 +1,6 @@
 //! Every random value of a simulated run comes from an [`Rng`] that is derived from the seed. Each
-//! step, process and drive has its own generator, so that leaving out a step changes the other
-//! steps as little as possible.
+//! step of the run's plan, each process and each drive has its own generator. So when a failing
+//! plan is shrunk by leaving out a step, the other steps change as little as possible.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl Rng {
         Self(ChaCha8Rng::seed_from_u64(seed))
     }
 
-    /// Draws the seed of another generator.
+    /// Returns a random `u64`, for example as the seed of another generator.
     pub(crate) fn seed(&mut self) -> u64 {
         self.0.next_u64()
     }
@@ -59,8 +59,8 @@ impl Rng {
     }
 }
 
-/// Draws how long a fault lasts: less than an election timeout, longer, or longer than the timeout
-/// of a request.
+/// Draws how long a fault lasts. The three upper bounds, in milliseconds, give a mix of faults that
+/// are shorter than an election timeout, longer than that, and longer than a request's timeout.
 pub(crate) fn duration(rng: &mut Rng) -> Duration {
     let longest = *rng.pick(&[300, 2000, 2000, 9000]);
     rng.millis(10..longest)

@@ -24,7 +24,8 @@ use crate::{archive, faults, idle, operator, users};
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Plan {
-    /// Runs the plan on this thread, which must have no runtime yet.
+    /// Runs the plan on this thread, which must have no runtime yet. A panic during the run is
+    /// reported as a violation.
     pub fn run(&self) -> Outcome {
         #[cfg(feature = "museum")]
         self.bug.map_or_else(jangada_museum::switch_off, jangada_museum::switch_on);
@@ -35,6 +36,7 @@ impl Plan {
         let (outcome, panic) = catch_panics(self.trace.is_none(), || {
             run(ClockKind::Virtual, main).expect("invariant: the thread has no runtime")
         });
+
         let mut outcome = outcome.unwrap_or_default();
         if let Some(panic) = panic {
             let text = format!("{} at {}", panic.message, panic.location);
@@ -43,6 +45,7 @@ impl Plan {
         outcome
     }
 
+    /// Bootstraps the first cluster, runs all eras, and makes the final checks.
     async fn run_eras(&self, journal: Rc<Journal>) -> Check {
         let rng = &mut Rng::new(self.seed);
         let mut cluster =
@@ -50,11 +53,11 @@ impl Plan {
         operator::found(&cluster, rng)?;
         self.run_era(0, &cluster, rng).await?;
 
-        // If the plan has a disaster, the cluster that survives or replaces it runs the second era.
+        // If the plan has a disaster, run it. It returns the cluster for the second era.
         for step in &self.steps {
             if let Action::Destroy(disaster) = step.action {
-                let mut own = Rng::new(step.seed);
-                let next = step.perform(&cluster, (disaster.run)(&cluster, &mut own)).await?;
+                let mut step_rng = Rng::new(step.seed);
+                let next = step.perform(&cluster, (disaster.run)(&cluster, &mut step_rng)).await?;
                 cluster.history.check()?;
                 cluster = next;
                 self.run_era(1, &cluster, rng).await?;
@@ -65,7 +68,8 @@ impl Plan {
             cluster.count("files expired");
         }
 
-        // Make the final checks. Those of disk space, garbage and idling run on an empty store.
+        // Make the final checks. The checks in `clean_up` need an empty store, so it first deletes
+        // all files.
         users::quotas::lift(&cluster, rng).await?;
         users::expiry::check_all_expire(&cluster, rng).await?;
         users::native::check_abandoned_upload(&cluster, rng).await?;
@@ -98,6 +102,7 @@ impl Plan {
                 cluster.report(step.perform(&cluster, (activity.run)(&cluster, &mut rng)).await);
             });
         }
+
         disturbances.join_all().await;
         waiting::heal(cluster, rng).await?;
         uses.join_all().await;
@@ -125,6 +130,8 @@ impl Step {
 
 /// Runs `work`, and reports a violation if it takes longer than `TIMEOUT`.
 async fn in_time<T>(what: &str, work: impl Future<Output = Check<T>>) -> Check<T> {
-    let endless = |_| Violation::new("termination", format!("{what} takes over {TIMEOUT:?}"));
-    timeout(TIMEOUT, work).await.map_err(endless)?
+    match timeout(TIMEOUT, work).await {
+        Ok(result) => result,
+        Err(_) => Err(Violation::new("termination", format!("{what} takes over {TIMEOUT:?}"))),
+    }
 }

@@ -24,6 +24,7 @@ pub(crate) const ARCHIVE_SETTINGS: [(&str, &str); 3] = [
 /// The location of the archive.
 pub(crate) const URL: &str = "file:///archive";
 
+/// The file that holds `KEY` on each server's drive.
 pub(crate) const KEY_FILE: &str = "/etc/jangada/archive-key";
 
 /// The encryption key of the archive.
@@ -41,15 +42,19 @@ pub(crate) const REPLICAS: &str = "/etc/jangada/replicas";
 pub(crate) const AUDIT_LOG: &str = "/var/log/jangada/audit";
 const S3_SECRET: &str = "/etc/jangada/s3-secret";
 const NEW_S3_SECRET: &str = "/etc/jangada/new-s3-secret";
+
 pub(crate) const API_PORT: u16 = 3000;
 pub(crate) const S3_PORT: u16 = 3500;
 pub(crate) const PEER_PORT: u16 = 4000;
-/// A value of the setting `scrub` that is short enough for whole scrub rounds to finish in a run.
+
+/// A value of the setting `scrub` that is so short that a server finishes checking all its stored
+/// data within a run.
 pub(crate) const FREQUENT_SCRUB: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
     pub(crate) uuid: Uuid,
+    /// The initial members.
     pub(crate) founders: Vec<ServerId>,
     /// The feature level with which `jangada init` creates the data directories. With `None`, the
     /// servers bootstrap by themselves from the setting `founders`.
@@ -59,7 +64,8 @@ pub(crate) struct Setup {
     pub(crate) has_archive: bool,
     /// Whether restore points are written only on request, and when a server stops.
     pub(crate) archives_rarely: bool,
-    /// Whether the first cluster's `s3-secret` has become the `s3-previous-secret`.
+    /// Whether the servers have a new `s3-secret`, as after a disaster. The secret of the run's
+    /// first cluster is then their `s3-previous-secret`.
     pub(crate) has_rotated_secret: bool,
     /// The lines of the settings that are the same on all servers.
     tuning: Vec<String>,
@@ -68,7 +74,11 @@ pub(crate) struct Setup {
 impl Setup {
     pub(crate) fn random(rng: &mut Rng) -> Self {
         let founders = (1..=*rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 3, 5])).map(ServerId).collect();
-        let init_level = rng.chance(0.3).then(|| 1 + rng.below(NEWEST_LEVEL.into()) as u32);
+        let uses_init = rng.chance(0.3);
+        let init_level =
+            if uses_init { Some(1 + rng.below(NEWEST_LEVEL.into()) as u32) } else { None };
+
+        // Pick one value for each setting. A value that is listed twice is twice as likely.
         let choices: [(&str, &[&str]); 9] = [
             ("heartbeat", &["50ms", "100ms"]),
             ("leases", &["false", "false", "true"]),
@@ -81,6 +91,7 @@ impl Setup {
             ("http-silence", &["2s", "15s"]),
         ];
         let tuning = choices.map(|(key, values)| format!("{key} = {:?}", rng.pick(values))).into();
+
         let has_replicas_file = init_level.is_none() && rng.chance(0.2);
         Self {
             uuid: rng.uuid(),
@@ -94,19 +105,21 @@ impl Setup {
         }
     }
 
-    /// Makes the servers keep their logs long enough for a server that was down.
+    /// Resets `snapshot-keep` to its default. The servers then keep enough of their logs for a
+    /// server that was down to catch up without a snapshot.
     pub(crate) fn keep_long_log(&mut self) {
         self.tuning.retain(|line| !line.starts_with("snapshot-keep"));
     }
 
     /// Makes the servers send a snapshot to a server that has missed a few entries.
-    // This only removes the current value of `snapshot-keep`.
     pub(crate) fn keep_short_log(&mut self) {
+        // Despite its name, this call only removes the current value of `snapshot-keep`.
         self.keep_long_log();
         self.tuning.push("snapshot-keep = \"1\"".to_owned());
     }
 
-    /// Makes the servers of a small store take a snapshot only when they are asked to.
+    /// Resets all snapshot settings to their defaults. With a small store, the servers then take a
+    /// snapshot only when they are asked to.
     pub(crate) fn take_few_snapshots(&mut self) {
         self.tuning.retain(|line| !line.starts_with("snapshot-"));
     }
@@ -120,8 +133,10 @@ impl Setup {
         self.tuning.contains(&format!("scrub = \"{FREQUENT_SCRUB:?}\""))
     }
 
-    /// Writes the settings, tokens and secret of a server that knows these `peers`.
+    /// Writes the settings, tokens and secrets of server `id` to its drive. `data` is the path of
+    /// its data directory, and `peers` are the servers whose addresses it knows.
     pub(crate) fn install(&self, drive: &Drive, id: ServerId, data: &str, peers: &[ServerId]) {
+        // The IDs start at 1, so the highest ID is the number of replicas.
         drive.write_text(REPLICAS, &peers.iter().max().unwrap_or(&id).0.to_string());
 
         let peers: Vec<_> =
@@ -160,10 +175,10 @@ impl Setup {
             } else {
                 &ARCHIVE_SETTINGS
             };
-            let all = [("archive", URL), ("archive-key", KEY_FILE)]
+            let archive_settings = [("archive", URL), ("archive-key", KEY_FILE)]
                 .into_iter()
                 .chain(schedule.iter().copied());
-            settings.extend(all.map(|(name, value)| format!("{name} = {value:?}\n")));
+            settings.extend(archive_settings.map(|(name, value)| format!("{name} = {value:?}\n")));
             drive.write_text(KEY_FILE, KEY);
         }
         if self.has_rotated_secret {
@@ -184,7 +199,7 @@ impl Setup {
     }
 }
 
-/// Returns the text of the file with the tokens.
+/// Returns the content of a server's token file, which lists `TOKEN` and `READ_TOKEN`.
 pub(crate) fn tokens() -> String {
     let [operator, reader] = [TOKEN, READ_TOKEN].map(hash_token);
     format!("operator read,write,admin,chaos {operator}\nreader read {reader}\n")

@@ -43,8 +43,8 @@ struct State {
     last_id: u64,
     /// The owner and the accept queue of each listening address.
     listeners: BTreeMap<SocketAddr, (Owner, mpsc::Sender<(Socket, SocketAddr)>)>,
-    /// The connections that have at least one open end, by ID. The first end is the one that
-    /// dialed.
+    /// The connections that have at least one open end, by ID. End 0 has dialed, and end 1 has
+    /// accepted.
     connections: BTreeMap<u64, [End; 2]>,
     /// The running process of each server's host.
     processes: BTreeMap<u64, Owner>,
@@ -66,7 +66,7 @@ struct Owner {
     process: u64,
 }
 
-/// A set of hosts, with a bit for each.
+/// A set of hosts, as a bit mask: bit N stands for host N.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hosts(pub(crate) u64);
 
@@ -81,7 +81,8 @@ pub(crate) enum Effect {
     Reset(f64),
 }
 
-/// A guard for a fault of the network. The fault ends when the guard is dropped.
+/// A guard for a fault of the network, which holds the fault's ID. The fault ends when the guard is
+/// dropped.
 #[must_use]
 pub(crate) struct Fault(Network, u64);
 
@@ -102,9 +103,13 @@ jangada_engine::impl_debug!(Interface);
 
 impl Network {
     pub(crate) fn new(rng: Rng) -> Self {
-        let (faults, listeners, connections, processes) = Default::default();
-        let links = Links { rng, faults, writes: 0 };
-        Self(Arc::new(Mutex::new(State { links, last_id: 0, listeners, connections, processes })))
+        Self(Arc::new(Mutex::new(State {
+            links: Links { rng, faults: BTreeMap::new(), writes: 0 },
+            last_id: 0,
+            listeners: BTreeMap::new(),
+            connections: BTreeMap::new(),
+            processes: BTreeMap::new(),
+        })))
     }
 
     /// Returns the interface of a new process on this host.
@@ -115,7 +120,7 @@ impl Network {
         Interface { network: self.clone(), owner }
     }
 
-    /// Begins a fault of the links that lead from some hosts to others.
+    /// Begins a fault of all links that lead from a host in `from` to a host in `to`.
     pub(crate) fn one_way(&self, from: Hosts, to: Hosts, effect: Effect) -> Fault {
         let mut state = self.state();
         let id = state.new_id();
@@ -123,7 +128,7 @@ impl Network {
         Fault(self.clone(), id)
     }
 
-    /// Begins a fault in both directions.
+    /// Begins a fault of all links between two sets of hosts, in both directions.
     pub(crate) fn between(&self, these: Hosts, those: Hosts, effect: Effect) -> [Fault; 2] {
         [self.one_way(these, those, effect), self.one_way(those, these, effect)]
     }
@@ -177,6 +182,8 @@ impl Drop for Fault {
     fn drop(&mut self) {
         let mut state = self.0.state();
         state.links.faults.remove(&self.1);
+
+        // Wake all readers and writers, because any of them may be waiting for a cut to end.
         for end in state.connections.values_mut().flatten() {
             end.wake();
         }
@@ -188,6 +195,7 @@ impl Interface {
         ip_of(self.owner.host)
     }
 
+    /// Listens on an address. Fails if another `Listener` for that address still exists.
     pub(crate) fn bind(&self, address: SocketAddr) -> io::Result<Listener> {
         let mut state = self.network.state();
         if state.listeners.get(&address).is_some_and(|(_, queue)| !queue.is_closed()) {
@@ -198,7 +206,7 @@ impl Interface {
         Ok(Listener { address, connections })
     }
 
-    /// Connects to an address. It waits for as long as the link is cut.
+    /// Connects to an address. While the link is cut, the call waits without a timeout.
     pub(crate) async fn dial(&self, address: SocketAddr) -> io::Result<Socket> {
         let from = self.owner.host;
         let to = (0..64).find(|host| ip_of(*host) == address.ip());
@@ -209,20 +217,21 @@ impl Interface {
             sleep(RETRANSMISSION).await;
         }
 
-        // A server process that has ended in the meantime must not get a connection.
+        // Find the listener, and reserve a slot in its accept queue. If the dialing process is a
+        // server that has ended during the wait above, it must not get a connection.
         let mut state = self.network.state();
         let is_alive = from == CLIENTS || state.processes.get(&from) == Some(&self.owner);
         let listener = if is_alive { state.listeners.get(&address).cloned() } else { None };
-        let (other, queue) = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
-        let place = queue.try_reserve().map_err(|_| io::ErrorKind::ConnectionRefused)?;
+        let (acceptor, queue) = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
+        let slot = queue.try_reserve().map_err(|_| io::ErrorKind::ConnectionRefused)?;
 
         // The caller gets end 0 of the new connection, and the listener gets end 1.
         let id = state.new_id();
-        let ends = [self.owner, other].map(|owner| End::new(owner, &mut state.links.rng));
+        let ends = [self.owner, acceptor].map(|owner| End::new(owner, &mut state.links.rng));
         state.connections.insert(id, ends);
         let ephemeral_port = id as u16 | 0x8000;
         let source = SocketAddr::new(self.ip(), ephemeral_port);
-        place.send((Socket::new(self.network.clone(), id, 1), source));
+        slot.send((Socket::new(self.network.clone(), id, 1), source));
         Ok(Socket::new(self.network.clone(), id, 0))
     }
 

@@ -12,34 +12,38 @@ use tokio::time::timeout;
 
 use super::{CLIENTS, Network};
 
-/// How long a raw request waits for the head of its response, and then for the body.
+/// How long a request waits for the head of its response. The body then gets the same time again.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Why a raw request has no response.
+/// Why a request got no response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NoAnswer {
-    /// There was no connection, so the request has no effect.
+    /// Connecting has failed, so the request has no effect.
     NotSent,
     /// The server may have received the request.
     Lost,
 }
 
 impl Network {
-    /// Makes one attempt at a request, and reads the whole response.
+    /// Makes one attempt at a request, and reads the whole response. `build` gets the server's
+    /// address, and returns the request.
     pub(crate) async fn send(
         &self,
         address: SocketAddr,
         build: impl FnOnce(&str) -> Request<Bytes>,
     ) -> Result<Response<Bytes>, NoAnswer> {
         let (head, mut body) = self.open(address, build).await?.into_parts();
-        let read = async {
-            let mut whole = Vec::new();
+        let read_body = async {
+            let mut whole_body = Vec::new();
             while let Some(bytes) = body.next().await.ok()? {
-                whole.extend_from_slice(&bytes);
+                whole_body.extend_from_slice(&bytes);
             }
-            Some(Response::from_parts(head, whole.into()))
+            Some(Response::from_parts(head, whole_body.into()))
         };
-        timeout(TIMEOUT, read).await.ok().flatten().ok_or(NoAnswer::Lost)
+        match timeout(TIMEOUT, read_body).await {
+            Ok(Some(response)) => Ok(response),
+            Ok(None) | Err(_) => Err(NoAnswer::Lost),
+        }
     }
 
     /// Sends a request over a new connection, and waits for the head of the response. `build` gets
@@ -56,8 +60,9 @@ impl Network {
         head.headers.entry(HOST).or_insert(host);
 
         let interface = self.interface(CLIENTS);
-        let socket = timeout(Duration::from_secs(1), interface.dial(address)).await;
-        let socket = socket.ok().and_then(Result::ok).ok_or(NoAnswer::NotSent)?;
+        let dialed = timeout(Duration::from_secs(1), interface.dial(address)).await;
+        let Ok(Ok(socket)) = dialed else { return Err(NoAnswer::NotSent) };
+
         let sent = HttpConnection::plain(Box::new(socket)).send(Request::from_parts(head, body));
         timeout(TIMEOUT, sent).await.ok().and_then(Result::ok).ok_or(NoAnswer::Lost)
     }

@@ -17,8 +17,10 @@ use crate::random::Rng;
 /// The minimum one-way latency of a link.
 pub(super) const LATENCY: Duration = Duration::from_millis(1);
 
+/// A handle to one end of a connection. The state of both ends is kept in the `Network`.
 pub(crate) struct Socket {
     network: Network,
+    /// The ID of the connection.
     connection: u64,
     /// Which of the connection's two ends this is: 0 has dialed, and 1 has accepted.
     side: usize,
@@ -40,7 +42,8 @@ pub(super) struct End {
     writer: Waiter,
 }
 
-/// A task that waits for the other end, or for a time.
+/// The task, if any, that is blocked in a read or a write. It is woken by a change at the other
+/// end, or by its timer.
 #[derive(Default)]
 struct Waiter {
     waker: Option<Waker>,
@@ -68,17 +71,16 @@ impl Waiter {
 
 impl End {
     pub(super) fn new(owner: Owner, rng: &mut Rng) -> Self {
-        let (incoming, reader, writer) = Default::default();
         let window = *rng.pick(&[16 << 10, 128 << 10, 1 << 20]);
         Self {
             owner,
             is_open: true,
-            incoming,
+            incoming: VecDeque::new(),
             window,
             ends_at: None,
             is_reset: false,
-            reader,
-            writer,
+            reader: Waiter::default(),
+            writer: Waiter::default(),
         }
     }
 
@@ -128,34 +130,36 @@ impl End {
 
         // Apply the faults of this link. A cut takes effect at the reader, in `next_arrival`.
         let mut latency = LATENCY;
-        let mut transfer = Duration::ZERO;
-        let mut risk = 0.0;
+        let mut transfer_time = Duration::ZERO;
+        let mut reset_probability = 0.0;
         for effect in links.effects(self.owner.host, other.owner.host) {
             match effect {
                 Effect::Cut => {}
-                Effect::Reset(probability) => risk = probability,
+                Effect::Reset(probability) => reset_probability = probability,
                 Effect::Slow { delay, bytes_per_ms } => {
                     latency += delay;
-                    transfer = Duration::from_micros(length * 1000 / bytes_per_ms);
+                    transfer_time = Duration::from_micros(length * 1000 / bytes_per_ms);
                 }
             }
         }
 
-        // A reset may cut this write off at any offset. Half of the time, the whole write arrives.
+        // A reset may cut this write off at any offset. The offset is drawn from twice the length,
+        // so that half of the time the whole write arrives before the reset.
         let rng = &mut links.rng;
-        let is_reset = rng.chance(risk) || !other.is_open;
+        let is_reset = rng.chance(reset_probability) || !other.is_open;
         if is_reset {
             bytes.truncate(rng.below(2 * length) as usize);
         }
 
         // Some writes arrive in two pieces, so that readers see messages split at any offset.
-        let border = if rng.chance(0.1) { rng.below(length) as usize } else { 0 };
-        for piece in [bytes.split_to(border.min(bytes.len())), bytes] {
+        let split_at = if rng.chance(0.1) { rng.below(length) as usize } else { 0 };
+        for piece in [bytes.split_to(split_at.min(bytes.len())), bytes] {
             if !piece.is_empty() {
                 other.window -= piece.len();
-                other.incoming.push_back((other.arrival_after(latency) + transfer, piece));
+                other.incoming.push_back((other.arrival_after(latency) + transfer_time, piece));
+                // The first piece has already paid the transfer time of the whole write.
                 latency += LATENCY;
-                transfer = Duration::ZERO;
+                transfer_time = Duration::ZERO;
             }
         }
 
@@ -172,7 +176,7 @@ impl Socket {
         Self { network, connection, side }
     }
 
-    /// Whether a read would complete at once.
+    /// Returns whether a read would complete at once.
     pub(crate) fn is_readable(&self) -> bool {
         let next = self.with_ends(|own, other, links| own.next_arrival(other, links));
         next.flatten().is_some_and(|time| time <= Instant::now())
@@ -191,6 +195,8 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         self.with_ends(|own, other, _| own.close(other));
+
+        // Forget the connection once the other end is closed, too.
         let connections = &mut self.network.state().connections;
         if connections.get(&self.connection).is_some_and(|ends| !ends[1 - self.side].is_open) {
             connections.remove(&self.connection);
@@ -209,6 +215,9 @@ impl AsyncRead for Socket {
             if own.incoming.is_empty() && own.is_reset {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
+
+            // Copy the bytes that have arrived, which frees that much of the window. If the queue
+            // is empty, nothing is copied, which signals EOF.
             while let Some((arrival, bytes)) = own.incoming.front_mut()
                 && *arrival <= Instant::now()
                 && buffer.remaining() > 0
@@ -223,6 +232,7 @@ impl AsyncRead for Socket {
             other.writer.wake();
             Poll::Ready(Ok(()))
         });
+        // If the socket's process has ended, the read never completes.
         read.unwrap_or(Poll::Pending)
     }
 }
@@ -244,8 +254,8 @@ impl AsyncWrite for Socket {
         /// The most bytes that one write accepts, and that arrive at once.
         const SEGMENT: usize = 64 << 10;
         let written = self.with_ends(|own, other, links| {
-            // Wait while the window is full. After a reset, wait until the reset arrives, which it
-            // cannot do over a cut link.
+            // Wait while the other end's window is full. If the connection was reset, wait until
+            // the reset reaches this end, and then fail. No reset arrives while the link is cut.
             if own.is_reset || other.window == 0 {
                 let can_reset_arrive =
                     own.is_reset && !links.is_cut(other.owner.host, own.owner.host);
@@ -255,10 +265,12 @@ impl AsyncWrite for Socket {
             if own.is_reset || other.ends_at.is_some() {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
-            let room = other.window.min(SEGMENT);
+
+            // Send as much as fits into the window and into one segment.
+            let limit = other.window.min(SEGMENT);
             let mut bytes = Vec::new();
             for slice in slices {
-                bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]);
+                bytes.extend_from_slice(&slice[..slice.len().min(limit - bytes.len())]);
             }
             let length = bytes.len();
             if length > 0 {
@@ -266,6 +278,7 @@ impl AsyncWrite for Socket {
             }
             Poll::Ready(Ok(length))
         });
+        // If the socket's process has ended, the write never completes.
         written.unwrap_or(Poll::Pending)
     }
 

@@ -1,5 +1,6 @@
-//! The backup step of the simulation of embedded nodes. The operator saves the replicated ledger,
-//! either as a backup or as a restore point in the archive, and then restores it.
+//! The backup step of the simulation of embedded nodes. The nodes replicate a *ledger*, an
+//! append-only list of numbers. The simulated operator saves the ledger, either as a backup or as a
+//! restore point in the archive, and then restores it.
 
 use bytes::Bytes;
 use jangada_client::internal::api::{ARCHIVE, PointProgress};
@@ -17,27 +18,28 @@ impl<M: AnyLedger> Service<'_, M> {
     /// the backup is first restored into a new cluster. `saved` is the ledger as read before the
     /// backup.
     pub(super) async fn save_and_restore(&self, saved: &[u64], rng: &mut Rng) -> Check {
-        let [from, to] = [(); 2].map(|()| self.running_founder(rng));
+        let source = self.running_founder(rng);
+        let target = self.running_founder(rng);
         let is_archived = rng.chance(0.5);
         let save = async || {
             if is_archived {
-                self.archived(from.id().0).await
+                self.archived(source.id().0).await
             } else {
-                self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await
+                self.ask(source.id().0, "GET", "/v1/machine/backup", Bytes::new()).await
             }
         };
         let backup = eventually("tool_ends", save).await?;
 
         // Append an entry after the backup. The restore must remove it.
-        let later = rng.seed();
-        let appended = to.client().propose(later).await;
-        let (_, number) = appended.map_err(command_failed)?;
+        let later_value = rng.seed();
+        let appended = target.client().propose(later_value).await;
+        let (_, entry_number) = appended.map_err(command_failed)?;
 
         if rng.chance(0.5) {
-            self.restore_elsewhere(&backup, number, rng).await?;
+            self.restore_elsewhere(&backup, entry_number, rng).await?;
         }
         eventually("tool_ends", async || {
-            self.ask(to.id().0, "POST", RESTORE, backup.clone()).await
+            self.ask(target.id().0, "POST", RESTORE, backup.clone()).await
         })
         .await?;
         if rng.chance(0.5) {
@@ -45,13 +47,15 @@ impl<M: AnyLedger> Service<'_, M> {
         }
 
         let found = self.read_everywhere().await?;
-        // A command of unknown outcome may have been applied just before the backup.
-        let is_restored = found.starts_with(saved) && !found.contains(&later);
+        // The restored ledger may be longer than `saved`: a command of unknown outcome may have
+        // been applied after `saved` was read, but before the backup.
+        let is_restored = found.starts_with(saved) && !found.contains(&later_value);
         ensure!(is_restored, "backup_is_one_moment", "{saved:?} was restored as {found:?}");
         Ok(())
     }
 
-    /// Restores a backup into a new cluster, whose entries must get numbers above `last_number`.
+    /// Restores a backup into a new cluster, and checks that no entry number is reused: the next
+    /// entry there must get a number above `last_number`, the latest one of the original cluster.
     async fn restore_elsewhere(&self, backup: &Bytes, last_number: u64, rng: &mut Rng) -> Check {
         let other = Box::pin(Self::start(self.cluster, rng)).await?;
         let restore = async || other.ask(1, "POST", RESTORE, backup.clone()).await;
@@ -66,21 +70,24 @@ impl<M: AnyLedger> Service<'_, M> {
     /// Asks node `id` to write a restore point, and returns the latest restore point as a backup.
     async fn archived(&self, id: u64) -> Result<Bytes, String> {
         let answer = self.ask(id, "POST", ARCHIVE, Bytes::new()).await?;
+        // The response has a ticket only while the restore point is still being written.
         let is_written = serde_json::from_slice::<PointProgress>(&answer)
             .is_ok_and(|progress| progress.ticket.is_none() && progress.status.error.is_none());
         if !is_written {
             return Err(format!("there is no point: {answer:?}"));
         }
+
         let points = crate::archive::points_in(self.programs[0].bucket.clone())
             .await
-            .map_err(|it| it.text)?;
+            .map_err(|violation| violation.text)?;
         let Some(last) = points.iter().next_back() else {
             // A state machine that has never applied a command gets no restore point, because it
-            // may be waiting for a restore.
+            // may be waiting for a restore. Use an ordinary backup of such a state machine.
             let backup = self.ask(id, "GET", "/v1/machine/backup", Bytes::new()).await?;
             let is_unused = String::from_utf8_lossy(&backup).contains(r#""unused":true"#);
             return if is_unused { Ok(backup) } else { Err("the archive is empty".to_owned()) };
         };
+
         let mut backup = Vec::new();
         let mut write = |bytes: &[u8]| {
             backup.extend(bytes);

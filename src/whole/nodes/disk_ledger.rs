@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ledger::AnyLedger;
 
+/// The name of the database file.
 const FILE: &str = "rows.json";
 
 pub(super) struct DiskLedger {
@@ -24,6 +25,7 @@ pub(super) struct DiskLedger {
 /// audit of the database can notice that the number is corrupted.
 pub(super) type Row = (u64, u64);
 
+/// The content of the database file.
 #[derive(Default, Serialize, Deserialize)]
 struct Stored {
     rows: Vec<Row>,
@@ -34,7 +36,9 @@ impl DiskLedger {
     /// Corrupts the first row of the database in the directory of a stopped node. Returns the
     /// corrupted row.
     pub(super) fn corrupt(folder: &Path) -> DiskResult<Row> {
-        // A node that has stopped during a rebuild starts from its previous database again.
+        // The database is normally in `state/`. While a new build recomputes it from the log, the
+        // old database is kept in `previous/`. A node that has stopped at that stage restarts from
+        // `previous/`, so that is the copy to corrupt.
         let name = if folder.join("previous").try_exists()? { "previous" } else { "state" };
         let Self { file, mut committed, .. } = Self::open(&folder.join(name))?;
         let (_, entry_number) = committed.rows.first_mut().ok_or("the database is empty")?;
@@ -43,8 +47,8 @@ impl DiskLedger {
         Ok(committed.rows[0])
     }
 
-    /// Returns whether the database in a node's directory has a first row that differs from
-    /// `corrupted`.
+    /// Returns whether the node with this directory has replaced the `corrupted` row, that is,
+    /// whether its database has a different first row.
     pub(super) fn has_replaced(folder: &Path, corrupted: Row) -> bool {
         let ledger = Self::open(&folder.join("state"));
         ledger.is_ok_and(|ledger| ledger.rows.first().is_some_and(|row| *row != corrupted))

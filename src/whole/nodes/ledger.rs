@@ -42,7 +42,8 @@ impl Machine for Ledger {
 }
 
 impl AnyLedger for Ledger {
-    /// Nodes with odd IDs clone the state for snapshots, so that both methods get tested.
+    /// Makes nodes with odd IDs write their snapshots from a clone of the state, so that snapshots
+    /// get tested both with and without a clone.
     fn configure(builder: Builder<Self>, id: u64) -> Builder<Self> {
         if id % 2 == 1 { builder.clone_for_snapshots() } else { builder }
     }
@@ -51,7 +52,7 @@ impl AnyLedger for Ledger {
 /// The responses that the clients of a ledger have received.
 #[derive(Default)]
 pub(super) struct Answers {
-    /// Positions, and the values that were seen there.
+    /// Each `(position, value)` that a client has seen in the ledger.
     pub(super) seen: BTreeSet<(usize, u64)>,
     /// The values of commands whose error said that they had no effect.
     pub(super) refused: BTreeSet<u64>,
@@ -68,7 +69,8 @@ impl Answers {
         let lost = self.seen.iter().find(|(position, value)| ledger.get(*position) != Some(value));
         ensure!(lost.is_none(), "acknowledged_change_is_made", "{ledger:?} lacks {lost:?}");
 
-        // Each value becomes forbidden at its first occurrence, so this also finds duplicates.
+        // The ledger must contain no refused value. The search also adds each value that it passes
+        // to `forbidden`, so that it stops at the second occurrence of a duplicate.
         let mut forbidden = self.refused.clone();
         let stray = ledger.iter().find(|value| !forbidden.insert(**value));
         ensure!(

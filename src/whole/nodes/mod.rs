@@ -1,6 +1,6 @@
 //! This activity of the simulation runs a service that embeds jangada as a library. Its nodes
-//! replicate a *ledger*, an append-only list of numbers, in memory or on disk. They use a network
-//! of their own.
+//! replicate a *ledger*, an append-only list of numbers, in memory or on disk. They form a separate
+//! cluster on a separate network, beside the simulation's main cluster.
 //!
 //! Two simulated clients (`user`) append, read and watch. Meanwhile the `operator` restarts and
 //! upgrades the programs that embed the nodes, and changes the members. At the end, the state is
@@ -34,24 +34,29 @@ use crate::random::Rng;
 use crate::setup::TOKEN;
 use crate::violation::{Check, Violation, ensure};
 
-/// How long a user waits for an answer.
+/// How long a simulated client waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node with a corrupted database may run after its start.
+/// The time after its start within which a node must detect that its database is corrupted.
 const DETECTION_TIME: Duration = Duration::from_secs(30);
 
+/// A cluster of nodes that replicate the ledger `M`, with its simulated clients.
 struct Service<'a, M: AnyLedger> {
+    /// The simulation's main cluster, which provides the trace, the event counts and the clock.
     cluster: &'a Cluster,
     network: Network,
     /// The initial members, and then one spare program that may join and leave.
     programs: Vec<Program<M>>,
+    /// The responses that the clients have received so far.
     answers: RefCell<Answers>,
     /// The clients run until the operator clears this flag.
     is_in_use: Cell<bool>,
 }
 
+/// The ways to read the ledger.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Read {
     Linearizable,
+    /// A read with `long_query`, the method for slow queries. It must be up to date, too.
     Long,
     Stale,
 }
@@ -67,26 +72,30 @@ pub(crate) async fn service(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 impl Service<'_, OnDisk<DiskLedger>> {
-    /// Corrupts a row of one of three nodes. That node must stop, and the others must keep serving.
+    /// Corrupts a row in the database of one node. That node must stop, and the other nodes must
+    /// keep serving. Does nothing with fewer than three nodes, or with an empty ledger.
     async fn corrupt_a_database(&self, rng: &mut Rng) -> Check {
         if self.founders().len() < 3 || self.read_everywhere().await?.is_empty() {
             return Ok(());
         }
-        // A node does not stop for a mismatch with nodes that run a later build, so restart all
-        // nodes with the same build.
+
+        // A node whose state differs from that of the other nodes does not stop if they run a later
+        // build. So first restart all nodes with the same build.
         self.restart(self.founders(), rng).await?;
         self.read_everywhere().await?;
+
         let program = rng.pick(self.founders());
         program.stop(Signal::Terminate).await?;
         let corrupted = DiskLedger::corrupt(program.database.path())
-            .map_err(|it| Violation::new("acknowledged_change_is_made", it.to_string()))?;
+            .map_err(|error| Violation::new("acknowledged_change_is_made", error.to_string()))?;
         program.start(self.cluster, &self.network, rng).await?;
 
         let node = program.node().expect("invariant: it was just started");
         let failure = timeout(DETECTION_TIME, node.failed()).await.map(|it| it.to_string());
         // If the database was behind the node's snapshot, the node has rebuilt it from the
         // snapshot, and no corruption is left to detect.
-        if failure.is_err() && DiskLedger::has_replaced(program.database.path(), corrupted) {
+        let keeps_running = failure.is_err();
+        if keeps_running && DiskLedger::has_replaced(program.database.path(), corrupted) {
             self.cluster.count("corrupted databases replaced");
             return self.read_everywhere().await.map(drop);
         }
@@ -100,11 +109,13 @@ impl Service<'_, OnDisk<DiskLedger>> {
 }
 
 impl<'a, M: AnyLedger> Service<'a, M> {
-    /// Starts the service, uses and disturbs it, and restores it from a backup.
+    /// Starts the service, runs two clients and the operator concurrently, and then tests a backup
+    /// and its restore. Returns the service, which is still running.
     async fn run(cluster: &'a Cluster, rng: &mut Rng) -> Check<Self> {
         let service = Self::start(cluster, rng).await?;
-        let [first, second] = [rng.fork(), rng.fork()].map(|rng| service.user(rng));
-        try_join!(biased; first, second, service.operator(rng))?;
+        let first_user = service.user(rng.fork());
+        let second_user = service.user(rng.fork());
+        try_join!(biased; first_user, second_user, service.operator(rng))?;
         let ledger = service.read_everywhere().await?;
         service.save_and_restore(&ledger, rng).await?;
         Ok(service)
@@ -135,10 +146,12 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(service)
     }
 
+    /// Returns the programs of the initial members, which are all but the spare.
     fn founders(&self) -> &[Program<M>] {
         &self.programs[..self.programs.len() - 1]
     }
 
+    /// Returns the node of a random initial member. All of them must be running.
     fn running_founder(&self, rng: &mut Rng) -> Rc<Node<M>> {
         rng.pick(self.founders()).node().expect("invariant: the operator has restarted it")
     }
@@ -193,19 +206,24 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
-    /// Reads the ledger, and follows its changes from there on.
+    /// Reads the ledger, and then watches its changes. Each appended value must arrive with the
+    /// next position, without gaps.
     async fn watch(&self, node: &Node<M>) -> Check {
         let read = node.client().query_with_index((), Consistency::Stale).await;
         let Ok((ledger, index)) = read else { return Ok(()) };
         let mut changes = node.client().watch(index + 1);
-        let mut next = ledger.len();
+        let mut next_position = ledger.len();
         while let Ok(change) = changes.recv().await {
-            let ChangeKind::Command { command, reply: (reply, _), .. } = change.kind else {
+            let ChangeKind::Command { command, reply: (position, _), .. } = change.kind else {
                 continue;
             };
-            ensure!(reply == next, "watch_misses_nothing", "position {reply} comes for {next}");
-            self.answers.borrow_mut().seen.insert((reply, command));
-            next += 1;
+            ensure!(
+                position == next_position,
+                "watch_misses_nothing",
+                "position {position} comes for {next_position}"
+            );
+            self.answers.borrow_mut().seen.insert((position, command));
+            next_position += 1;
         }
         Ok(())
     }
@@ -235,14 +253,15 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
-    /// Stops these programs and starts them again. Often they start as a different build, which
-    /// must first verify that it computes the same state.
+    /// Stops these programs and starts them again, as one of two builds of the executable. If the
+    /// build has changed, each node must first verify that the new build computes the same state.
     async fn restart(&self, programs: &[Program<M>], rng: &mut Rng) -> Check {
         let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
         let build = format!("build {}", rng.below(2));
         for program in programs {
             self.cluster.note(format_args!("node {} gets {signal:?}, and {build}", program.id));
             if signal == Signal::PowerOff {
+                // Let the power fail within the next few disk operations of the running node.
                 program.drive.fail_after(rng.below(20));
                 sleep(rng.millis(0..200)).await;
             }
@@ -256,7 +275,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
-    /// Adds the last program to the cluster, or removes it if it is a member.
+    /// Adds the spare program to the cluster, or removes it if it is a member. The change is
+    /// requested at the node `at`.
     async fn change_members(&self, at: &Node<M>, rng: &mut Rng) -> Check {
         let spare = &self.programs[self.founders().len()];
         let id = spare.id;
@@ -276,7 +296,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         if joins { Ok(()) } else { spare.stop(Signal::Terminate).await }
     }
 
-    /// Checks the ledger of each member against all answers, and returns it.
+    /// Reads the ledger at each running node, and checks it against all responses that the clients
+    /// have received. Returns the ledger that was read last.
     async fn read_everywhere(&self) -> Check<Vec<u64>> {
         let mut ledger = Vec::new();
         for node in self.programs.iter().filter_map(Program::node) {
@@ -290,7 +311,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(ledger)
     }
 
-    /// Sends a request to the admin port of a node, and returns the body of a success.
+    /// Sends a request to the admin port of a node, and returns the body of the response. Fails
+    /// unless the status is 2xx.
     async fn ask(&self, id: u64, method: &str, target: &str, body: Bytes) -> Result<Bytes, String> {
         let request = Request::builder().method(method).uri(target);
         let request = request.header("authorization", format!("Bearer {TOKEN}")).body(body);

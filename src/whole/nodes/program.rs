@@ -24,6 +24,8 @@ use crate::setup;
 use crate::setup::{API_PORT, PEER_PORT, TOKENS, tokens};
 use crate::violation::{Check, Violation};
 
+/// An installed application, which can be started and stopped. `M` is the state machine of its
+/// node.
 pub(super) struct Program<M: AnyLedger> {
     pub(super) id: u64,
     pub(super) drive: Drive,
@@ -36,9 +38,11 @@ pub(super) struct Program<M: AnyLedger> {
     pub(super) database: TempDir,
 }
 
+/// A program while it runs.
 struct Process<M: AnyLedger> {
     node: Rc<Node<M>>,
     interface: Interface,
+    /// The task that drives the program's `LocalSet`. Aborting it drops all tasks of the program.
     tasks: JoinHandle<()>,
 }
 
@@ -59,6 +63,7 @@ impl<M: AnyLedger> Program<M> {
         drive.write_text(setup::KEY_FILE, setup::KEY);
         let database = tempfile::tempdir().expect("a simulation needs a temporary directory");
         drive.keep_database_in(database.path());
+
         let builder = Node::builder(id, DATA)
             .cluster("ledger")
             .listen(peer_address(id))
@@ -71,15 +76,18 @@ impl<M: AnyLedger> Program<M> {
             .snapshot_after(*rng.pick(&[8, 1000]), 1 << 20)
             .setting("snapshot-keep", 1);
         let builder = M::configure(builder, id);
-        let others = (1..=founders).map(|id| (id, peer_address(id)));
-        let builder = if id <= founders { builder.members(others) } else { builder.join(others) };
+        let members = (1..=founders).map(|founder| (founder, peer_address(founder)));
+        let builder = if id <= founders { builder.members(members) } else { builder.join(members) };
+
         Self { id, drive, builder, bucket, process: RefCell::default(), database }
     }
 
+    /// Returns the embedded node, or `None` while the program is stopped.
     pub(super) fn node(&self) -> Option<Rc<Node<M>>> {
         self.process.borrow().as_ref().map(|it| it.node.clone())
     }
 
+    /// Starts a process, and waits until its node has started.
     pub(super) async fn start(&self, cluster: &Cluster, network: &Network, rng: &mut Rng) -> Check {
         let interface = network.interface(self.id);
         let clock = skewed_clock(cluster.wall_clock(), Arc::default());
@@ -88,11 +96,15 @@ impl<M: AnyLedger> Program<M> {
             computer.for_server(self.drive.files(), clock, self.bucket.clone()),
             self.builder.clone(),
         );
-        let tasks = LocalSet::new();
-        let (done, started) = oneshot::channel();
-        tasks.spawn_local(async { drop(done.send(starting.await)) });
-        let tasks = spawn_local(tasks);
-        let node = started.await.expect("invariant: the start of a node does not panic");
+
+        // Start the node inside a new `LocalSet`, so that all tasks that it spawns belong to the
+        // set.
+        let local_set = LocalSet::new();
+        let (result_sender, result_receiver) = oneshot::channel();
+        local_set.spawn_local(async { drop(result_sender.send(starting.await)) });
+        let tasks = spawn_local(local_set);
+
+        let node = result_receiver.await.expect("invariant: the start of a node does not panic");
         let node = Rc::new(node.map_err(|error| self.failure(&error))?);
         self.process.replace(Some(Process { node, interface, tasks }));
         Ok(())
@@ -102,11 +114,16 @@ impl<M: AnyLedger> Program<M> {
     /// drive had lost power.
     pub(super) async fn stop(&self, signal: Signal) -> Check {
         let Some(Process { node, interface, tasks }) = self.process.take() else { return Ok(()) };
-        let ended = match signal {
+
+        // Only `Terminate` shuts the node down. For the other signals, asking for the status merely
+        // reveals whether the node has already failed.
+        let result = match signal {
             Signal::Terminate => node.stop().await,
             _ => node.status().await.map(drop),
         };
-        let ended = if self.drive.has_failed() { Ok(()) } else { ended };
+        let result = if self.drive.has_failed() { Ok(()) } else { result };
+
+        // Detach the drive and the network before the tasks are dropped.
         match signal {
             Signal::PowerOff => self.drive.crash(),
             _ => self.drive.kill(),
@@ -114,7 +131,7 @@ impl<M: AnyLedger> Program<M> {
         interface.close();
         tasks.abort();
         _ = tasks.await;
-        ended.map_err(|error| self.failure(&error))
+        result.map_err(|error| self.failure(&error))
     }
 
     fn failure(&self, error: &NodeError) -> Violation {

@@ -2,9 +2,10 @@
 //! order, and forgets to copy some files. No two servers may ever refuse each other's certificates,
 //! whichever of them restart meanwhile.
 //!
-//! TLS traffic is not deterministic, so it stays off the simulated network. Each host's
-//! certificates are kept here instead, in temporary directories. They are loaded when its process
-//! starts, reloaded by the server's own rule, and tried in real handshakes.
+//! TLS traffic is not deterministic, so the simulated servers do not use TLS. Instead, this module
+//! keeps a set of certificates for each host, in a temporary directory, and treats them as the
+//! host's server would. It loads them when the server process starts, reloads them with the
+//! server's own reload code, and tests them in real handshakes outside the simulated network.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -30,20 +31,21 @@ use crate::violation::{Check, Violation};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// The certificates of one machine.
-struct Holder {
+/// The certificates of one simulated host.
+struct HostCertificates {
     machine: Rc<Machine>,
+    /// The directory from which the host's server loads its certificates.
     folder: TempDir,
     /// The ID of the machine's running process, and the certificates that the process has loaded.
     running: Option<(u64, Arc<Tls>)>,
     /// The new files that the operator has not yet copied to `folder`.
-    due: BTreeSet<PathBuf>,
+    uncopied: BTreeSet<PathBuf>,
 }
 
 /// Runs the activity. Any error counts as a violation.
 pub(crate) async fn replace(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let ended = replace_carelessly(cluster, rng).await;
-    ended.map_err(|why| Violation::new("certificates_are_accepted", why.to_string()))
+    let result = replace_carelessly(cluster, rng).await;
+    result.map_err(|why| Violation::new("certificates_are_accepted", why.to_string()))
 }
 
 async fn replace_carelessly(cluster: &Cluster, rng: &mut Rng) -> Result {
@@ -51,56 +53,70 @@ async fn replace_carelessly(cluster: &Cluster, rng: &mut Rng) -> Result {
     let home = tempfile::tempdir()?;
     let uuid = cluster.setup.uuid;
     let authority = Authority::create(home.path(), uuid)?;
-    let mut holders = Vec::new();
+    let mut hosts = Vec::new();
     for machine in cluster.machines() {
-        let own = authority.issue(
+        let issued = authority.issue(
             &Role::Server(machine.id),
             &["example.org".to_owned()],
             Validity::default(),
         )?;
-        let due = [home.path().join("ca.pem"), own.certificate, own.key].into();
-        holders.push(Holder { machine, folder: tempfile::tempdir()?, running: None, due });
+        hosts.push(HostCertificates {
+            machine,
+            folder: tempfile::tempdir()?,
+            running: None,
+            uncopied: [home.path().join("ca.pem"), issued.certificate, issued.key].into(),
+        });
     }
-    holders.iter_mut().try_for_each(Holder::copy_files)?;
+    for host in &mut hosts {
+        host.copy_files()?;
+    }
 
     // In each round, the operator runs one command. Some hosts get their new files only in a later
     // round.
     for _ in 0..rng.range(5..20) {
         sleep(rng.millis(0..1000)).await;
-        holders.iter_mut().try_for_each(|it| it.load_after_restart(uuid))?;
-        let written = run_command(cluster, home.path(), &holders, rng)?;
-        for place in 0..holders.len() {
-            let peers = peers_of(&holders, place);
-            let holder = &mut holders[place];
-            let stems = ["ca".to_owned(), format!("server{}", holder.machine.id.0)];
-            let is_for_holder =
-                |path: &&PathBuf| stems.iter().any(|it| path.file_stem() == Some(it.as_ref()));
-            holder.due.extend(written.iter().filter(is_for_holder).cloned());
+        for host in &mut hosts {
+            host.load_after_restart(uuid)?;
+        }
+
+        let written = run_command(cluster, home.path(), &hosts, rng)?;
+        for position in 0..hosts.len() {
+            let peers = peers_of(&hosts, position);
+            let host = &mut hosts[position];
+
+            // A host needs only the files of the CA and of its own server.
+            let stems = ["ca".to_owned(), format!("server{}", host.machine.id.0)];
+            let is_for_host =
+                |path: &&PathBuf| stems.iter().any(|stem| path.file_stem() == Some(stem.as_ref()));
+            host.uncopied.extend(written.iter().filter(is_for_host).cloned());
             if rng.chance(0.8) {
-                holder.copy_files()?;
+                host.copy_files()?;
             }
-            holder.reload(&peers)?;
+            host.reload(&peers)?;
         }
     }
     Ok(())
 }
 
-/// Runs a random `cert` command, and returns the files that it has written.
+/// Runs a random `cert` command in `home`, the directory of the CA, and returns the files that it
+/// has written. A rotation step that is refused writes none.
 fn run_command(
     cluster: &Cluster,
     home: &Path,
-    holders: &[Holder],
+    hosts: &[HostCertificates],
     rng: &mut Rng,
 ) -> Result<Vec<PathBuf>> {
-    // For each server: the authorities that it trusts, and the issuer of its certificate. A server
-    // that is down is listed with neither, because the operator heeds the warning about it.
+    // The last two steps of a rotation first ask each server which CAs it trusts, and which CA has
+    // issued its certificate. A server that is down is listed with neither, so that the step is
+    // refused. This models an operator who heeds the warning about an unreachable server.
     let servers = || {
-        Ok(Vec::from_iter(holders.iter().map(|it| {
-            let marks = it.running.as_ref().map(|(_, tls)| tls.authority_marks());
+        Ok(Vec::from_iter(hosts.iter().map(|host| {
+            let marks = host.running.as_ref().map(|(_, tls)| tls.authority_marks());
             let (trusted, issuer) = marks.unwrap_or_default();
-            (it.machine.id, trusted, issuer)
+            (host.machine.id, trusted, issuer)
         })))
     };
+
     let mut holdings = Holdings::open(home)?;
     let validity = Validity::default();
     let (command, written) = match rng.below(4) {
@@ -115,28 +131,37 @@ fn run_command(
     Ok(written)
 }
 
-/// Returns the running servers other than `holders[place]`, as partners for trial handshakes.
-fn peers_of(holders: &[Holder], place: usize) -> Vec<(ServerId, Partner)> {
-    let others = holders.iter().filter(|it| it.machine.id != holders[place].machine.id);
-    others.filter_map(|it| Some((it.machine.id, Partner::Local(it.running.clone()?.1)))).collect()
+/// Returns the running servers other than that of `hosts[position]`, as partners for trial
+/// handshakes.
+fn peers_of(hosts: &[HostCertificates], position: usize) -> Vec<(ServerId, Partner)> {
+    let own_id = hosts[position].machine.id;
+    let mut peers = Vec::new();
+    for host in hosts.iter().filter(|host| host.machine.id != own_id) {
+        if let Some((_, tls)) = &host.running {
+            peers.push((host.machine.id, Partner::Local(Arc::clone(tls))));
+        }
+    }
+    peers
 }
 
-impl Holder {
+impl HostCertificates {
     fn copy_files(&mut self) -> Result {
-        while let Some(file) = self.due.pop_first() {
+        while let Some(file) = self.uncopied.pop_first() {
             fs::copy(&file, self.folder.path().join(file.file_name().unwrap_or_default()))?;
         }
         Ok(())
     }
 
-    /// Loads the files if the machine's process has changed. As at a real start, there are no trial
-    /// handshakes.
+    /// Loads the certificates if the server has restarted since the last call, and forgets them if
+    /// it is down. Like a real start, and unlike a reload, this makes no trial handshakes.
     fn load_after_restart(&mut self, cluster: Uuid) -> Result {
         let process = self.machine.process();
         let role = Role::Server(self.machine.id);
-        if process != self.running.as_ref().map(|(process, _)| *process) {
+        let last_process = self.running.as_ref().map(|(id, _)| *id);
+        if process != last_process {
             let files = TlsFiles::in_directory(self.folder.path(), &role);
-            self.running = process.zip(Some(Tls::load_quietly(files, cluster, role)?));
+            let tls = Tls::load_quietly(files, cluster, role)?;
+            self.running = process.map(|id| (id, tls));
         }
         Ok(())
     }
@@ -147,11 +172,12 @@ impl Holder {
         let Some((_, tls)) = &self.running else { return Ok(()) };
         let has_https_clients = true;
         tls.reload_if_accepted(peers, has_https_clients)?;
-        match peers.iter().find_map(|(id, partner)| Some((id, tls.refusal(*id, partner)?))) {
-            Some((id, why)) => {
-                Err(format!("{} and {id} refuse each other: {why}", self.machine).into())
+
+        for (id, partner) in peers {
+            if let Some(why) = tls.refusal(*id, partner) {
+                return Err(format!("{} and {id} refuse each other: {why}", self.machine).into());
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 }

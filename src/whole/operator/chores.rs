@@ -19,23 +19,25 @@ use crate::random::{Rng, duration};
 use crate::setup::{PEER_PORT, TOKENS, tokens};
 use crate::violation::{Check, ensure};
 
-/// Writes a command's result to the trace. The command may fail, but not with an error that no
-/// fault explains: 401, 403, 500 or an invalid response.
+/// Writes a command's result to the trace, and checks it. The command may fail, but the errors 401,
+/// 403 and 500 and an invalid response are violations, because no injected fault explains them.
 pub(super) fn note<T: Debug>(cluster: &Cluster, command: &str, ended: &Result<T, Error>) -> Check {
     cluster.note(format_args!("jangada {command}: {ended:?}"));
-    let is_senseless = match ended {
+    let is_unexplained = match ended {
         Err(Error::Refused(refusal)) => matches!(refusal.status, 401 | 403 | 500),
         other => matches!(other, Err(Error::InvalidResponse { .. })),
     };
-    ensure!(!is_senseless, "commands_work", "jangada {command}: {ended:?}");
+    ensure!(!is_unexplained, "commands_work", "jangada {command}: {ended:?}");
     Ok(())
 }
 
-/// Asks for everything that a dashboard or a worried operator would.
+/// Runs the read-only commands `status`, `upgrade` and `why`, and requests the monitoring
+/// endpoints, as an operator or a dashboard would.
 pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     note(cluster, "status", &client.status().await.map(|it| it.leader))?;
     note(cluster, "upgrade", &client.level().await.map(|it| it.level))?;
+
     let server = cluster.any_machine(rng);
     let index = cluster.history.committed() + rng.below(3);
     for question in
@@ -43,6 +45,8 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
     {
         note(cluster, "why", &client.why(&format!("why {question}")).await.map(drop))?;
     }
+
+    // In a cluster that has recovered from all faults, only `/readyz` may fail.
     for path in ["/livez", "/readyz", "/metrics", "/version", "/"] {
         let was_healed = cluster.is_healed();
         if let Err(why) = cluster.get(&cluster.any_machine(rng), path).await {
@@ -50,6 +54,7 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
         sleep(rng.millis(0..500)).await;
     }
+
     // An HTTP request to the native port, as from a browser, must get 421 Misdirected Request.
     let wrong_port = (ip_of(server.id.0), PEER_PORT).into();
     if let Ok(response) = cluster.network.send(wrong_port, |_| Request::default()).await {
@@ -72,6 +77,7 @@ pub(crate) async fn chaos(cluster: &Cluster, rng: &mut Rng) -> Check {
     ]);
     let machine = cluster.any_machine(rng);
     let client = cluster.client_of(std::slice::from_ref(&machine), rng);
+
     let mut is_cured = true;
     for command in [fault, cure] {
         let injected = client.inject_fault(command).await;
@@ -79,6 +85,7 @@ pub(crate) async fn chaos(cluster: &Cluster, rng: &mut Rng) -> Check {
         is_cured &= injected.is_ok();
         sleep(rng.millis(0..3000)).await;
     }
+
     if is_cured {
         cluster.count("faults rehearsed");
     } else {
@@ -88,6 +95,7 @@ pub(crate) async fn chaos(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
+/// Shuts a random server down gracefully. Its host then starts it again, as systemd would.
 pub(crate) async fn restart(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.any_machine(rng).stop(Signal::Terminate).await;
     Ok(())
@@ -106,9 +114,10 @@ pub(crate) async fn transfer(cluster: &Cluster, rng: &mut Rng) -> Check {
     note(cluster, &format!("member priority {id}"), &changed)
 }
 
+/// Asks all servers to take a snapshot.
 pub(crate) async fn snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let all = admin_client(cluster, rng).snapshots().await;
-    all.iter().try_for_each(|(_, taken)| note(cluster, "snapshot", taken))
+    let results = admin_client(cluster, rng).snapshots().await;
+    results.iter().try_for_each(|(_, taken)| note(cluster, "snapshot", taken))
 }
 
 /// Raises the feature level. Sometimes asks for a level that does not exist, which must fail.
@@ -122,15 +131,19 @@ pub(crate) async fn raise_level(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Lowers one of the store's limits for a while, far enough that clients run into it.
 pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
-    let Ok(now) = client.limits().await else { return Ok(()) };
-    let usual = *cluster.shared::<UsualLimits>().0.get_or_init(|| now);
+    let Ok(current) = client.limits().await else { return Ok(()) };
+    // Another instance of this activity may have lowered the current limits. So all instances
+    // restore the limits that the first one has found.
+    let usual = *cluster.shared::<UsualLimits>().0.get_or_init(|| current);
+
     let mut low = NewLimits::default();
     let chunk = CHUNK_BYTES as u64;
     match rng.below(3) {
         0 => low.file_bytes = Some(rng.range(1..3 * chunk)),
-        1 => low.store_bytes = Some(rng.range(1..now.used_bytes + 2 * chunk)),
-        _ => low.files = Some(rng.range(1..now.used_files + 3)),
+        1 => low.store_bytes = Some(rng.range(1..current.used_bytes + 2 * chunk)),
+        _ => low.files = Some(rng.range(1..current.used_files + 3)),
     }
+
     note(cluster, &format!("limits {low:?}"), &client.set_limits(&low).await)?;
     sleep(duration(rng)).await;
     note(cluster, "limits", &client.set_limits(&as_new(usual)).await)
@@ -140,7 +153,8 @@ pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// using the old tokens meanwhile. If it does not, the requests of other activities fail.
 pub(crate) async fn edit_tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machine = cluster.any_machine(rng);
-    // No server would start with that file.
+    // A server refuses to start with an invalid token file, so allow no start until it is
+    // corrected.
     let _downtime = machine.prevent_starts();
     sleep(Duration::from_millis(1)).await;
     machine.drive.write_text(TOKENS, &tokens().replace("admin", "admni"));

@@ -1,10 +1,15 @@
 //! This activity of the simulation sets the clocks of a small cluster wrong by days or decades, and
 //! checks that no file expires early.
 //!
-//! The activity has a cluster of its own, usually one server, because such clocks fail all S3
-//! signatures. It runs in phases. Each phase sets one clock or all, while the servers run or across a
-//! restart, and writes a file and an upload. None of these may be deleted before its true time. One
-//! more file, the *witness*, is truly due a minute after the start, and must be deleted in the end.
+//! The activity has a cluster of its own, usually of one server. In the main cluster, such clocks
+//! would make every S3 signature invalid. The *true time* is what a correct clock would show.
+//!
+//! The activity runs in phases. Each phase sets the clock of one server or of all, either while
+//! the servers run or during a restart. It then writes files and begins uploads, none of which may
+//! be deleted before its lifetime has passed in true time.
+//!
+//! One more file, the *witness*, shows that expiry still works. It expires one minute of true time
+//! after the start, and the servers must have deleted it by the end.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,16 +30,19 @@ use crate::random::Rng;
 use crate::setup::Setup;
 use crate::violation::{Check, Violation, ensure};
 
+/// A day, in seconds.
 const DAY: i64 = 24 * 60 * 60;
 const BUCKET: &str = "dumps";
 const WITNESS: &str = "dumps/witness";
-/// The days after which the bucket's rule deletes files, and the uploads under `ruled/`.
+/// After this many days, the bucket's expiry rules delete any file, and any unfinished upload whose
+/// key begins with `ruled/`.
 const RULE_DAYS: u32 = 2;
 /// The possible errors of a clock, in days. A clock may be ahead or behind.
 const ERRORS: [i64; 4] = [10, 45, 3000, 20_000];
 /// How many days of true time may pass while all servers are switched off.
 const DAYS_OFF: i64 = 30;
-/// Longer than an idle leader waits before it starts a sweep, which deletes the expired files.
+/// How long to wait for a *sweep*, the leader's scan that deletes the expired files. This is longer
+/// than the interval at which an idle leader checks whether a sweep is due.
 const SWEEP_TIME: Duration = Duration::from_secs(7);
 /// By how many seconds the date that the servers use for expiry lags behind their clocks.
 const EXPIRY_MARGIN: i64 = 120;
@@ -43,9 +51,9 @@ const EXPIRY_MARGIN: i64 = 120;
 struct Trial {
     cluster: Cluster,
     client: Client,
-    /// By how many seconds the true time of this cluster is ahead of that of the run.
+    /// By how many seconds this cluster's true time is ahead of the simulation's wall clock.
     shift: i64,
-    /// The true midnight at which the witness expires.
+    /// The true time at which the witness expires. Files always expire at a midnight.
     midnight: i64,
     /// By how many days the clock was wrong at the first start. The servers cannot detect that
     /// error, because they have no earlier reading.
@@ -54,13 +62,14 @@ struct Trial {
     written: Vec<(String, i64)>,
 }
 
+/// Runs the activity, beside the simulation's `main` cluster.
 pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
-    // The first phase may already have a wrong clock. If that is ahead, the witness is written only
-    // at the end.
+    // The clock may be wrong from the first start. If it is ahead, `check_witness_expires` writes
+    // the witness later, once the clocks are correct.
     let mut trial = Trial::found(main, rng)?;
     trial.first_error = if rng.chance(0.3) { random_error(rng) } else { 0 };
     trial.set_clocks(trial.first_error, rng);
-    trial.work(0, rng).await?;
+    trial.run_phase(0, rng).await?;
     if trial.first_error <= 0 {
         trial.write_witness().await?;
     }
@@ -68,7 +77,7 @@ pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
     // Each later phase sets the clocks, with or without a restart.
     let mut error = trial.first_error;
     for phase in 1..=rng.range(2..6) {
-        // An error may also last for several restarts.
+        // Usually change the clock error. Otherwise it stays, and so may last for several restarts.
         if rng.chance(0.75) {
             error = if error != 0 && rng.chance(0.6) { 0 } else { random_error(rng) };
         }
@@ -78,7 +87,7 @@ pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
         } else {
             trial.set_clocks(error, rng);
         }
-        trial.work(phase, rng).await?;
+        trial.run_phase(phase, rng).await?;
     }
 
     if trial.cluster.machines().len() == 3 {
@@ -93,6 +102,7 @@ pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
+/// Draws the error of a clock, in days. A positive error means that the clock is ahead.
 fn random_error(rng: &mut Rng) -> i64 {
     rng.pick(&ERRORS) * rng.pick(&[1, -1])
 }
@@ -123,8 +133,8 @@ impl Trial {
         self.cluster.wall_clock().as_secs().cast_signed() + self.shift
     }
 
-    /// Makes either one clock or all clocks wrong by `error` days. All clocks are wrong if the
-    /// servers share a host, for example.
+    /// Makes either one clock or all clocks wrong by `error` days. In practice, all clocks are
+    /// wrong together if the servers share a host, for example.
     fn set_clocks(&self, error: i64, rng: &mut Rng) {
         let id = self.cluster.any_machine(rng).id;
         let only = if rng.chance(0.5) { Some(id) } else { None };
@@ -141,10 +151,12 @@ impl Trial {
         }
     }
 
-    /// Restarts all servers with changed clocks. With `loses_history`, each server loses its file
-    /// of past clock readings, as if it was just upgraded from a release that kept none.
+    /// Restarts all servers, with one clock or all wrong by `error` days. With `loses_history`,
+    /// each server loses its file of past clock readings, as if it was just upgraded from a release
+    /// that kept none.
     async fn restart(&mut self, error: i64, loses_history: bool, rng: &mut Rng) {
         let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
+        // The servers start again when these guards are dropped, at the end of this function.
         let mut downtimes = Vec::new();
         for machine in self.cluster.machines() {
             downtimes.push(machine.stop(signal).await);
@@ -153,6 +165,7 @@ impl Trial {
             }
         }
 
+        // Sometimes a month of true time passes while the servers are off.
         if rng.chance(0.25) {
             self.cluster.count("months off");
             self.shift += DAYS_OFF * DAY;
@@ -160,7 +173,9 @@ impl Trial {
         self.set_clocks(error, rng);
     }
 
-    /// Makes all clocks jump while one server is down, or gets a new disk. That server then leads.
+    /// Makes all clocks jump forward while one server is down, and sometimes also wipes that
+    /// server's disk. Then makes that server the leader, and checks that it deletes nothing early
+    /// although it has not seen the jump.
     async fn jump_while_one_is_away(&mut self, rng: &mut Rng) -> Check {
         let lifetime = i64::from(RULE_DAYS) * DAY;
         let absent = self.cluster.any_machine(rng);
@@ -169,11 +184,11 @@ impl Trial {
             absent.rejoin(&self.cluster).await;
         }
 
-        // The clocks jump forward between the two writes. The absent server sees only the later
-        // setting.
+        // Write one file before the jump and one after it. The clocks go from behind to correct, or
+        // from correct to ahead. The absent server sees only the second setting.
         let error = random_error(rng);
-        for (number, error) in [error.min(0), error.max(0)].into_iter().enumerate() {
-            self.set_clocks_of(None, error);
+        for (number, days) in [error.min(0), error.max(0)].into_iter().enumerate() {
+            self.set_clocks_of(None, days);
             sleep(SWEEP_TIME).await;
             self.put(&format!("{BUCKET}/unseen-{number}"), None, lifetime).await?;
         }
@@ -193,7 +208,7 @@ impl Trial {
 
     /// Runs one phase: usually writes files and begins uploads, then waits for the leader's sweep,
     /// and checks that nothing has expired early.
-    async fn work(&mut self, phase: u64, rng: &mut Rng) -> Check {
+    async fn run_phase(&mut self, phase: u64, rng: &mut Rng) -> Check {
         heal(&self.cluster, rng).await?;
         if phase == 0 {
             self.set_rule().await?;
@@ -202,11 +217,14 @@ impl Trial {
         if phase == 0 || rng.chance(0.7) {
             let lifetime = i64::from(RULE_DAYS) * DAY;
             self.put(&format!("{BUCKET}/file-{phase}"), None, lifetime).await?;
+            // Also write a file whose modification time the client supplies, as `sync` does. If the
+            // clock was ahead from the first start, such a file is allowed to expire early.
             if self.first_error <= 0 {
                 let modified = Some(self.true_time());
                 self.put(&format!("{BUCKET}/synced-{phase}"), modified, lifetime).await?;
             }
 
+            // The bucket's rule covers the first upload. The second has the default lifetime.
             let idle_lifetime = MULTIPART_LIFETIME.as_secs().cast_signed();
             self.begin_upload(&format!("{BUCKET}/ruled/upload-{phase}"), lifetime).await?;
             self.begin_upload(&format!("{BUCKET}/upload-{phase}"), idle_lifetime).await?;
@@ -216,17 +234,19 @@ impl Trial {
         self.check_nothing_is_early()
     }
 
-    /// Sets the bucket's expiry rules. One rule gets a new ID each time, which makes the leader
-    /// sweep.
+    /// Sets the bucket's expiry rules. Any change of the rules makes the leader start a sweep, so
+    /// one rule gets a new ID with each call.
     async fn set_rule(&self) -> Check {
-        let mut of_files = ExpiryRule::default();
-        of_files.id = self.true_time().to_string();
-        of_files.days = Some(RULE_DAYS);
-        let mut of_uploads = ExpiryRule::default();
-        of_uploads.prefix = "ruled/".to_owned();
-        of_uploads.upload_days = Some(RULE_DAYS);
+        let mut file_rule = ExpiryRule::default();
+        file_rule.id = self.true_time().to_string();
+        file_rule.days = Some(RULE_DAYS);
+
+        let mut upload_rule = ExpiryRule::default();
+        upload_rule.prefix = "ruled/".to_owned();
+        upload_rule.upload_days = Some(RULE_DAYS);
+
         let mut change = BucketChange::default();
-        change.expiry = Some(vec![of_files, of_uploads]);
+        change.expiry = Some(vec![file_rule, upload_rule]);
 
         eventually("heals", async || {
             self.client.create_bucket_with(BUCKET, &change).await.map_err(|it| it.to_string())
@@ -248,6 +268,7 @@ impl Trial {
         Ok(())
     }
 
+    /// Begins a multipart upload that must exist for `lifetime` seconds.
     async fn begin_upload(&mut self, name: &str, lifetime: i64) -> Check {
         let until = self.true_time() + lifetime;
         eventually("heals", async || {
@@ -261,10 +282,13 @@ impl Trial {
 
     /// Writes the witness, backdated so that the bucket's rule expires it at `self.midnight`.
     async fn write_witness(&mut self) -> Check {
+        // A file expires at the first midnight after it reaches the rule's age. The witness reaches
+        // that age at the preceding noon.
         let modified = self.midnight - i64::from(RULE_DAYS) * DAY - DAY / 2;
         self.put(WITNESS, Some(modified), self.midnight - self.true_time()).await
     }
 
+    /// Checks that each file and upload still exists, unless its lifetime has passed in true time.
     fn check_nothing_is_early(&self) -> Check {
         let state = self.cluster.history.latest();
         for (name, until) in &self.written {
@@ -292,7 +316,8 @@ impl Trial {
             self.check_nothing_is_early()?;
         }
 
-        // The time that the servers were off does not count, so they may have to run for longer.
+        // A server cannot tell downtime from a clock jump, so downtime does not count towards a
+        // file's age. The witness may thus expire late: trigger sweeps until it is gone.
         for _ in 0..50 {
             self.set_rule().await?;
             sleep(SWEEP_TIME).await;
@@ -312,6 +337,7 @@ impl Trial {
         Err(Violation::new("expires_by_a_rule", text))
     }
 
+    /// Returns whether `doctor` reports that expiry is delayed.
     async fn is_waiting_reported(&self) -> bool {
         let findings = self.client.diagnose().await.unwrap_or_default();
         findings.iter().any(|it| it.code == "expiry_waits")

@@ -1,5 +1,6 @@
 //! Simulates the loss of more disks than a cluster tolerates. The operator then creates a new
-//! cluster with one of the manual's disaster recovery procedures.
+//! cluster with one of the manual's disaster recovery procedures. Each disaster takes the `old`
+//! cluster, and returns the new one, on which the simulation continues.
 
 use jangada_client::{AccessKey, Error, KeyRequest};
 use jangada_files::{Attributes, FeatureLevel};
@@ -17,7 +18,7 @@ use crate::setup::Setup;
 use crate::violation::{Check, Violation, ensure};
 use crate::{tools, users};
 
-/// The property that no recovery brings back a revoked token or key.
+/// The name of the checked property that no recovery brings back a revoked token or key.
 pub(super) const STAYS: &str = "access_stays_revoked";
 
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
@@ -26,16 +27,17 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
 
     // The backup includes a token and an access key, if the cluster can create them.
     let token = old.client(rng).create_token("application", &["read"], None).await.ok();
-    let mut wanted = KeyRequest::new("application");
-    wanted.read.push("*".to_owned());
-    let key = old.client(rng).create_key(&wanted).await.ok();
+    let mut key_request = KeyRequest::new("application");
+    key_request.read.push("*".to_owned());
+    let key = old.client(rng).create_key(&key_request).await.ok();
     let backup = tools::take_backup(old, rng).await?;
     switch_off(old).await;
 
     let mut setup = Setup::random(rng);
     setup.has_archive |= old.setup.has_archive;
     setup.has_rotated_secret = true;
-    // Only a bootstrap ID keeps two clusters with the same UUID apart.
+    // Sometimes reuse the old cluster's UUID. That is safe only if the new cluster has a bootstrap
+    // ID, because nothing else would tell the two clusters apart.
     if has_bootstrap_id(&setup) && rng.chance(0.5) {
         setup.uuid = old.setup.uuid;
     }
@@ -56,7 +58,7 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
         let key = if has_level(&new.setup, FeatureLevel::RECOVERY) { key } else { None };
         revoke(&new, rng, key.as_ref())
             .await
-            .map_err(|it| Violation::new(STAYS, it.to_string()))?;
+            .map_err(|error| Violation::new(STAYS, error.to_string()))?;
         tools::restore_credentials(&new, rng, &backup).await?;
         all_answer(&new, &token, 401).await?;
         let keys = new.client(rng).keys().await.unwrap_or_default();
@@ -99,8 +101,8 @@ pub(crate) async fn bootstrap_again(old: &Cluster, rng: &mut Rng) -> Check<Clust
     for founder in old.machines().iter().filter(|it| old.setup.founders.contains(&it.id)) {
         founder.retire(Signal::PowerOff).await;
     }
-    let later: Hosts = old.machines().iter().map(|it| it.host()).collect();
-    let cut = old.network.between(later, Hosts::SERVERS.without(later), Effect::Cut);
+    let survivors: Hosts = old.machines().iter().map(|it| it.host()).collect();
+    let cut = old.network.between(survivors, Hosts::SERVERS.without(survivors), Effect::Cut);
 
     // Bootstrap a new cluster with the old identity.
     let mut setup = old.setup.clone();
@@ -133,6 +135,8 @@ pub(crate) async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
     call.changed(&put, |change| change.writes(name, &content).is_some()).map(drop)
 }
 
+/// Returns whether a cluster with this setup gets a bootstrap ID, which depends on its initial
+/// feature level.
 pub(super) fn has_bootstrap_id(setup: &Setup) -> bool {
     has_level(setup, FeatureLevel::ATTRIBUTES)
 }
@@ -142,6 +146,7 @@ pub(super) fn has_level(setup: &Setup, needed: FeatureLevel) -> bool {
     setup.init_level.is_none_or(|level| FeatureLevel::new(level) >= needed)
 }
 
+/// Cuts the power of all hosts of a cluster, for good.
 pub(crate) async fn switch_off(cluster: &Cluster) {
     for machine in cluster.machines() {
         machine.retire(Signal::PowerOff).await;

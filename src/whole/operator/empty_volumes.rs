@@ -28,14 +28,16 @@ const REVOKED_TOKEN: &str = "token-of-a-former-operator";
 /// The longest time for which a listing of the simulated object store can be out of date.
 const LISTING_DELAY: Duration = Duration::from_secs(5);
 
-/// Runs this scenario if the cluster has an archive. Afterwards, the latest restore point contains
-/// at least one file.
+/// Runs the scenario of this module on the cluster `old`, which is healthy again afterwards. Its
+/// latest restore point then contains at least one file. Does nothing if the cluster has no
+/// archive.
 pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check {
     if !old.setup.has_archive {
         return Ok(());
     }
 
-    // A cluster whose disks were full at its bootstrap has a lower level than its settings say.
+    // Revoking a token needs a certain feature level. Ask the cluster as well as its setup: if its
+    // disks were full at its bootstrap, it has a lower level than its settings say.
     let client = old.client(rng);
     let level = eventually("heals", async || client.level().await.map_err(|it| it.to_string()));
     let has_revocations = has_level(&old.setup, FeatureLevel::BUCKET_SETTINGS)
@@ -62,17 +64,17 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     old.healed.set(false);
     let empty = old.successor(old.setup.clone());
     found(&empty, rng)?;
-    list_the_token(&empty);
+    add_to_token_files(&empty);
     old.count("starts without volumes");
 
-    // Clients may send requests at any moment of a start or restart.
+    // Send requests at random moments while the servers start and restart. All must be refused.
     for _ in 0..rng.range(1..4) {
         for _ in 0..rng.range(5..40) {
             sleep(rng.millis(0..80)).await;
             try_to_use(&empty, rng, has_revocations).await?;
         }
         if rng.chance(0.7) {
-            expect_finding(&empty, rng).await?;
+            wait_for_missing_data_finding(&empty, rng).await?;
         }
         for machine in empty.machines() {
             if rng.chance(0.7) {
@@ -83,11 +85,11 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
 
     // The empty cluster must report the missing data, and must not write a restore point.
     sleep(duration(rng)).await;
-    expect_finding(&empty, rng).await?;
+    wait_for_missing_data_finding(&empty, rng).await?;
     let point = empty.client(rng).archive_now(|_, _| {}).await;
     ensure!(point.is_err(), PROPERTY, "the empty cluster answers `archive now` with {point:?}");
 
-    // The operator mounts the volumes.
+    // The operator mounts the volumes: stop the empty cluster, and let the old servers start again.
     switch_off(&empty).await;
     drop(downtimes);
     heal(old, rng).await?;
@@ -95,6 +97,7 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     archive_now(old, rng).await
 }
 
+/// Makes the cluster write a restore point, retrying until that succeeds.
 async fn archive_now(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = cluster.client(rng);
     eventually("archive_catches_up", async || {
@@ -103,16 +106,17 @@ async fn archive_now(cluster: &Cluster, rng: &mut Rng) -> Check {
     .await
 }
 
-/// Adds `REVOKED_TOKEN` to the token file of every server.
-fn list_the_token(cluster: &Cluster) {
+/// Adds `REVOKED_TOKEN` to the token file of every server, under the name `former`.
+fn add_to_token_files(cluster: &Cluster) {
     let text = format!("{}former read,write,admin {}\n", tokens(), hash_token(REVOKED_TOKEN));
     for machine in cluster.machines() {
         machine.drive.write_text(TOKENS, &text);
     }
 }
 
+/// Adds `REVOKED_TOKEN` to the token files, and then revokes it in the cluster.
 async fn revoke_a_token(cluster: &Cluster, rng: &mut Rng) -> Check {
-    list_the_token(cluster);
+    add_to_token_files(cluster);
     let client = admin_client(cluster, rng);
     eventually("tokens_take_effect", async || {
         client.revoke_token("former").await.map_err(|error| error.to_string())
@@ -120,7 +124,9 @@ async fn revoke_a_token(cluster: &Cluster, rng: &mut Rng) -> Check {
     .await
 }
 
-/// Sends one request that must not succeed, nor claim that a file does not exist.
+/// Sends one random request to the empty cluster, which must refuse it. Even a 404 is a violation,
+/// because it would tell the client that a file does not exist. With `has_revocations`, the request
+/// may use `REVOKED_TOKEN`.
 async fn try_to_use(empty: &Cluster, rng: &mut Rng, has_revocations: bool) -> Check {
     let mut requests = vec![
         (Port::Api, "PUT", "/v1/files/new", TOKEN),
@@ -148,7 +154,7 @@ async fn try_to_use(empty: &Cluster, rng: &mut Rng, has_revocations: bool) -> Ch
 }
 
 /// Waits until the empty cluster is ready for a restore, and `doctor` reports the missing data.
-async fn expect_finding(empty: &Cluster, rng: &mut Rng) -> Check {
+async fn wait_for_missing_data_finding(empty: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(empty, rng);
     eventually(PROPERTY, async || {
         health(empty).await?;

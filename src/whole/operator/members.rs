@@ -35,18 +35,21 @@ pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
     if cluster.setup.has_replicas_file {
         return scale(cluster, rng).await;
     }
+
+    // Either add a server, or else remove or replace the server `old`.
     if machines.len() < 5 && rng.chance(0.6) {
         return add(cluster, rng).await.map(drop);
     }
     if machines.len() > 3 && rng.chance(0.7) {
         let change = ChangeMembers { remove: Some(old.id.0), ..Default::default() };
-        carry_out(cluster, rng, change, |now| now.members.iter().all(|it| it.id != old.id.0))
-            .await?;
+        let is_removed = |status: &Status| status.members.iter().all(|it| it.id != old.id.0);
+        carry_out(cluster, rng, change, is_removed).await?;
     } else {
         let new = set_up(cluster, rng).await;
         admit(cluster, rng, new.id.0, Some(old.id.0)).await?;
     }
-    // The operator is in no hurry to switch the old server off.
+
+    // Leave the removed server running for a while, as a real operator might.
     sleep(duration(rng)).await;
     check_locked_out(cluster, rng, &old).await?;
     old.retire(Signal::Terminate).await;
@@ -68,23 +71,29 @@ async fn check_locked_out(cluster: &Cluster, rng: &mut Rng, old: &Rc<Machine>) -
 async fn scale(cluster: &Cluster, rng: &mut Rng) -> Check {
     // Wait for the bootstrap, which would never finish if an initial member were stopped first.
     eventually("heals", async || health(cluster).await).await?;
+
     match &cluster.machines()[..] {
-        // With four or more replicas, stop the last. It counts as failed until it is removed, so it
-        // must be the era's one expendable machine: no other may lose its disk.
+        // With four or more replicas, stop the last. Until it is removed, it counts as a failed
+        // member, and the cluster might not survive a second failure. So register it as the
+        // `Expendable` machine, the only one that the simulation lets lose its data. If a machine
+        // is already registered, do nothing.
         [_, _, _, .., last] => match cluster.shared::<Expendable>().0.set(last.clone()) {
             Ok(()) => last.retire(Signal::Terminate).await,
             Err(_) => return Ok(()),
         },
+        // With fewer replicas, start one more.
         _ => drop(set_up(cluster, rng).await),
     }
+
+    // Write the new number of replicas, which is the highest ID, to one host after the other.
     let ids: Vec<_> = cluster.machines().iter().map(|it| it.id.0).collect();
     for machine in cluster.machines() {
         sleep(rng.millis(0..500)).await;
         machine.drive.write_text(REPLICAS, &ids[ids.len() - 1].to_string());
     }
     eventually("members_change", async || {
-        let now = voters(&health(cluster).await?);
-        if now == ids { Ok(()) } else { Err(format!("the voters are {now:?}, not {ids:?}")) }
+        let actual = voters(&health(cluster).await?);
+        if actual == ids { Ok(()) } else { Err(format!("the voters are {actual:?}, not {ids:?}")) }
     })
     .await
 }
@@ -93,22 +102,23 @@ async fn scale(cluster: &Cluster, rng: &mut Rng) -> Check {
 pub(super) async fn add(cluster: &Cluster, rng: &mut Rng) -> Check<Rc<Machine>> {
     let machine = set_up(cluster, rng).await;
     let id = machine.id.0;
-    let add =
+    let addition =
         |learner| ChangeMembers { add: Some(NewMember { id, learner }), ..Default::default() };
     if rng.chance(0.3) {
-        carry_out(cluster, rng, add(true), |now| now.members.iter().any(|it| it.id == id)).await?;
+        let is_member = |status: &Status| status.members.iter().any(|it| it.id == id);
+        carry_out(cluster, rng, addition(true), is_member).await?;
         sleep(duration(rng)).await;
     }
     if rng.chance(0.5) {
         admit(cluster, rng, id, None).await?;
     } else {
-        carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?;
+        carry_out(cluster, rng, addition(false), |status| voters(status).contains(&id)).await?;
     }
     Ok(machine)
 }
 
-/// Does what `jangada cluster add` and `replace` do once the new server runs, with a new client
-/// each time.
+/// Makes the running server `new` a voter, in place of `old` if that is given. This is what
+/// `jangada cluster add` and `replace` do, except that each attempt uses a new client.
 async fn admit(cluster: &Cluster, rng: &mut Rng, new: u64, old: Option<u64>) -> Check {
     cluster.note(format_args!("the operator admits S{new} in place of {old:?}"));
     eventually("members_change", async || {
@@ -144,17 +154,21 @@ async fn carry_out(
     cluster.note(format_args!("the operator wants {change:?}"));
     eventually("members_change", async || {
         let client = waiting::admin_client(cluster, rng);
-        let now = client.status().await.map_err(|error| error.to_string())?;
-        let is_settled = !now.changing && now.commit_index >= now.configuration_index;
-        // A deposed leader may still show the members from before the last change.
-        let is_current =
-            now.leader == Some(now.id) && voters(&now).len() + 1 >= cluster.machines().len();
-        if is_done(&now) && is_settled && is_current {
+        let status = client.status().await.map_err(|error| error.to_string())?;
+        let is_committed = !status.changing && status.commit_index >= status.configuration_index;
+        // A deposed leader may still consider itself the leader, and show the members from before
+        // the last change. So also require that at most one running machine is not a voter.
+        let is_current = status.leader == Some(status.id)
+            && voters(&status).len() + 1 >= cluster.machines().len();
+        if is_done(&status) && is_committed && is_current {
             return Ok(());
         }
-        // The precondition keeps a delayed request from undoing a later change.
-        let change = ChangeMembers { expected: Some(now.configuration_index), ..change.clone() };
-        Err(format!("{change:?} gives {:?} at {now:?}", client.change_members(&change).await))
+
+        // Request the change. The precondition `expected` keeps a delayed request from undoing a
+        // later change.
+        let change = ChangeMembers { expected: Some(status.configuration_index), ..change.clone() };
+        // Even after a success, return an error, so that the next attempt checks the status.
+        Err(format!("{change:?} gives {:?} at {status:?}", client.change_members(&change).await))
     })
     .await
 }
@@ -169,7 +183,8 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
     machine.is_deleted.set(true);
     machine.drive.wipe(machine.data);
 
-    // Count only the time in which the server is able to exit.
+    // Wait for the server to exit. Only the time in which it is able to exit counts towards the
+    // deadline.
     let mut running = Duration::ZERO;
     while machine.process().is_some() {
         ensure!(running < 3 * NOTICE_WITHIN, "loss_is_noticed", "{machine} runs without its data");
@@ -179,6 +194,7 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
             running += POLL_INTERVAL;
         }
     }
+
     machine.is_deleted.set(false);
     machine.is_corrupted.set(false);
     machine.rejoin(cluster).await;
@@ -186,7 +202,7 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 /// Wipes the disk of a server. The operator then runs `jangada join` as the manual says, or just
-/// sets the server up as on its first day.
+/// repeats the server's initial setup.
 pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
     let _downtime = machine.stop(Signal::Kill).await;
@@ -195,16 +211,19 @@ pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks lost");
     machine.drive.wipe(machine.data);
     machine.is_corrupted.set(false);
-    // Sometimes set the server up as on its first day. A sole initial member must always join
-    // instead: it would bootstrap a second cluster, which is a separate disaster.
-    let is_set_up = setup.founders != [machine.id]
-        && rng.chance(0.7)
-        && setup.init_level.is_none_or(|level| {
-            let identity = machine.identity(cluster);
-            machine.drive.init(machine.data, &identity, &setup.founders, level).is_ok()
-        });
-    if !is_set_up {
-        machine.rejoin(cluster).await;
+
+    // Sometimes repeat the initial setup. A sole initial member must always join instead: it would
+    // bootstrap a second cluster, which is a separate disaster.
+    let is_sole_founder = setup.founders == [machine.id];
+    if !is_sole_founder && rng.chance(0.7) {
+        // A server that bootstraps from its settings needs no command. Otherwise run `jangada
+        // init`.
+        let Some(level) = setup.init_level else { return Ok(()) };
+        let identity = machine.identity(cluster);
+        if machine.drive.init(machine.data, &identity, &setup.founders, level).is_ok() {
+            return Ok(());
+        }
     }
+    machine.rejoin(cluster).await;
     Ok(())
 }

@@ -27,8 +27,8 @@ pub(crate) fn found(cluster: &Cluster, rng: &mut Rng) -> Check {
         setup.install(&machine.drive, id, DATA, &setup.founders);
         if let Some(level) = setup.init_level {
             let identity = machine.identity(cluster);
-            let made = machine.drive.init(machine.data, &identity, &setup.founders, level);
-            made.map_err(|why| Violation::new("commands_work", format!("init: {why}")))?;
+            let result = machine.drive.init(machine.data, &identity, &setup.founders, level);
+            result.map_err(|why| Violation::new("commands_work", format!("init: {why}")))?;
         }
     }
     Ok(())

@@ -25,15 +25,16 @@ use crate::violation::{Check, ensure};
 pub(crate) async fn tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     let name = rng.uuid().to_string();
-    ensure!(
-        client.revoke_token("operator").await.is_err(),
-        "mistake_is_refused",
-        "the last administrator is revoked"
-    );
+
+    // The cluster must refuse to revoke its only token with the role `admin`.
+    let is_refused = client.revoke_token("operator").await.is_err();
+    ensure!(is_refused, "mistake_is_refused", "the last administrator is revoked");
+
     let created = client.create_token(&name, &["read"], None).await;
     note(cluster, "token create", &created)?;
     let Ok(secret) = created else { return Ok(()) };
     all_answer(cluster, &secret, 200).await?;
+
     let revoked = client.revoke_token(&name).await;
     note(cluster, "token revoke", &revoked)?;
     if revoked.is_ok() {
@@ -69,6 +70,9 @@ pub(super) async fn all_answer(cluster: &Cluster, secret: &str, expected: u16) -
 pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(rng.millis(0..5000)).await;
     let client = admin_client(cluster, rng);
+
+    // The findings that are named here need a fault that has happened in this run, or must never
+    // appear at all. Any other finding is accepted.
     let findings = client.diagnose().await;
     note(cluster, "doctor", &findings)?;
     for finding in findings.into_iter().flatten() {
@@ -82,31 +86,41 @@ pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
         };
         ensure!(has_cause, "commands_work", "the doctor imagines {finding:?}");
     }
+
+    // The total and the sizes of all subfolders must match a single state that the store had during
+    // the call.
     let call = cluster.history.begin("du");
     if let Ok(size) = client.folder_size("", Some(""), Consistency::Linearizable).await {
         call.saw(&size, |state| {
             size.folders
                 .iter()
                 .chain([&size])
-                .all(|it| measure(state, &it.prefix) == (it.files, it.bytes))
+                .all(|folder| measure(state, &folder.prefix) == (folder.files, folder.bytes))
         })?;
     }
+
     cluster.machines().iter().try_for_each(|machine| check_audit_log(cluster, machine))
 }
 
-/// Returns the number of files under `prefix` and their bytes. Folder markers do not count as
-/// files.
+/// Returns the number of files under `prefix` and their total size. Folder markers, whose names end
+/// with a slash, do not count as files.
 fn measure(state: &State, prefix: &str) -> (u64, u64) {
-    let files = state.files.iter().filter(|(name, _)| name.starts_with(prefix));
-    files.fold((0, 0), |(files, bytes), (name, file)| {
-        (files + u64::from(!name.ends_with('/')), bytes + file.size())
-    })
+    let mut file_count = 0;
+    let mut bytes = 0;
+    for (name, file) in state.files.iter().filter(|(name, _)| name.starts_with(prefix)) {
+        if !name.ends_with('/') {
+            file_count += 1;
+        }
+        bytes += file.size();
+    }
+    (file_count, bytes)
 }
 
 /// Checks that a server's audit log has every change up to the last one that it lists, except in
 /// the gaps that it reports.
 fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
-    // Each line is a change, or reports a gap of indexes.
+    // Parse the audit log. Each line is a change, or reports a range of log indexes that is
+    // missing.
     let text = machine.drive.files().read_text(Path::new(AUDIT_LOG), u64::MAX).unwrap_or_default();
     let mut logged = BTreeMap::<_, Vec<_>>::new();
     let mut gaps = BTreeSet::new();
@@ -122,6 +136,7 @@ fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
         }
     }
 
+    // Compare the audit log with the changes that the cluster has really committed.
     let first = cluster.history.first_index();
     let last = logged.keys().next_back().copied().unwrap_or(0);
     let states = cluster.history.states_since(first);

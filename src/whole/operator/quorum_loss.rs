@@ -33,7 +33,9 @@ use crate::violation::{Check, Violation, ensure};
 const PROPERTY: &str = "advice_saves_the_newest_data";
 /// The name of the application's token, of its access key, and of its public bucket.
 const APPLICATION: &str = "application";
+/// The name of the access key that `Event::CreateKey` creates.
 const LATER_KEY: &str = "later";
+/// The data directory that a salvage creates.
 const SALVAGED: &str = "/var/lib/salvaged";
 
 /// An object store without faults.
@@ -43,11 +45,13 @@ struct ObjectStore(Arc<MemoryBucket>);
 /// What happens before the disaster.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Event {
+    /// A client writes the file with this number.
     Write(u64),
     /// An administrator creates a second access key.
     CreateKey,
     RevokeToken,
     RevokeKey,
+    /// An administrator ends the public access to the application's bucket.
     MakePrivate,
     /// The leader writes a restore point.
     Archive,
@@ -58,29 +62,35 @@ enum Event {
 /// What `doctor` recommends.
 #[derive(Debug)]
 enum Advice {
-    /// The servers that have not responded may have later data.
+    /// Start the servers that have not responded, because they may have later data.
     StartTheOthers,
+    /// Salvage the disk of this server.
     Salvage(ServerId),
+    /// Restore the restore point with this name.
     Restore(String),
 }
 
+/// The state of one run of this activity.
 struct Trial {
+    /// The cluster that loses its disks.
     old: Cluster,
     /// The servers whose disks survive, in the order in which they stop.
     survivors: Vec<Rc<Machine>>,
     /// The guards that keep the stopped survivors from restarting.
     downtimes: Vec<(ServerId, Downtime)>,
-    /// The events up to the last one that has reached a surviving disk or the archive.
+    /// The events whose effects must outlast the disaster: all events up to the last one that has
+    /// reached a surviving disk or the archive.
     survived: Vec<Event>,
 }
 
+/// Runs the activity, beside the simulation's `main` cluster.
 pub(crate) async fn lose_quorum(main: &Cluster, rng: &mut Rng) -> Check {
     let mut trial = Trial::found(main, rng).await?;
-    trial.work(rng).await?;
+    trial.perform_events(rng).await?;
     trial.lose_disks(rng).await;
 
     let new = trial.recover(rng).await?;
-    settle_findings(&new, rng).await?;
+    resolve_findings(&new, rng).await?;
     trial.check(&new, rng).await?;
 
     // A restart must bring back neither the revoked access nor a dismissed finding.
@@ -103,13 +113,13 @@ fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 impl Trial {
     /// Starts a cluster in which an application has a token, an access key and a public bucket.
     async fn found(main: &Cluster, rng: &mut Rng) -> Check<Self> {
-        let (servers, surviving) =
+        let (server_count, survivor_count) =
             *rng.pick(&[(3, 0), (3, 1), (3, 1), (3, 1), (5, 1), (5, 2), (5, 2)]);
         let mut setup = Setup::random(rng);
-        setup.founders = (1..=servers).map(ServerId).collect();
+        setup.founders = (1..=server_count).map(ServerId).collect();
         setup.init_level = None;
         setup.has_replicas_file = false;
-        setup.has_archive = surviving == 0 || rng.chance(0.7);
+        setup.has_archive = survivor_count == 0 || rng.chance(0.7);
         setup.archives_rarely = true;
         let old = main.unrelated(setup, open_archive, rng);
         found(&old, rng)?;
@@ -120,16 +130,18 @@ impl Trial {
         client.create_token(APPLICATION, &["read"], None).await.map_err(failed)?;
         client.create_bucket_with(APPLICATION, &public_prefixes(&[""])).await.map_err(failed)?;
 
-        let mut others = old.machines();
-        let survivors =
-            (0..surviving).map(|_| others.remove(rng.below(others.len() as u64) as usize));
-        let survivors = survivors.collect();
+        let mut candidates = old.machines();
+        let mut survivors = Vec::new();
+        for _ in 0..survivor_count {
+            let position = rng.below(candidates.len() as u64) as usize;
+            survivors.push(candidates.remove(position));
+        }
         Ok(Self { old, survivors, downtimes: Vec::new(), survived: Vec::new() })
     }
 
     /// Performs the events in a random order, and records which of them reach a surviving disk or
     /// the archive.
-    async fn work(&mut self, rng: &mut Rng) -> Check {
+    async fn perform_events(&mut self, rng: &mut Rng) -> Check {
         let mut events =
             vec![Event::CreateKey, Event::RevokeToken, Event::RevokeKey, Event::MakePrivate];
         events.extend((0..4).map(Event::Write));
@@ -153,7 +165,7 @@ impl Trial {
 
     async fn perform(&mut self, event: Event, rng: &mut Rng) -> Check {
         let client = self.old.client(rng);
-        let done = match event {
+        let result = match event {
             Event::Write(number) => {
                 let name = file_name(number);
                 let content = Bytes::from(name.clone());
@@ -175,10 +187,11 @@ impl Trial {
                 Ok(())
             }
         };
-        done.map_err(failed)
+        result.map_err(failed)
     }
 
-    /// Restarts the other servers with empty disks. Some survivors start, too, and some stay down.
+    /// Restarts all servers but the survivors with empty disks. Each survivor either starts again
+    /// or stays down, at random.
     async fn lose_disks(&mut self, rng: &mut Rng) {
         let mut lost = self.old.machines();
         lost.retain(|machine| self.survivors.iter().all(|it| it.id != machine.id));
@@ -191,20 +204,23 @@ impl Trial {
         for machine in &lost {
             machine.rejoin(&self.old).await;
         }
+
+        // A survivor starts again if its guard is dropped here.
         self.downtimes.retain(|_| rng.chance(0.5));
     }
 
     /// Follows the advice of `doctor`, and returns the new cluster.
     async fn recover(&mut self, rng: &mut Rng) -> Check<Cluster> {
-        let mut advice = self.ask(rng).await?;
+        let mut advice = self.ask_doctor(rng).await?;
         if matches!(advice, Advice::StartTheOthers) {
             self.downtimes.clear();
-            advice = self.ask(rng).await?;
+            advice = self.ask_doctor(rng).await?;
         }
         switch_off(&self.old).await;
 
         match advice {
-            // An operator who is in a hurry salvages a disk although the archive is newer.
+            // Sometimes the operator ignores the advice, and salvages a disk although the archive
+            // is newer.
             Advice::Restore(_) if !self.survivors.is_empty() && rng.chance(0.5) => {
                 self.salvage(rng.pick(&self.survivors).id, rng).await
             }
@@ -214,8 +230,9 @@ impl Trial {
         }
     }
 
-    /// Runs `doctor` until it has advice, once all servers that are not held down have started.
-    async fn ask(&self, rng: &mut Rng) -> Check<Advice> {
+    /// Waits until all servers respond, except the survivors that stay down. Then repeats `doctor`
+    /// until it gives advice, and returns that advice.
+    async fn ask_doctor(&self, rng: &mut Rng) -> Check<Advice> {
         let client = self.old.client(rng);
         let advice = eventually(PROPERTY, async || {
             for machine in self.old.machines() {
@@ -238,17 +255,20 @@ impl Trial {
         Ok(advice)
     }
 
+    /// Creates a new cluster from the disk of the survivor `id`. Checks that `doctor` warns that
+    /// revoked access may be back, and that the surviving revocations are in force.
     async fn salvage(&self, id: ServerId, rng: &mut Rng) -> Check<Cluster> {
         let survivor = self.survivors.iter().find(|it| it.id == id);
         let survivor = survivor.ok_or_else(|| failed(format!("{id} has no data to salvage")))?;
-        let made = survivor.drive.salvage(survivor.data, SALVAGED.as_ref(), rng.uuid());
-        let (salvage, corruption) = made.map_err(failed)?;
+        let result = survivor.drive.salvage(survivor.data, SALVAGED.as_ref(), rng.uuid());
+        let (salvage, corruption) = result.map_err(failed)?;
         let new = start_salvaged(&self.old, survivor, SALVAGED, &salvage, &corruption, rng).await?;
 
         let findings = open_findings(&new, rng).await?;
         let warns = findings.iter().any(|finding| finding.code == "access_may_be_back");
         ensure!(warns, STAYS, "after a salvage, `doctor` finds only {findings:?}");
-        // The server takes the revocations from the archive by itself.
+        // Even revocations that reached only the archive must already be in force, because the
+        // salvaged server reads them from there without the operator's help.
         self.check_access(&new.client(rng)).await?;
         new.count("salvages after advice");
         Ok(new)
@@ -263,7 +283,8 @@ impl Trial {
         found(&new, rng)?;
         heal(&new, rng).await?;
 
-        // The first run may be interrupted.
+        // Restore twice. A short timeout may interrupt the first restore, and the second must
+        // complete it.
         let client = new.client(rng);
         if timeout(rng.millis(1..150), restore(&new, &client, point)).await.is_err() {
             new.count("rebuilds interrupted");
@@ -273,7 +294,7 @@ impl Trial {
         Ok(new)
     }
 
-    /// Checks that a cluster has all that has survived.
+    /// Checks that the recovered cluster has the effects of all events in `self.survived`.
     async fn check(&self, cluster: &Cluster, rng: &mut Rng) -> Check {
         let client = cluster.client(rng);
         for event in &self.survived {
@@ -286,8 +307,10 @@ impl Trial {
         }
 
         let keys = client.keys().await.map_err(failed)?;
-        let is_lost = keys.iter().all(|key| key.name != LATER_KEY);
-        ensure!(!is_lost || !self.survived.contains(&Event::CreateKey), PROPERTY, "a key is lost");
+        if self.survived.contains(&Event::CreateKey) {
+            let has_later_key = keys.iter().any(|key| key.name == LATER_KEY);
+            ensure!(has_later_key, PROPERTY, "a key is lost");
+        }
         self.check_access(&client).await
     }
 
@@ -327,8 +350,9 @@ impl Advice {
     }
 }
 
-/// Does what each finding says, and dismisses it.
-async fn settle_findings(cluster: &Cluster, rng: &mut Rng) -> Check {
+/// Follows the remedy of each finding that `doctor` reports after the recovery, and dismisses the
+/// finding if it is still there.
+async fn resolve_findings(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = cluster.client(rng);
     for finding in open_findings(cluster, rng).await? {
         match (finding.code, Advice::read(&finding.remedy)) {
@@ -350,7 +374,8 @@ async fn settle_findings(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Returns the findings that stay until they are dismissed, once the cluster serves files.
+/// Waits until the cluster serves reads, and returns the findings of `doctor` that stay until the
+/// operator dismisses them. Only those findings have a name.
 async fn open_findings(cluster: &Cluster, rng: &mut Rng) -> Check<Vec<Finding>> {
     let client = cluster.client(rng);
     client.configured_buckets(Consistency::Linearizable).await.map_err(failed)?;

@@ -27,32 +27,37 @@ use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
 const PROPERTY: &str = "salvage_works";
-/// The data directories that `salvage` creates: one before the survivor's disk is corrupted, and
-/// one afterwards.
+/// The data directory that `salvage` creates while the survivor's disk is still intact.
 const FROM_SOUND: &str = "/var/lib/salvaged";
+/// The data directory that `salvage` creates after the survivor's disk has been corrupted.
 const FROM_ROTTEN: &str = "/var/lib/salvaged-later";
 
+/// Runs the disaster on the cluster `old`, and returns the salvaged cluster.
 pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     let machines: Vec<_> =
         old.machines().into_iter().filter(|it| !it.is_unreliable.get()).collect();
     let survivor = rng.pick(&machines);
     let uuid = rng.uuid();
-    let rots = rng.chance(0.7);
+    let corrupts_disk = rng.chance(0.7);
     // Usually take snapshots first, because most real corruption hits data that a snapshot covers.
-    if rots && rng.chance(0.8) {
+    if corrupts_disk && rng.chance(0.8) {
         take_snapshots(old, rng).await;
     }
     switch_off(old).await;
 
-    // Start from the salvage of the corrupted disk if there is one, and otherwise from the sound
-    // one.
-    let sound = (FROM_SOUND, salvage_sound(survivor, uuid, rng)?);
-    let rotten = if rots { salvage_rotten(old, survivor, uuid, rng)? } else { None };
-    let (data, (salvage, corruption)) = rotten.map_or(sound, |made| (FROM_ROTTEN, made));
+    // Always salvage the intact disk. Usually corrupt the disk then, and salvage it again. The new
+    // cluster starts from the second salvage if that has succeeded, and otherwise from the first.
+    let from_sound = salvage_sound(survivor, uuid, rng)?;
+    let from_rotten = if corrupts_disk { salvage_rotten(old, survivor, uuid, rng)? } else { None };
+    let (data, (salvage, corruption)) = match from_rotten {
+        Some(salvaged) => (FROM_ROTTEN, salvaged),
+        None => (FROM_SOUND, from_sound),
+    };
 
     let new = start_salvaged(old, survivor, data, &salvage, &corruption, rng).await?;
     if corruption_remedy(&corruption).is_some() {
         remove_corrupted(&new, rng, &corruption).await?;
+        // Record that the states before this index contain corrupted files of unknown content.
         new.shared::<CorruptedBefore>().0.set(new.history.committed());
     }
     members::add(&new, rng).await?;
@@ -79,6 +84,9 @@ pub(crate) async fn start_salvaged(
     setup.has_replicas_file = false;
     setup.has_rotated_secret = true;
     setup.install(&drive, id, data, &[id]);
+
+    // The history of the new cluster, against which its responses are checked, begins with the
+    // salvaged data. `inherit` also checks that data against the old cluster's history.
     let new = old.successor(setup);
     let directory = drive.locate(Path::new(data)).open(ExpectedIdentity::default());
     new.history.inherit(
@@ -87,12 +95,14 @@ pub(crate) async fn start_salvaged(
         salvage,
         corruption,
     )?;
+
     Machine::add(&new, id, drive, data, rng);
     heal(&new, rng).await?;
     Ok(new)
 }
 
-/// Salvages a sound directory, which must lose nothing, even if a first attempt is interrupted.
+/// Salvages the survivor's intact data directory. Nothing may be lost, even if a power failure
+/// interrupts a first attempt.
 fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvage, Corruption)> {
     let drive = &survivor.drive;
     let to = Path::new(FROM_SOUND);
@@ -100,20 +110,23 @@ fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvag
         drive.fail_after(rng.below(80));
         _ = drive.salvage(survivor.data, to, uuid);
         drive.crash();
-        // The operator cannot know that the interrupted attempt had finished, and so starts over.
+        // The attempt may have finished before the power failed. The operator cannot know that, and
+        // so deletes its result and starts over.
         if drive.verify(to).is_ok() {
             drive.wipe(to);
         }
     }
+
     let (salvage, corruption) = drive.salvage(survivor.data, to, uuid).map_err(failed)?;
     ensure!(salvage.lost_chunks.is_empty(), PROPERTY, "a sound disk has lost {corruption:?}");
-    // What the command has reported must be durable.
+    // Cut the power, because the new directory must be durable once the command has succeeded.
     drive.crash();
     Ok((salvage, corruption))
 }
 
-/// Corrupts the survivor's data directory, and salvages it. The salvage may fail, but must then
-/// leave no files behind. Either way, `log verify` must predict the result.
+/// Corrupts the survivor's data directory, and salvages it. Returns `None` if the salvage fails,
+/// which it may, provided that it leaves no files behind. Either way, `log verify` must predict the
+/// result.
 fn salvage_rotten(
     cluster: &Cluster,
     survivor: &Machine,
@@ -124,8 +137,8 @@ fn salvage_rotten(
     let to = Path::new(FROM_ROTTEN);
     rot(cluster, rng, survivor);
     let foreseen = drive.find_corruption(survivor.data);
-    let made = drive.salvage(survivor.data, to, uuid);
-    match &made {
+    let result = drive.salvage(survivor.data, to, uuid);
+    match &result {
         Ok((_, corruption)) => {
             let is_same = foreseen.as_ref() == Ok(corruption);
             ensure!(
@@ -141,7 +154,7 @@ fn salvage_rotten(
             ensure!(drive.used(to) == 0, PROPERTY, "files are left after the error: {why}");
         }
     }
-    Ok(made.ok())
+    Ok(result.ok())
 }
 
 /// Deletes the corrupted files and uploads and takes a snapshot, as the manual requires before

@@ -22,7 +22,8 @@ use crate::violation::{Check, Violation, ensure};
 /// How long the operator waits for one run of a tool.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The error codes that faults, low limits, a low feature level or concurrent clients can explain.
+/// The error codes with which a tool may fail at any time, because faults, low limits, a low
+/// feature level or concurrent clients can cause them.
 const EXPECTED_REFUSALS: [&str; 12] = [
     "changed",
     "history_gone",
@@ -44,9 +45,9 @@ struct Run<'a> {
     /// The command line, for the trace.
     command: String,
     client: Client,
-    /// The pauses of the tool's host, as pairs of the running time before the pause and the length
-    /// of the pause. Without pauses, the tool would finish its few files before another client
-    /// could change one.
+    /// The pauses of the tool's host. For each `(running, stalled)`, the tool runs for `running`,
+    /// and is then frozen for `stalled`. Without pauses, the tool would finish its few files before
+    /// another client could change one of them.
     stalls: Vec<(Duration, Duration)>,
     /// How long after the last pause the operator kills the tool, unless it has ended.
     killed_after: Duration,
@@ -59,10 +60,14 @@ impl<'a> Run<'a> {
     fn new(cluster: &'a Cluster, rng: &mut Rng, command: String, interrupted: bool) -> Self {
         // With short pages, files change in the middle of a listing, as they do in a large store.
         let client = cluster.client(rng).with_page_size(*rng.pick(&[1, 3, 500, 500]));
-        let longest = *rng.pick(&[10, 25, 100]);
-        let killed_after = if interrupted { rng.millis(1..longest) } else { TIMEOUT };
+
+        let longest_ms = *rng.pick(&[10, 25, 100]);
+        let killed_after = if interrupted { rng.millis(1..longest_ms) } else { TIMEOUT };
+
+        // An interrupted run has no pauses, and any other run has up to three.
         let stall_count = rng.below(if interrupted { 1 } else { 4 });
         let stalls = (0..stall_count).map(|_| (rng.millis(1..12), rng.millis(0..800))).collect();
+
         cluster.note(&command);
         Self { cluster, command, client, stalls, killed_after, is_healed: cluster.is_healed() }
     }
@@ -77,6 +82,7 @@ impl<'a> Run<'a> {
                 Err(_) => sleep(stalled).await,
             }
         }
+
         let outcome = timeout(*killed_after, work).await.ok();
         if outcome.is_none() {
             self.note("killed");
@@ -91,18 +97,23 @@ impl<'a> Run<'a> {
         self.cluster.note(format_args!("{}: {text}", self.command));
     }
 
-    /// Reports a violation, unless faults or concurrent clients can explain `error`.
+    /// Accepts an error of the tool if faults or concurrent clients can explain it. Otherwise
+    /// returns a violation.
     fn excuse(&self, error: &Error) -> Check {
         self.note(error);
         let is_explained = match error {
-            Error::Refused(it) if EXPECTED_REFUSALS.contains(&&*it.code) => true,
-            // A stale backup reads from one server, and must start over if that loses its disk.
-            Error::Refused(it) if it.code == "other_cluster" => {
+            Error::Refused(refusal) if EXPECTED_REFUSALS.contains(&&*refusal.code) => true,
+            // A backup with stale reads uses a single server, and must start over if that server
+            // loses its disk.
+            Error::Refused(refusal) if refusal.code == "other_cluster" => {
                 !self.is_healed
                     && self.command.contains("Stale")
                     && self.cluster.has_happened("disks lost")
             }
-            Error::Refused(it) => !self.is_healed && matches!(it.status, 408 | 429 | 502..),
+            // Timeouts, overload and outages are acceptable only until the cluster has healed.
+            Error::Refused(refusal) => {
+                !self.is_healed && matches!(refusal.status, 408 | 429 | 502..)
+            }
             _ => !self.is_healed && error.is_outage(),
         };
         if is_explained { Ok(()) } else { Err(self.unexplained(error)) }
@@ -114,10 +125,14 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Gives the other users up to eight seconds to store a few files, so that there is work to do.
+/// Waits up to eight seconds for the other simulated clients to store a few files, so that the tool
+/// has work to do.
 async fn wait_for_files(cluster: &Cluster, rng: &mut Rng) {
     let wanted = rng.below(6) as usize;
-    for _ in (0..80).take_while(|_| cluster.history.latest().files.len() < wanted) {
+    for _ in 0..80 {
+        if cluster.history.latest().files.len() >= wanted {
+            return;
+        }
         sleep(Duration::from_millis(100)).await;
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! A restore may write only files that are in the backup, and may overwrite an existing file only
 //! with `--replace`. Its report must list everything that it did not restore.
+//!
+//! The checks compare the report with the cluster's *history*, which holds the `State` of the file
+//! store after each committed change.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -21,15 +24,19 @@ use crate::history::{File, State};
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
+/// The name of the checked property that a restore does what its dry run has predicted.
 const PLAN_AGREES: &str = "dry_run_agrees";
+/// The name of the checked property that a restore brings back everything in the backup, or reports
+/// why it could not.
 const BRINGS_ALL_BACK: &str = "restore_brings_all_back";
 
-/// A restore, which may take several runs.
+/// The restore of one backup. The tool may be killed and run again several times.
 struct Restore<'a> {
     cluster: &'a Cluster,
     saved: &'a Saved,
+    /// Whether the tool runs with `--replace`.
     replace: bool,
-    /// The hash of the content that has been corrupted in the backup.
+    /// The hash of the file content that the simulation has corrupted in the backup, if any.
     corrupted: Option<String>,
 }
 
@@ -39,10 +46,13 @@ pub(crate) async fn restore(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(saved) = try_backup(cluster, rng, Consistency::Linearizable).await? else {
         return Ok(());
     };
+
+    // Rarely, corrupt the content of one file in the backup. The restore must report that.
     let corrupted = saved.files.values().find(|_| rng.chance(0.02)).map(|file| hash_of(file));
     if let Some(hash) = &corrupted {
         saved.folder.corruption(hash);
     }
+
     sleep(rng.millis(0..4000)).await;
     Restore { cluster, saved: &saved, replace: rng.chance(0.7), corrupted }
         .finish(rng)
@@ -57,10 +67,12 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
     let report =
         report.ok_or_else(|| Violation::new("tool_ends", "a new cluster takes no restore"))?;
 
-    // A feature level without attributes also allows fewer file names.
+    // A feature level that is too low for attributes also has stricter rules for file names, which
+    // `FileName::new` checks. At such a level, files with other names cannot be restored.
     let state = cluster.history.latest();
     let keeps_all = keeps_attributes(&state);
-    let names = saved.files.keys().filter(|name| keeps_all || FileName::new(name).is_ok());
+    let expected_names = saved.files.keys().filter(|name| keeps_all || FileName::new(name).is_ok());
+
     // The restored expiry rules may have deleted some files already, so include the states just
     // before each expiry.
     let states = cluster.history.states_since(0);
@@ -76,7 +88,7 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
         saved.buckets,
         state.buckets
     );
-    let has_all = files.keys().eq(names)
+    let has_all = files.keys().eq(expected_names)
         && files.iter().all(|(name, file)| is_restored(&saved.files[name], file, keeps_all));
     ensure!(
         has_all,
@@ -98,16 +110,18 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
 /// cluster may refuse a credential only because its feature level is too low, and only if the dry
 /// run has predicted that.
 pub(crate) async fn restore_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check {
-    let is_partial = plan_credentials(cluster, rng, saved).await?;
+    let expects_refusals = plan_credentials(cluster, rng, saved).await?;
     for runs_left in (0..=rng.below(3)).rev() {
         let run = Run::new(cluster, rng, "restore --credentials".to_owned(), runs_left > 0);
         let source = BackupSource::read(saved.folder.clone()).await;
         let source = source.map_err(|error| run.unexplained(error))?;
         if let Some(report) = run.wait_for(run.client.restore_credentials(&source)).await? {
             let report = report.map_err(|error| run.unexplained(error))?;
-            let is_for_level = report.refused.iter().all(|it| it.error.code() == "needs_upgrade");
-            ensure!(is_for_level, BRINGS_ALL_BACK, "{report:?}");
-            ensure!(report.refused.is_empty() != is_partial, PLAN_AGREES, "{report:?}");
+            let all_need_upgrade =
+                report.refused.iter().all(|refusal| refusal.error.code() == "needs_upgrade");
+            ensure!(all_need_upgrade, BRINGS_ALL_BACK, "{report:?}");
+            let has_refusals = !report.refused.is_empty();
+            ensure!(has_refusals == expects_refusals, PLAN_AGREES, "{report:?}");
         }
     }
     cluster.count("credentials restored");
@@ -135,7 +149,8 @@ async fn plan_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Ch
 }
 
 impl Restore<'_> {
-    /// Runs `restore` to its end, after up to two interrupted runs. Returns the last report.
+    /// Runs `restore` to its end, after up to two interrupted runs. Returns the report of the
+    /// last run, or `None` if that run has failed or timed out.
     async fn finish(&self, rng: &mut Rng) -> Check<Option<RestoreReport>> {
         for _ in 0..rng.below(3) {
             self.run(rng, true).await?;
@@ -144,7 +159,8 @@ impl Restore<'_> {
         self.run(rng, false).await
     }
 
-    /// Runs `restore` once, and checks it. Returns its report, if it ends with one.
+    /// Runs `restore` once, and checks it. If `interrupted`, the tool is killed early. Returns its
+    /// report, or `None` if it was killed or has failed.
     async fn run(&self, rng: &mut Rng, interrupted: bool) -> Check<Option<RestoreReport>> {
         let Self { cluster, saved, replace, .. } = *self;
         let command = if replace { "restore --replace" } else { "restore" };
@@ -157,7 +173,8 @@ impl Restore<'_> {
         let states = call.states();
         let report = match outcome.transpose() {
             Ok(report) => report,
-            // A restore that ends with an error has stored nothing.
+            // A restore that ends with an error has stored nothing, so it may account for no
+            // change. For a conflict, the store must have had a conflicting file during the run.
             Err(error @ Error::Conflict(_)) if !replace => {
                 run.note(&error);
                 return call.saw(error, |state| self.conflicts_with(state)).map(|()| None);
@@ -165,8 +182,9 @@ impl Restore<'_> {
             Err(error) => return run.excuse(&error).map(|()| None),
         };
 
-        // The restore may write only saved files. It may overwrite a file only with `--replace`,
-        // and never a lock.
+        // Tell the history which changes this run may have made. The restore may write only saved
+        // files. It may overwrite a file only with `--replace`, and never a lock. Unless it has
+        // finished without failures (`is_done`), its requests may still take effect later.
         let files = saved.files.clone();
         let keeps_all = keeps_attributes(&states[0]);
         let is_done = report
@@ -179,7 +197,7 @@ impl Restore<'_> {
         });
 
         if let Some(report) = &report {
-            self.check(&run, report, &states)?;
+            self.check_files(&run, report, &states)?;
             self.check_settings(&run, report, &states)?;
         }
         Ok(report)
@@ -196,6 +214,7 @@ impl Restore<'_> {
         for (name, mut saved) in self.saved.buckets.clone() {
             let unconfigured = report.unconfigured_buckets.iter().find(|it| it.name == name);
             match unconfigured.map(|it| &it.error) {
+                // Without `--replace`, a bucket keeps the different settings that it already has.
                 Some(Error::Conflict(_)) if !self.replace => {}
                 Some(error) => run.excuse(error)?,
                 // A restore that gives up on the files does not get to the settings.
@@ -203,12 +222,17 @@ impl Restore<'_> {
                 }
                 None => {
                     saved.s3_wording.clear();
-                    // A bucket that was made private may have nothing to restore.
+                    // The saved settings may be just the defaults, as after a bucket was made
+                    // private again. Without `--replace`, there is then nothing to restore.
                     if !self.replace && saved == Default::default() {
                         continue;
                     }
-                    let had_them = states.iter().any(|state| state.settings(&name) == saved);
-                    ensure!(had_them, BRINGS_ALL_BACK, "`{name}` never had {saved:?}: {report:?}");
+                    let was_restored = states.iter().any(|state| state.settings(&name) == saved);
+                    ensure!(
+                        was_restored,
+                        BRINGS_ALL_BACK,
+                        "`{name}` never had {saved:?}: {report:?}"
+                    );
                     self.cluster.count("settings restored");
                 }
             }
@@ -216,8 +240,9 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Checks a report against the states that the store had during the run.
-    fn check(&self, run: &Run<'_>, report: &RestoreReport, states: &[Rc<State>]) -> Check {
+    /// Checks what a report says about the files against the states that the store had during the
+    /// run.
+    fn check_files(&self, run: &Run<'_>, report: &RestoreReport, states: &[Rc<State>]) -> Check {
         let RestoreReport { stored, present, failed, not_tried, skipped_markers, losses, .. } =
             report;
         run.note(format_args!("{stored} stored, {present} present, {} failed", failed.len()));
@@ -230,13 +255,15 @@ impl Restore<'_> {
         let all = self.saved.files.len();
         ensure!(counted == all, BRINGS_ALL_BACK, "{all} files were saved: {report:?}");
 
-        // Each failure needs a cause. Any other file that was tried must have existed as saved,
-        // except for the losses that the report lists.
+        // Each file that the report lists as failed needs a cause. Every other file that the
+        // restore has tried must have been in the store at some moment, with its saved content and
+        // attributes. It may lack only the attributes that the report lists as lost.
         for (name, saved) in &self.saved.files {
             let mut versions = states.iter().filter_map(|state| state.file(name));
             let is_corrupted = self.corrupted.as_ref().is_some_and(|hash| *hash == hash_of(saved));
-            let is_too_new = !keeps_attributes(&states[0]) && FileName::new(name).is_err();
-            match failed.iter().find(|it| it.name == *name).map(|FailedFile { error, .. }| error) {
+            let name_needs_upgrade = !keeps_attributes(&states[0]) && FileName::new(name).is_err();
+            let failure = failed.iter().find(|failure| failure.name == *name);
+            match failure.map(|FailedFile { error, .. }| error) {
                 Some(Error::Damaged(_)) if is_corrupted => {}
                 _ if is_corrupted => {
                     return Err(Violation::new(
@@ -244,14 +271,22 @@ impl Restore<'_> {
                         format!("the damage to `{name}` is not reported"),
                     ));
                 }
+                // A restore never overwrites a lock.
                 Some(Error::Conflict(_)) if versions.any(|file| file.lock.is_some()) => {}
                 Some(error) => run.excuse(error)?,
-                None if *not_tried > 0 || (is_too_new && skipped_markers.contains(name)) => {}
+                // The restore may have given up before this file, or skipped it as a folder marker
+                // that the feature level does not allow.
+                None if *not_tried > 0
+                    || (name_needs_upgrade && skipped_markers.contains(name)) => {}
                 None => {
-                    let is_admitted =
-                        |what| losses.iter().any(|it| it.name == *name && it.lacks.contains(&what));
+                    let is_reported = |attribute| {
+                        losses
+                            .iter()
+                            .any(|loss| loss.name == *name && loss.lacks.contains(&attribute))
+                    };
                     let was_there = versions.any(|file| {
-                        file.content == saved.content && lacks(saved, file).all(is_admitted)
+                        file.content == saved.content
+                            && lost_attributes(saved, file).all(is_reported)
                     });
                     ensure!(was_there, BRINGS_ALL_BACK, "`{name}` was never as saved: {report:?}");
                 }
@@ -261,13 +296,14 @@ impl Restore<'_> {
     }
 }
 
+/// Returns whether the feature level of `state` is high enough to store the attributes of files.
 fn keeps_attributes(state: &State) -> bool {
     state.level >= FeatureLevel::ATTRIBUTES
 }
 
-/// Returns whether `file` has the saved content and, if the cluster `keeps_all`, also the saved
-/// attributes and parts. The restore may add a missing modification time, and a missing ETag of a
-/// multipart file.
+/// Returns whether `file` is a correct restore of `saved`. It must have the same content. If the
+/// cluster can store attributes (`keeps_all`), it must also have the same attributes and parts. The
+/// restore may add a missing modification time, and a missing ETag of a multipart file.
 fn is_restored(saved: &File, file: &File, keeps_all: bool) -> bool {
     let mut attributes = saved.attributes.clone();
     attributes.modified = attributes.modified.or(file.attributes.modified);
@@ -279,14 +315,14 @@ fn is_restored(saved: &File, file: &File, keeps_all: bool) -> bool {
 }
 
 /// Returns the attributes of `saved` that `file` has lost, by the names that a restore report uses.
-fn lacks(saved: &File, file: &File) -> impl Iterator<Item = &'static str> {
+fn lost_attributes(saved: &File, file: &File) -> impl Iterator<Item = &'static str> {
     fn is_lost<T: Default + PartialEq>(saved: &T, found: &T) -> bool {
         *saved != T::default() && saved != found
     }
     let old = &saved.attributes;
     let new = &file.attributes;
-    let [old_headers, new_headers] = [old, new].map(|it| {
-        Vec::from_iter(it.headers.iter().filter(|(name, _)| !name.starts_with("x-amz-")))
+    let [old_headers, new_headers] = [old, new].map(|attributes| {
+        Vec::from_iter(attributes.headers.iter().filter(|(name, _)| !name.starts_with("x-amz-")))
     });
     let all = [
         ("modified", is_lost(&old.modified, &new.modified)),

@@ -8,6 +8,11 @@
 //! - No lock expires while its *guard*, the client's `Lock` value, considers it held.
 //!
 //! In addition, a token must be the index of the entry that granted the lock.
+//!
+//! The checks use the *history*, the simulation's record of the store. A `State` is the store after
+//! one log entry, and a `Transition` is the step from one state to the next. A `Call` matches the
+//! outcome of one client operation with the states and transitions since the operation began. A
+//! lock is a file in the store, whose content is the value that its holder has supplied.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -28,6 +33,7 @@ use crate::history::{Call, File, State, Transition};
 use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
+/// The names of the locks. The first is listed twice, so that it is drawn more often.
 const NAMES: [&str; 3] = ["locks/master", "locks/master", "locks/é ?"];
 /// How long a program keeps asking for locks.
 const STAY: Duration = Duration::from_secs(8);
@@ -36,11 +42,13 @@ const LATENESS: Duration = Duration::from_secs(3);
 /// How often a program checks whether an abandoned lock has expired.
 const TICK: Duration = Duration::from_millis(500);
 
-/// The fencing tokens that programs have received. `Cluster::shared` holds those of the current
-/// cluster, and `Cluster::lasting` those of all clusters of the run.
+/// The fencing tokens that programs have received. A run may replace its cluster after a disaster,
+/// so there are two such sets: `Cluster::shared` returns the tokens of the current cluster, and
+/// `Cluster::lasting` the tokens of all clusters of the run.
 #[derive(Default)]
 struct Tokens(RefCell<BTreeSet<LockToken>>);
 
+/// A simulated program that repeatedly takes the lock `name`.
 struct Program<'a> {
     cluster: &'a Cluster,
     rng: Rng,
@@ -49,17 +57,20 @@ struct Program<'a> {
     ttl: Duration,
 }
 
-/// Lets two programs compete for one lock. The programs of other steps often want the same lock.
+/// Lets two programs compete for one lock. Other instances of this activity may run concurrently,
+/// and often want the same lock.
 pub(crate) async fn rivals(cluster: &Cluster, rng: &mut Rng) -> Check {
     let name = if rng.chance(0.1) { names::name(rng) } else { names::one_of(rng, &NAMES) };
-    let [one, other] = [rng.fork(), rng.fork()].map(|mut rng| {
+    let [first, second] = [rng.fork(), rng.fork()].map(|mut rng| {
         let client = cluster.client(&mut rng).with_timeout(rng.millis(1000..8000));
         Program { cluster, client, name: &name, ttl: rng.millis(1000..4000), rng }.run()
     });
-    tokio::try_join!(biased; one, other).map(drop)
+    tokio::try_join!(biased; first, second).map(drop)
 }
 
 impl Program<'_> {
+    /// Takes and gives up the lock a few times. After each turn, either writes with an old token or
+    /// observes who holds the lock.
     async fn run(mut self) -> Check {
         let end = self.cluster.now() + STAY;
         for _ in 0..self.rng.range(1..5) {
@@ -67,6 +78,7 @@ impl Program<'_> {
             if let Some(lock) = self.acquire().await? {
                 self.hold(lock).await?;
             }
+
             let tokens = Vec::from_iter(self.cluster.lasting::<Tokens>().0.borrow().clone());
             if !tokens.is_empty() && self.rng.chance(0.6) {
                 // Use any earlier token, like a holder that was paused and has not noticed the loss
@@ -83,7 +95,8 @@ impl Program<'_> {
         Ok(())
     }
 
-    /// Tries to take the lock, and checks the outcome against the history.
+    /// Tries to take the lock, and checks the outcome against the history. Returns `None` if the
+    /// call has failed.
     async fn acquire(&mut self) -> Check<Option<Lock>> {
         let Self { cluster, name, ttl, .. } = *self;
         let value = self.rng.uuid().to_string();
@@ -92,6 +105,7 @@ impl Program<'_> {
         let wait = if self.rng.chance(0.7) { longest_wait } else { Duration::ZERO };
         let call = cluster.history.begin(format!("locking `{name:.60}` as {value}"));
         let taken = if replaces {
+            // Unlike `lock`, `announce` replaces any file that has the name.
             self.client.announce(name, &value, ttl).await
         } else {
             self.client.lock(name, &value, ttl, wait).await
@@ -106,10 +120,15 @@ impl Program<'_> {
         };
         match outcome {
             Ok(token) => {
-                call.changed(token, |it| {
-                    (it.after.index == token.index() && it.changes_exactly([name]))
-                        && (replaces || it.before.file(name).is_none())
-                        && it.after.file(name).is_some_and(|it| is_own(it) && has_token(it, token))
+                call.changed(token, |transition| {
+                    let Transition { before, after, .. } = transition;
+                    if after.index != token.index() || !transition.changes_exactly([name]) {
+                        return false;
+                    }
+                    let may_take = replaces || before.file(name).is_none();
+                    let is_taken =
+                        after.file(name).is_some_and(|file| is_own(file) && has_token(file, token));
+                    may_take && is_taken
                 })?;
                 record(cluster, token)?;
             }
@@ -125,8 +144,10 @@ impl Program<'_> {
             }
         }
 
-        // If an earlier attempt took the lock and the lock has ended since, a retry takes it again,
-        // however late the retry arrives. So one call may take the lock several times.
+        // One call may take the lock several times: if an attempt has taken the lock, and the lock
+        // has ended since, a retry takes it again. So allow any number of such transitions. Unless
+        // the call was refused, they may even come after it has returned, because a retry can be
+        // delayed in the network.
         let is_refused = !matches!(outcome, Ok(_) | Err(Error::Unknown(_)));
         let name = name.to_owned();
         call.may_change_many(is_refused, move |changed, before, after| {
@@ -145,6 +166,8 @@ impl Program<'_> {
             if let Ok(loss) = timeout(self.rng.millis(0..2500), lock.lost()).await {
                 self.cluster.note(format_args!("{token} is lost: {loss}"));
                 self.cluster.count("locks lost");
+                // The guard may report that the lock is gone only if it has really ended. The other
+                // reasons for a loss are not checked.
                 let is_justified = loss != Loss::Gone || self.has_ended(token);
                 ensure!(
                     is_justified,
@@ -155,10 +178,12 @@ impl Program<'_> {
             }
         }
 
-        let believed = lock.deadline();
-        let is_late = lock.is_held() && Instant::now() >= believed;
+        // The guard must stop considering the lock held at its own deadline.
+        let guard_deadline = lock.deadline();
+        let is_late = lock.is_held() && Instant::now() >= guard_deadline;
         ensure!(!is_late, "one_holder_at_a_time", "the guard holds {token} beyond its deadline");
 
+        // Give up the lock. Dropping the guard also releases it, but with an unknown outcome.
         let call = history.begin(format!("releasing {token}"));
         let releases = move |transition: &Transition| {
             let mut deleted = transition.names.iter().filter_map(|name| transition.deletes(name));
@@ -173,14 +198,15 @@ impl Program<'_> {
                 call.may_change(releases);
                 drop(lock);
             }
-            _ => self.judge(&call, token, &lock.release().await, releases)?,
+            _ => self.check_fenced(&call, token, &lock.release().await, releases)?,
         }
 
-        check_belief(self.cluster, token, self.ttl, believed)
+        check_belief(self.cluster, token, self.ttl, guard_deadline)
     }
 
-    /// Waits for an abandoned lock to expire. Only the time since the cluster has healed counts
-    /// towards the deadline.
+    /// Waits for an abandoned lock to expire, which it must within its TTL plus `LATENESS`. Only
+    /// the time in which the cluster is healthy and free of faults counts towards that deadline.
+    /// After `4 * STAY` in total, stops waiting without a violation.
     async fn await_expiry(&self, token: LockToken) -> Check {
         let began = Instant::now();
         let mut healed_for = Duration::ZERO;
@@ -214,21 +240,22 @@ impl Program<'_> {
         } else {
             "fenced changes failed"
         });
-        self.judge(&call, token, &outcome, move |it| match verb {
-            "put" => it.writes(&name, &bytes).is_some(),
+
+        self.check_fenced(&call, token, &outcome, move |transition| match verb {
+            "put" => transition.writes(&name, &bytes).is_some(),
             "append" => {
-                it.before.file(&name).zip(it.after.file(&name)).is_some_and(|(old, new)| {
-                    it.changes_exactly([&name])
-                        && new.content.strip_suffix(&*bytes) == Some(&old.content)
-                })
+                let Some(old) = transition.before.file(&name) else { return false };
+                let Some(new) = transition.after.file(&name) else { return false };
+                transition.changes_exactly([&name])
+                    && new.content.strip_suffix(&*bytes) == Some(&old.content)
             }
-            _ => it.deletes(&name).is_some(),
+            _ => transition.deletes(&name).is_some(),
         })
     }
 
     /// Checks the outcome of a change that may take effect only while the lock with this token is
     /// held. `is_meant` recognizes the change's transition.
-    fn judge(
+    fn check_fenced(
         &self,
         call: &Call<'_>,
         token: LockToken,
@@ -238,19 +265,23 @@ impl Program<'_> {
         self.note(call, outcome.as_ref())?;
 
         // A token from an earlier cluster of the run is never valid.
-        let is_of_era = self.cluster.shared::<Tokens>().0.borrow().contains(&token);
-        let last = end_of(self.cluster, token).map_or(u64::MAX, |end| end.index);
-        let is_fenced = move |it: &Transition| {
-            is_of_era
-                && it.after.index <= last
-                && name_of(&it.before, token).is_some()
-                && is_meant(it)
+        let is_from_this_cluster = self.cluster.shared::<Tokens>().0.borrow().contains(&token);
+
+        // The change must be applied while the lock exists, and so at the latest by the entry that
+        // ends the lock.
+        let last_valid_index = end_of(self.cluster, token).map_or(u64::MAX, |end| end.index);
+        let is_fenced = move |transition: &Transition| {
+            is_from_this_cluster
+                && transition.after.index <= last_valid_index
+                && name_of(&transition.before, token).is_some()
+                && is_meant(transition)
         };
+
         match outcome {
             Ok(()) => call.changed(outcome, is_fenced)?,
             Err(Error::Unknown(_)) => call.may_change(is_fenced),
             Err(error) if error.code() == "lock_lost" => {
-                let is_lost = !is_of_era || self.has_ended(token);
+                let is_lost = !is_from_this_cluster || self.has_ended(token);
                 ensure!(is_lost, "lock_is_kept", "{token} is held, and a server says: {error}");
             }
             Err(_) => {}
@@ -262,18 +293,19 @@ impl Program<'_> {
     async fn observe(&mut self) -> Check {
         let history = &self.cluster.history;
         let name = self.name;
-        let shows = |state: &State, holder: Option<&Holder>| {
+        let has_holder = |state: &State, holder: Option<&Holder>| {
             let found = state.file(name).and_then(|file| {
                 let value = &file.content[..file.content.len().min(MAX_VALUE_BYTES)];
                 Some(Holder::new(name.to_owned(), value, file.lock?.token, file.lock?.ttl))
             });
             found.as_ref() == holder
         };
+
         let call = history.begin(format!("reading the holder of `{name:.60}`"));
         let holder = self.client.holder(name).await;
         self.note(&call, holder.as_ref())?;
         let Ok(holder) = holder else { return Ok(()) };
-        call.saw(&holder, |state| shows(state, holder.as_ref()))?;
+        call.saw(&holder, |state| has_holder(state, holder.as_ref()))?;
 
         let call = history.begin(format!("waiting for the next holder of `{name:.60}`"));
         let known = holder.map(|it| it.token);
@@ -282,10 +314,12 @@ impl Program<'_> {
         self.note(&call, next.as_ref())?;
         let Ok(next) = next else { return Ok(()) };
         // The next holder must have another token, unless the known holder's lock has ended.
-        let is_news = known.is_none_or(|known| known != next.token || self.has_ended(known));
-        call.saw(&next, |state| is_news && shows(state, Some(&next)))
+        let is_new = known.is_none_or(|known| known != next.token || self.has_ended(known));
+        call.saw(&next, |state| is_new && has_holder(state, Some(&next)))
     }
 
+    /// Returns whether the lock with this token has been deleted, replaced or renamed, or has
+    /// expired.
     fn has_ended(&self, token: LockToken) -> bool {
         end_of(self.cluster, token).is_some()
     }
@@ -300,18 +334,22 @@ impl Program<'_> {
     }
 }
 
-/// Records a newly granted token. It must be unique, and greater than the tokens with the same
-/// cluster ID from before a disaster.
+/// Records a newly granted token, which must be unique within the run. If a disaster has replaced
+/// the cluster, the token must also be greater than all tokens of the earlier cluster that carry
+/// the same cluster ID.
 pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
-    let all = cluster.lasting::<Tokens>();
-    let of_era = cluster.shared::<Tokens>();
-    let mut all = all.0.borrow_mut();
-    let mut of_era = of_era.0.borrow_mut();
-    for old in all.difference(&of_era).filter(|old| old.cluster() == token.cluster()) {
+    let of_run = cluster.lasting::<Tokens>();
+    let of_cluster = cluster.shared::<Tokens>();
+    let mut of_run = of_run.0.borrow_mut();
+    let mut of_cluster = of_cluster.0.borrow_mut();
+
+    for old in of_run.difference(&of_cluster).filter(|old| old.cluster() == token.cluster()) {
         ensure!(old.index() < token.index(), "tokens_grow", "{token} is given out after {old}");
     }
-    ensure!(all.insert(token), "tokens_grow", "{token} is given out twice");
-    of_era.insert(token);
+
+    let is_new = of_run.insert(token);
+    ensure!(is_new, "tokens_grow", "{token} is given out twice");
+    of_cluster.insert(token);
     cluster.count("locks taken");
     Ok(())
 }
@@ -320,26 +358,27 @@ pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
 /// expired. Returns `None` while the lock is held.
 pub(super) fn end_of(cluster: &Cluster, token: LockToken) -> Option<Rc<State>> {
     let states = cluster.history.states_since(token.index());
-    states.iter().find(|it| name_of(it, token) != name_of(&states[0], token)).cloned()
+    // In the first state, the lock has just been granted.
+    states.iter().find(|state| name_of(state, token) != name_of(&states[0], token)).cloned()
 }
 
-/// Checks that a lock has not expired before `believed`, the deadline until which its guard
-/// considered it held.
+/// Checks that a lock has not expired before `guard_deadline`, until which its guard considered it
+/// held.
 pub(super) fn check_belief(
     cluster: &Cluster,
     token: LockToken,
     ttl: Duration,
-    believed: Instant,
+    guard_deadline: Instant,
 ) -> Check {
     let Some(end) = end_of(cluster, token) else { return Ok(()) };
     // If somebody has deleted the lock, its guard may take up to one TTL to notice.
     let limit = if end.is_expiry { end.at } else { end.at + ttl };
     ensure!(
-        believed <= limit,
+        guard_deadline <= limit,
         "one_holder_at_a_time",
         "entry {} has ended {token}, and its guard counts on it for {:?} longer",
         end.index,
-        believed - end.at
+        guard_deadline - end.at
     );
     Ok(())
 }
@@ -348,6 +387,7 @@ pub(super) fn has_token(file: &File, token: LockToken) -> bool {
     file.lock.is_some_and(|lock| lock.token == token)
 }
 
+/// Returns the name of the file that carries the lock with this token in `state`, if there is one.
 fn name_of(state: &State, token: LockToken) -> Option<&str> {
     state.files_in("").find(|(_, file)| has_token(file, token)).map(|(name, _)| name)
 }

@@ -1,6 +1,7 @@
-//! An in-memory backup directory, to which the simulation runs `jangada backup`. It holds a
-//! manifest, and one *content* file for each distinct content, named by its hash. A simulated power
-//! failure corrupts the content files that were not fsynced.
+//! An in-memory directory into which the simulation's `jangada backup` writes. It holds a manifest,
+//! which lists the backed-up files, and *content files*, which hold their bytes. Each content file
+//! is named by its hash, so equal files share one. A simulated power failure corrupts the content
+//! files that were not fsynced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -20,14 +21,17 @@ pub(crate) struct Folder(Mutex<Files>);
 
 #[derive(Debug, Default)]
 struct Files {
+    /// Whether a backup has begun, and has not yet written its manifest.
     is_unfinished: bool,
     manifest: Option<String>,
+    /// The content files, by name.
     contents: BTreeMap<OsString, Bytes>,
+    /// The names of the content files that were written since the last `sync`.
     unsynced: BTreeSet<OsString>,
 }
 
 impl Folder {
-    /// Returns all contents, by their names.
+    /// Returns all content files, by name.
     pub(super) fn contents(&self) -> BTreeMap<OsString, Bytes> {
         self.files().contents.clone()
     }

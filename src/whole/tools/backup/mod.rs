@@ -1,8 +1,9 @@
 //! This activity of the simulation takes backups while the file store is in use, and checks them.
 //!
 //! Each backup must equal the file store at the backup's log index, with all attributes and
-//! *layouts* (the sizes and checksums of a file's parts). That index must have been current while
-//! the backup ran. Bucket settings may come from a different moment during the backup.
+//! *layouts* (the sizes and checksums of a file's parts). The store must have had that state at
+//! some moment while the backup ran, unless the backup uses stale reads. Bucket settings may come
+//! from a different moment during the backup.
 
 mod folder;
 
@@ -26,6 +27,7 @@ use crate::history::{File, State};
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
+/// The name of the checked property that a backup equals the store at a single log index.
 const IS_ONE_MOMENT: &str = "backup_is_one_moment";
 
 /// A finished backup, with the files and bucket settings that it was verified to contain.
@@ -42,7 +44,7 @@ pub(crate) async fn backup(cluster: &Cluster, rng: &mut Rng) -> Check {
     try_backup(cluster, rng, consistency).await.map(drop)
 }
 
-/// Takes a backup of a healed cluster.
+/// Takes a backup of a healthy cluster without faults, where the backup must succeed.
 pub(crate) async fn take_backup(cluster: &Cluster, rng: &mut Rng) -> Check<Saved> {
     let saved = try_backup(cluster, rng, Consistency::Linearizable).await?;
     saved.ok_or_else(|| Violation::new("tool_ends", "a healthy cluster cannot be backed up"))
@@ -59,11 +61,14 @@ pub(super) async fn try_backup(
     let folder = Arc::new(Folder::default());
     let is_stale = consistency == Consistency::Stale;
     for runs_left in (0..=rng.below(3)).rev() {
-        let run = Run::new(cluster, rng, format!("backup ({consistency:?})"), runs_left > 0);
+        let is_interrupted = runs_left > 0;
+        let run = Run::new(cluster, rng, format!("backup ({consistency:?})"), is_interrupted);
+        // The lowest log index that the backup may have.
         let oldest = if is_stale { 0 } else { cluster.history.latest().index };
         if !folder.contents().is_empty() {
             cluster.count("backups continued");
         }
+
         let outcome = run.wait_for(run.client.backup_to(&*folder, consistency, |_, _| {})).await?;
         if rng.chance(0.5) {
             folder.cut_power(rng);
@@ -74,6 +79,8 @@ pub(super) async fn try_backup(
             Some(Err(error)) => run.excuse(&error)?,
             None => {}
         }
+
+        // The run was killed or has failed, so `backup --verify` must reject the directory.
         let is_refused = Verification::read(&*folder).await.is_err();
         ensure!(is_refused, "backup_verifies", "an unfinished backup passes for a finished one");
         sleep(rng.millis(0..1000)).await;
@@ -101,11 +108,14 @@ async fn check(run: &Run<'_>, oldest: u64, backup: &Backup, folder: Arc<Folder>)
     }
     let mut files = (*state.files).clone();
     files.retain(|_, file| file.lock.is_none());
+
+    // The bucket settings must match some state since `oldest`.
     let manifest = folder.manifest().ok().and_then(|it| it.parse::<Value>().ok());
     let manifest = manifest.expect("invariant: the backup was verified");
     let buckets = serde_json::from_value(manifest["buckets"].clone()).unwrap_or_default();
     let is_known = history.states_since(oldest).iter().any(|it| it.buckets == buckets);
     ensure!(is_known, IS_ONE_MOMENT, "no state since index {oldest} has the settings {buckets:?}");
+
     let saved = Saved { folder, files, buckets };
     saved.check_folder(backup, &manifest, &state)?;
     Ok(saved)
@@ -137,6 +147,8 @@ impl Saved {
             let (uuid, revision) = file.version();
             contents.insert(hash.clone().into(), file.content.clone());
             let entry = BackupEntry { name: name.clone(), size: file.size(), hash, uuid, revision };
+
+            // The manifest omits default attributes and empty layouts.
             let attributes = attributes::serialize(&file.attributes, serde_json::value::Serializer);
             let attributes = attributes.ok().filter(|_| file.attributes != Default::default());
             let layout = Some(layout_of(file)).filter(|parts| !parts.is_empty());
@@ -152,11 +164,12 @@ impl Saved {
     }
 }
 
+/// Returns the hash of a file's content, under which a backup stores that content.
 pub(super) fn hash_of(file: &File) -> String {
     blake3::hash(&file.content).to_string()
 }
 
-/// Returns what a backup keeps of the parts of a file.
+/// Returns a file's layout as a backup records it: the size and checksum of each part.
 pub(super) fn layout_of(file: &File) -> Vec<FilePart> {
     file.parts
         .iter()

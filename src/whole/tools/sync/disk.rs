@@ -19,11 +19,13 @@ use super::tree::{Item, Tree};
 const UMASK: u32 = 0o022;
 
 pub(super) struct Disk {
+    /// All files, directories and links, by absolute path.
     nodes: RefCell<BTreeMap<PathBuf, Node>>,
     /// The time of the last change, in nanoseconds since 1970.
     clock: Cell<i64>,
 }
 
+/// A file, a directory or a symbolic link.
 #[derive(Clone)]
 struct Node {
     kind: Kind,
@@ -42,6 +44,7 @@ struct Draft<'a> {
     path: PathBuf,
     content: Vec<u8>,
     mode: u32,
+    /// The modification time that the caller has set since the last write, if any.
     modified: Option<Timestamp>,
 }
 
@@ -52,13 +55,14 @@ impl Disk {
         Self { nodes: RefCell::new([("/".into(), root)].into()), clock: Cell::new(now.nanos()) }
     }
 
-    /// Returns the directory `top` and everything in it.
+    /// Returns the directory `top` and everything in it, by paths relative to `top`. The path of a
+    /// subdirectory ends with a slash.
     pub(super) fn tree(&self, top: &Path) -> Tree {
         let item = |(path, node): (&PathBuf, &Node)| {
             let Node { kind, content, mode, modified, .. } = node.clone();
             let path = path.strip_prefix(top).ok()?.to_str()?;
-            let end = if kind == Kind::Folder && !path.is_empty() { "/" } else { "" };
-            Some((format!("{path}{end}"), Item::new(kind, content, Some(modified), Some(mode))))
+            let suffix = if kind == Kind::Folder && !path.is_empty() { "/" } else { "" };
+            Some((format!("{path}{suffix}"), Item::new(kind, content, Some(modified), Some(mode))))
         };
         self.nodes.borrow().iter().filter_map(item).collect()
     }
@@ -68,12 +72,13 @@ impl Disk {
         self.insert(path, Node::new(Kind::File, content, 0o644, self.tick()), true)
     }
 
-    /// Removes whatever has this path, with all that is in it.
+    /// Removes the file, link or directory at `path`, recursively.
     pub(super) fn remove_all(&self, path: &Path) -> io::Result<()> {
         self.nodes.borrow_mut().retain(|other, _| !other.starts_with(path));
         self.touch_folder_of(path)
     }
 
+    /// Advances the clock by a nanosecond, and returns the new time.
     fn tick(&self) -> Timestamp {
         self.clock.update(|nanos| nanos + 1);
         Timestamp::from_nanos(self.clock.get())
@@ -92,6 +97,7 @@ impl Disk {
         }
     }
 
+    /// Applies `change` to the node at `path`, and updates its status change time.
     fn change(&self, path: &Path, change: impl FnOnce(&mut Node)) -> io::Result<()> {
         let mut nodes = self.nodes.borrow_mut();
         let node = nodes.get_mut(path).ok_or(ErrorKind::NotFound)?;
@@ -107,6 +113,8 @@ impl Disk {
         self.set_time(folder, self.tick())
     }
 
+    /// Puts `node` at `path`. An existing file or link is overwritten only if `replace` is set, and
+    /// a directory never is.
     fn insert(&self, path: &Path, node: Node, replace: bool) -> io::Result<()> {
         match self.node(path) {
             Ok(_) if !replace => return Err(ErrorKind::AlreadyExists.into()),
@@ -125,14 +133,12 @@ impl Node {
 
     fn metadata(&self) -> Metadata {
         let Self { kind, mode, modified, changed, .. } = *self;
-        let size = self.content.len() as u64;
-        let changed = (0, changed.nanos());
         Metadata {
             kind: Some(kind),
-            size,
+            size: self.content.len() as u64,
             mode,
             modified,
-            changed,
+            changed: (0, changed.nanos()),
             inode: 0,
             links: 1,
             user: 0,
@@ -157,7 +163,10 @@ impl FileSystem for Disk {
     fn children(&self, folder: &Path) -> io::Result<Vec<Child>> {
         self.node_of_kind(folder, Kind::Folder)?;
         let child = |(path, node): (&PathBuf, &Node)| {
-            let name = path.file_name().filter(|_| path.parent() == Some(folder))?.to_owned();
+            if path.parent() != Some(folder) {
+                return None;
+            }
+            let name = path.file_name()?.to_owned();
             Some(Child { name, is_dir: node.kind == Kind::Folder, metadata: Ok(node.metadata()) })
         };
         Ok(self.nodes.borrow().iter().filter_map(child).collect())
@@ -181,9 +190,15 @@ impl FileSystem for Disk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let missing =
-            path.ancestors().take_while(|it| self.node_of_kind(it, Kind::Folder).is_err());
-        Vec::from_iter(missing).into_iter().rev().try_for_each(|it| self.create_dir(it, 0o777))
+        // Collect the missing directories from the innermost outwards, and create them in reverse.
+        let missing: Vec<_> = path
+            .ancestors()
+            .take_while(|ancestor| self.node_of_kind(ancestor, Kind::Folder).is_err())
+            .collect();
+        for directory in missing.into_iter().rev() {
+            self.create_dir(directory, 0o777)?;
+        }
+        Ok(())
     }
 
     fn create_file(
@@ -192,6 +207,8 @@ impl FileSystem for Disk {
         old: Option<&Metadata>,
         default_mode: Option<u32>,
     ) -> io::Result<Box<dyn NewFile + '_>> {
+        // Without a default mode, the file is private until the caller sets its mode. Otherwise it
+        // inherits the mode of the file that it replaces, if there is one.
         let mode = match (default_mode, old) {
             (None, _) => 0o600,
             (Some(_), Some(old)) => old.mode,
@@ -216,7 +233,8 @@ impl FileSystem for Disk {
         self.change(path, |node| node.modified = time)
     }
 
-    /// Renames nothing: names match exactly here, so an existing file already has this spelling.
+    /// Only checks that the file exists. On a case-insensitive file system, this method changes the
+    /// case of a name to that of `path`. Here names match exactly, so there is nothing to rename.
     fn respell(&self, path: &Path) -> io::Result<()> {
         self.node(path).map(drop)
     }
@@ -239,6 +257,7 @@ impl FileSystem for Disk {
 
 impl Write for Draft<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // As on a real disk, a write overrides a modification time that was set earlier.
         self.modified = None;
         self.content.write(bytes)
     }
@@ -266,6 +285,9 @@ impl NewFile for Draft<'_> {
     fn rename(self: Box<Self>, replace: bool) -> io::Result<()> {
         let Self { disk, path, content, mode, modified } = *self;
         disk.insert(&path, Node::new(Kind::File, content.into(), mode, disk.tick()), replace)?;
-        modified.map_or(Ok(()), |time| disk.set_time(&path, time))
+        if let Some(time) = modified {
+            disk.set_time(&path, time)?;
+        }
+        Ok(())
     }
 }

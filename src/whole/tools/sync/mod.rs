@@ -1,6 +1,11 @@
 //! This activity of the simulation tests `jangada sync`. A simulated user edits a local directory,
 //! and syncs it with a folder in the file store, in either direction and with random flags. The
 //! [`rules`] decide whether each run has behaved correctly.
+//!
+//! A sync *down* copies from the store to the local directory, and a sync *up* does the reverse.
+//! Other simulated clients change the store meanwhile. So the checks use the cluster's *history*,
+//! which holds every state of the store. In the history, each run is a `Call`, which must *claim*
+//! the changes that it may have made. A change that no call claims is a violation.
 
 mod disk;
 mod report;
@@ -32,27 +37,34 @@ use crate::violation::{Check, Violation, ensure};
 
 /// The local directory.
 const DIR: &str = "/home/mirror";
-/// The user begins no run after this time.
+/// For how long after its start the simulated user keeps beginning new syncs.
 const WORKING_TIME: Duration = Duration::from_secs(10);
 
+/// A simulated user, with a local disk.
 struct User<'a> {
     cluster: &'a Cluster,
     disk: Disk,
-    /// The stored folder, with a `/` at its end.
+    /// The folder in the store that the user syncs with, with a `/` at its end.
     prefix: String,
 }
 
-/// Syncs a few times. After an interrupted run, the same command is repeated.
+/// Runs the activity: edits the local directory and syncs it, a few times. Some syncs are killed
+/// early, and then repeated with the same command.
 pub(crate) async fn sync(cluster: &Cluster, rng: &mut Rng) -> Check {
     let folder = if rng.chance(0.6) { names::BUCKET.to_owned() } else { names::folder(rng) };
     let disk = Disk::new(Timestamp::from_nanos(cluster.wall_clock().as_nanos() as i64));
     let user = User { cluster, disk, prefix: folder + "/" };
     let end = cluster.now() + WORKING_TIME;
-    for _ in (0..rng.range(2..7)).take_while(|_| cluster.now() < end) {
+    for _ in 0..rng.range(2..7) {
+        if cluster.now() >= end {
+            break;
+        }
+
         for _ in 0..rng.below(5) {
             // An edit fails if it meets a file in place of a folder, or the reverse.
             let _ = user.edit(rng);
         }
+
         let command = Rc::new(Command::random(rng, DIR, &user.prefix));
         if !command.job.down {
             user.disk.create_dir_all(DIR.as_ref()).expect("invariant: no edit replaces the top");
@@ -66,7 +78,9 @@ pub(crate) async fn sync(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Runs `jangada sync --checksum` from a local folder with these files to the stored `prefix`.
+/// Writes `files` to a new local directory, and uploads that to the folder `prefix` with `jangada
+/// sync --checksum`, which must succeed. The keys of `files` are full names that begin with
+/// `prefix`.
 pub(crate) async fn sync_up(
     cluster: &Cluster,
     rng: &mut Rng,
@@ -96,22 +110,32 @@ pub(crate) async fn sync_up(
 }
 
 impl User<'_> {
+    /// Returns the current contents of the local directory.
     fn local(&self) -> Tree {
         self.disk.tree(DIR.as_ref())
     }
 
-    /// Draws a short path, which often exists already.
-    fn path(&self, rng: &mut Rng) -> String {
+    /// Draws a path within the local directory: either an existing one, or one that corresponds to
+    /// a name that the other clients use. Falls back to `a` if that name is outside the synced
+    /// folder, or if the path is empty or very long.
+    fn random_path(&self, rng: &mut Rng) -> String {
         let existing = self.local().into_keys().find(|_| rng.chance(0.15));
-        let path = existing.or_else(|| Some(names::name(rng).strip_prefix(&self.prefix)?.into()));
-        path.filter(|path| (1..100).contains(&path.len())).unwrap_or_else(|| "a".to_owned())
+        let drawn =
+            existing.or_else(|| names::name(rng).strip_prefix(&self.prefix).map(str::to_owned));
+        match drawn {
+            Some(path) if (1..100).contains(&path.len()) => path,
+            _ => "a".to_owned(),
+        }
     }
 
     /// Makes one random change to the local directory.
     fn edit(&self, rng: &mut Rng) -> io::Result<()> {
         let disk = &self.disk;
-        let path = &Path::new(DIR).join(self.path(rng));
-        path.parent().map_or(Ok(()), |folder| disk.create_dir_all(folder))?;
+        let path = &Path::new(DIR).join(self.random_path(rng));
+        if let Some(parent) = path.parent() {
+            disk.create_dir_all(parent)?;
+        }
+
         match rng.below(16) {
             0..3 => disk.remove_all(path),
             3 => disk.create_dir(path, 0o777),
@@ -131,11 +155,12 @@ impl User<'_> {
     /// Writes a local file after a sync has listed the directory. Returns the file's path, unless
     /// the write has failed.
     fn interfere(&self, rng: &mut Rng) -> Option<String> {
-        let path = self.path(rng).trim_end_matches('/').to_owned();
-        self.disk.write(&Path::new(DIR).join(&path), names::content(rng)).ok().map(|()| path)
+        let path = self.random_path(rng).trim_end_matches('/').to_owned();
+        self.disk.write(&Path::new(DIR).join(&path), names::content(rng)).ok()?;
+        Some(path)
     }
 
-    /// Runs a command once, and judges what it has done.
+    /// Runs a command once, and checks what it has done. If `interrupted`, it is killed early.
     async fn run(&self, rng: &mut Rng, command: Rc<Command>, interrupted: bool) -> Check {
         let Self { cluster, disk, prefix } = self;
         let job = &command.job;
@@ -149,10 +174,12 @@ impl User<'_> {
             Some(Err(error)) => return self.check_failed_list(&run, &call, &error),
             None => return Ok(()),
         };
-        let while_listed = call.states();
+        let states_while_listing = call.states();
 
+        // In a large directory, a long time passes between listing a file and syncing it. Simulate
+        // that with a pause, and sometimes with a local edit. `local` records each version of the
+        // directory: as listed, after the edit, and after the sync.
         let mut local = vec![self.local()];
-        // In a large directory, a long time passes between listing a file and syncing it.
         if rng.chance(0.4) {
             sleep(rng.millis(0..2000)).await;
         }
@@ -169,7 +196,8 @@ impl User<'_> {
         let (sources, dests) = if job.down { (stored, local) } else { (local, stored) };
         let rules = Rules { command: command.clone(), sources, dests };
 
-        // Each reported conflict needs a cause.
+        // Each reported conflict needs a cause: a concurrent change on either side, more deletions
+        // than `--max-delete` allows, or an obstacle that keeps the path from being copied.
         for (path, error) in report.conflicts.take() {
             let is_edited = edited.as_ref().is_some_and(|edited| is_within(edited, &path));
             let is_over_limit = path.is_empty() && job.max_delete.is_some();
@@ -182,7 +210,8 @@ impl User<'_> {
             }
         }
 
-        // An undisturbed, successful run must leave nothing to do.
+        // A successful run must have synced every path, unless the user has edited a file
+        // meanwhile.
         if has_succeeded && !job.dry_run && edited.is_none() {
             cluster.count(if job.down { "syncs down" } else { "syncs up" });
             if let Some(path) = rules.unfinished_path() {
@@ -194,12 +223,12 @@ impl User<'_> {
         if job.down {
             return check_local_changes(&rules, edited.as_deref());
         }
-        claim_stored_changes(&call, rules, while_listed, has_succeeded);
+        claim_stored_changes(&call, rules, states_while_listing, has_succeeded);
         Ok(())
     }
 
-    /// Checks the error of a failed listing. The folder may be reported as missing only if none of
-    /// its files has existed throughout the call.
+    /// Checks the error with which listing the store has failed. It is a violation to report the
+    /// folder as missing if one of its files has existed, unchanged, throughout the call.
     fn check_failed_list(&self, run: &Run<'_>, call: &Call<'_>, error: &Error) -> Check {
         let mut paths = tree::stored(&self.cluster.history.latest(), &self.prefix).into_keys();
         if error.code() == "no_such_file" && paths.any(|path| !self.has_changed(call, &path)) {
@@ -208,24 +237,23 @@ impl User<'_> {
         run.excuse(error)
     }
 
-    /// Whether a stored file has changed since the call began.
+    /// Returns whether the stored file at this relative path has changed since the call began.
     fn has_changed(&self, call: &Call<'_>, path: &str) -> bool {
         let name = format!("{}{path}", self.prefix);
         self.cluster.history.transitions_since(call.began).iter().any(|it| it.names.contains(&name))
     }
 }
 
-/// Checks each change that a sync has made to the local folder. A file that the user has `edited`
-/// meanwhile must stay.
+/// Checks each change that a sync has made to the local directory. If the user has `edited` a file
+/// during the sync, the sync must not have touched that file.
 fn check_local_changes(rules: &Rules, edited: Option<&str>) -> Check {
     let [.., before, after] = &rules.dests[..] else {
         unreachable!("invariant: a run records the folder before and after it")
     };
     for path in before.keys().chain(after.keys()) {
-        let before = before.get(path);
-        let after = after.get(path);
-        let is_allowed =
-            before == after || (edited != Some(path) && rules.allows(path, before, after));
+        let old = before.get(path);
+        let new = after.get(path);
+        let is_allowed = old == new || (edited != Some(path) && rules.allows(path, old, new));
         ensure!(is_allowed, "sync_changes_only_what_it_should", "{}", rules.describe(path));
     }
     Ok(())
@@ -233,24 +261,27 @@ fn check_local_changes(rules: &Rules, edited: Option<&str>) -> Check {
 
 /// Tells the history which changes to the store this sync may have made. Each change must follow
 /// the rules, and must replace a version that the sync's listing can have shown. The history
-/// reports any other change, because no call claims it.
+/// reports any other change, because no call claims it. Unless the sync has succeeded (`is_done`),
+/// its requests may still take effect later.
 fn claim_stored_changes(
     call: &Call<'_>,
     rules: Rules,
-    while_listed: Vec<Rc<State>>,
+    states_while_listing: Vec<Rc<State>>,
     is_done: bool,
 ) {
     call.may_change_many(is_done, move |name, before, after| {
         let Some(path) = name.strip_prefix(&rules.command.job.prefix) else { return false };
-        let version = before.map(File::version);
+        let replaced_version = before.map(File::version);
         let [before, after] = [before, after].map(|file| file.map(|it| Item::stored(name, it)));
-        // A listing leaves locks out. So a name that is free now may have held a lock that has
-        // expired since.
+
+        // The listing of `sync` leaves locks out. So if the change creates a file, the name may
+        // have held a lock during the listing, which has expired since.
         let was_listed = |listed: Option<&File>| {
-            listed.map(File::version) == version
-                || (version.is_none() && listed.is_some_and(|file| file.lock.is_some()))
+            let was_lock = listed.is_some_and(|file| file.lock.is_some());
+            listed.map(File::version) == replaced_version
+                || (replaced_version.is_none() && was_lock)
         };
-        while_listed.iter().any(|state| was_listed(state.file(name)))
+        states_while_listing.iter().any(|state| was_listed(state.file(name)))
             && rules.allows(path, before.as_ref(), after.as_ref())
     });
 }

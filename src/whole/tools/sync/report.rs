@@ -9,17 +9,23 @@ use jangada_sync::internal::{Action, Reason, Reporter, affects_all_files};
 use crate::tools::Run;
 
 pub(super) struct Report<'a> {
+    /// The run of `sync` that is being reported on.
     run: &'a Run<'a>,
     /// The paths that have failed with a conflict or a local error, each with its error message.
     pub(super) conflicts: RefCell<Vec<(String, String)>>,
     has_failures: Cell<bool>,
+    /// Whether `sync` should stop, because all other files would fail with the same error.
     is_stopped: Cell<bool>,
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(run: &'a Run<'a>) -> Self {
-        let (conflicts, has_failures, is_stopped) = Default::default();
-        Self { run, conflicts, has_failures, is_stopped }
+        Self {
+            run,
+            conflicts: RefCell::default(),
+            has_failures: Cell::new(false),
+            is_stopped: Cell::new(false),
+        }
     }
 }
 
@@ -41,20 +47,24 @@ impl Reporter for Report<'_> {
         ));
     }
 
-    /// Always a violation: the local directory is readable, and has only names that the store
-    /// accepts.
+    /// Reports a violation. In the simulation, `sync` has no reason to call this, because the local
+    /// directory is readable, and has only names that the store accepts.
     fn skip_and_fail(&self, path: &[u8], reason: &Reason) {
         self.run.cluster.report(Err(self.run.unexplained((String::from_utf8_lossy(path), reason))));
     }
 
     fn fail_all(&self, paths: &[&str], error: &Error) {
         self.has_failures.set(true);
-        self.is_stopped.set(self.is_stopped.get() || affects_all_files(error));
+        if affects_all_files(error) {
+            self.is_stopped.set(true);
+        }
+
         if matches!(error, Error::Conflict(_) | Error::Local { .. }) {
             self.run.note(format_args!("{paths:?}: {error}"));
             let conflicts = paths.iter().map(|path| (path.to_string(), error.to_string()));
             self.conflicts.borrow_mut().extend(conflicts);
         } else {
+            // Any other error is a violation, unless faults or concurrent clients explain it.
             self.run.cluster.report(self.run.excuse(error));
         }
     }

@@ -5,6 +5,10 @@
 //! Other clients change the store meanwhile, and a sync is not atomic. So each path is checked
 //! separately, and any state that the source or the destination had during the run may explain its
 //! result.
+//!
+//! A `Tree` is the content of one side at one moment, and an `Item` is a file, folder or link in
+//! it. The *versions* of a path are its items in all trees of one side. If `job.down` is set, the
+//! source is the store and the destination is the local directory; otherwise it is the reverse.
 
 use std::fmt;
 use std::rc::Rc;
@@ -24,24 +28,28 @@ const EXCLUSIONS: [Exclusion; 4] = [
     ("s[tu]*", |path| path.split('/').any(|name| name.starts_with("st") || name.starts_with("su"))),
 ];
 
-/// Excludes the simulation's longest file name. That name is 204 folders deep, and the markers of
-/// those folders would crowd out all other files.
+/// Excludes the simulation's longest file name, which is 204 folders deep. An upload would store a
+/// marker file for each of those folders, and the markers would crowd out all other files.
 const DEEP_FOLDERS: Exclusion = ("long/", |path| format!("/{path}").contains("/long/"));
 
 /// A command line of `sync`.
 pub(super) struct Command {
     pub(super) job: Synchronization,
+    /// The `--exclude` patterns of `job`, each with the model's own matcher.
     exclusions: Vec<Exclusion>,
 }
 
 /// A command that has run, with all states that its two sides had meanwhile.
 pub(super) struct Rules {
     pub(super) command: Rc<Command>,
+    /// The states of the source, oldest first.
     pub(super) sources: Vec<Tree>,
+    /// The states of the destination, oldest first.
     pub(super) dests: Vec<Tree>,
 }
 
 impl Command {
+    /// Draws a direction and flags for syncing the local directory `dir` with the folder `prefix`.
     pub(super) fn random(rng: &mut Rng, dir: &str, prefix: &str) -> Self {
         let delete = rng.chance(0.5);
         let mut job = Synchronization {
@@ -56,6 +64,7 @@ impl Command {
             files_only: rng.chance(0.3),
             ..Synchronization::default()
         };
+
         let mut exclusions = Vec::from_iter(EXCLUSIONS.into_iter().filter(|_| rng.chance(0.12)));
         if !job.down || rng.chance(0.9) {
             exclusions.push(DEEP_FOLDERS);
@@ -98,14 +107,21 @@ impl fmt::Display for Command {
             ("files-only", job.files_only),
         ];
         write!(f, "sync {}", job.prefix)?;
-        flags.iter().filter(|it| it.1).try_for_each(|(flag, _)| write!(f, " --{flag}"))?;
-        job.max_delete.iter().try_for_each(|most| write!(f, " --max-delete {most}"))?;
+        for (flag, is_set) in flags {
+            if is_set {
+                write!(f, " --{flag}")?;
+            }
+        }
+        if let Some(limit) = job.max_delete {
+            write!(f, " --max-delete {limit}")?;
+        }
         self.exclusions.iter().try_for_each(|(pattern, _)| write!(f, " --exclude '{pattern}'"))
     }
 }
 
 impl Rules {
-    /// Whether the run may make this change to a path of the destination.
+    /// Returns whether the run may change `path` in the destination from `before` to `after`.
+    /// `None` means that the path does not exist.
     pub(super) fn allows(&self, path: &str, before: Option<&Item>, after: Option<&Item>) -> bool {
         let command = &self.command;
         let job = &self.command.job;
@@ -118,16 +134,20 @@ impl Rules {
             return job.delete && versions(&self.sources, path).any(|source| source.is_none());
         };
         if job.down && is_folder(path) {
-            // A local directory is created for its contents, and its time changes with them.
+            // An existing local directory may always change, because its modification time follows
+            // its contents. A new one may be created if the source has that folder or anything in
+            // it.
             return before.is_some() || self.source_has_folder(path);
         }
 
         // Anything else must be a copy of some version that the source had.
         versions(&self.sources, path).flatten().any(|source| {
+            // If `sync` takes the contents for equal, it may update only the attributes.
             let keeps_content = before.is_some_and(|before| {
                 before.content == after.content && command.takes_for_equal(source, before)
             });
-            // With `--checksum`, a file whose hash the store does not know is always copied.
+            // A file that already equals the source must not be copied again. The exception is
+            // `--checksum`, which always copies a file whose hash the store does not know.
             let is_needed = before != Some(source) || job.checksum || is_folder(path);
             self.copies(source)
                 && is_needed
@@ -140,42 +160,55 @@ impl Rules {
     /// changed anything, `None` means that both sides are equal.
     pub(super) fn unfinished_path(&self) -> Option<&str> {
         let command = &self.command;
-        // Other clients may have changed a stored file again, so any state of the store counts. For
-        // the local directory, only the final state counts.
+
+        // If the destination is the store, other clients may have changed a file again after it was
+        // synced, so all states count. For the local directory, only the final state counts.
         let first_dest = if command.job.down { self.dests.len() - 1 } else { 0 };
         let dests = &self.dests[first_dest..];
-        let is_finished =
-            |path: &str, source: Option<&Item>, dest: Option<&Item>| match (source, dest) {
-                (Some(source), _) if !self.copies(source) => true,
-                (Some(source), Some(dest)) => {
-                    dest.is_lock
-                        || (dest.has_attributes_of(source) && command.takes_for_equal(source, dest))
-                }
-                // A folder is skipped, too, if a lock has its name.
-                (Some(_), None) => {
-                    versions(dests, path.trim_end_matches('/')).flatten().any(|it| it.is_lock)
-                }
-                (None, Some(_)) => !command.job.delete || self.spares(path),
-                (None, None) => true,
-            };
+
         let paths = items(&self.sources).chain(items(dests)).map(|(path, _)| path);
-        paths.filter(|path| !command.excludes(path)).find(|path| {
-            !versions(&self.sources, path)
-                .any(|source| versions(dests, path).any(|dest| is_finished(path, source, dest)))
-        })
+        paths.filter(|path| !command.excludes(path)).find(|path| !self.is_finished(path, dests))
+    }
+
+    /// Returns whether some version of `path` in the source and some version in `dests` leave
+    /// `sync` nothing to do.
+    fn is_finished(&self, path: &str, dests: &[Tree]) -> bool {
+        let command = &self.command;
+        let needs_nothing = |source: Option<&Item>, dest: Option<&Item>| match (source, dest) {
+            (Some(source), _) if !self.copies(source) => true,
+            // `sync` never overwrites a lock.
+            (Some(source), Some(dest)) => {
+                dest.is_lock
+                    || (dest.has_attributes_of(source) && command.takes_for_equal(source, dest))
+            }
+            // The destination may lack an item only if a lock had its name. The lock `a` also keeps
+            // the folder `a/` from being copied.
+            (Some(_), None) => {
+                versions(dests, path.trim_end_matches('/')).flatten().any(|item| item.is_lock)
+            }
+            (None, Some(_)) => !command.job.delete || self.is_spared_by_delete(path),
+            (None, None) => true,
+        };
+        versions(&self.sources, path)
+            .any(|source| versions(dests, path).any(|dest| needs_nothing(source, dest)))
     }
 
     /// Returns whether `path` cannot be copied even without concurrent changes. The obstacle is at
     /// the path or at an ancestor, on either side: a skipped item, a folder marker with content, a
     /// link with an invalid target, or a file that has the name of a folder.
     pub(super) fn is_blocked(&self, path: &str) -> bool {
-        let all = || items(&self.sources).chain(items(&self.dests));
-        let is_also_folder = |file| all().any(|(other, _)| other != file && is_within(other, file));
-        all().filter(|(step, _)| is_within(path, step)).any(|(step, item)| match item.kind {
+        let all_items = || items(&self.sources).chain(items(&self.dests));
+        let is_also_folder =
+            |file| all_items().any(|(other, _)| other != file && is_within(other, file));
+
+        // Here the path counts as one of its own ancestors.
+        let mut ancestors = all_items().filter(|(ancestor, _)| is_within(path, ancestor));
+        ancestors.any(|(ancestor, item)| match item.kind {
             _ if self.command.skips(item) => true,
-            Kind::Folder => step == path && !item.content.is_empty(),
+            Kind::Folder => ancestor == path && !item.content.is_empty(),
+            // The content of a link is its target, which must have 1 to 4095 bytes.
             Kind::Link if !(1..4096).contains(&item.content.len()) => true,
-            Kind::File | Kind::Link => is_also_folder(step),
+            Kind::File | Kind::Link => is_also_folder(ancestor),
         })
     }
 
@@ -192,24 +225,29 @@ impl Rules {
         )
     }
 
+    /// Returns whether the command copies this item of the source, as opposed to ignoring it.
     fn copies(&self, source: &Item) -> bool {
-        !(self.command.skips(source)
-            || (self.command.job.files_only && source.kind == Kind::Folder))
+        let is_ignored_folder = self.command.job.files_only && source.kind == Kind::Folder;
+        !self.command.skips(source) && !is_ignored_folder
     }
 
+    /// Returns whether `path` is a folder, and the source has ever had it or anything in it.
     fn source_has_folder(&self, path: &str) -> bool {
         is_folder(path) && items(&self.sources).any(|(other, _)| other.starts_with(path))
     }
 
-    /// Returns whether `--delete` must keep a path that only the destination has. It must if the
-    /// source has files in that folder, if the path is or contains something excluded or skipped,
-    /// or if the source has a skipped item at the path or at an ancestor.
-    fn spares(&self, path: &str) -> bool {
+    /// Returns whether `--delete` must keep a path that only the destination has. That is so if:
+    ///
+    /// - the path is a folder in which the source has files,
+    /// - the path is or contains something excluded or skipped, or
+    /// - the source has a skipped item at the path or at an ancestor.
+    fn is_spared_by_delete(&self, path: &str) -> bool {
         let command = &self.command;
         let mut inside = items(&self.dests).filter(|(other, _)| is_within(other, path));
         self.source_has_folder(path)
             || inside.any(|(other, item)| command.excludes(other) || command.skips(item))
-            || items(&self.sources).any(|(step, item)| is_within(path, step) && command.skips(item))
+            || items(&self.sources)
+                .any(|(other, item)| is_within(path, other) && command.skips(item))
     }
 }
 
@@ -218,6 +256,7 @@ fn versions<'a>(trees: &'a [Tree], path: &'a str) -> impl Iterator<Item = Option
     trees.iter().map(move |tree| tree.get(path))
 }
 
+/// Returns all items of all trees, with their paths.
 fn items(trees: &[Tree]) -> impl Iterator<Item = (&str, &Item)> {
     trees.iter().flatten().map(|(path, item)| (path.as_str(), item))
 }

@@ -19,13 +19,17 @@ pub(super) type Tree = BTreeMap<String, Item>;
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Item {
     pub(super) kind: Kind,
+    /// The bytes of a file, or the target of a link.
     pub(super) content: Bytes,
     pub(super) modified: Option<Timestamp>,
+    /// The permission bits, if known. A link has none.
     mode: Option<u32>,
+    /// Whether this is a lock in the store, which `sync` ignores.
     pub(super) is_lock: bool,
 }
 
-/// The metadata `mode` of a stored link: `S_IFLNK | 0o777`, in decimal.
+/// The store keeps a symbolic link as a file whose user metadata `mode` has this value:
+/// `S_IFLNK | 0o777`, in decimal.
 const LINK_MODE: &str = "41471";
 
 impl Item {
@@ -35,10 +39,11 @@ impl Item {
         modified: Option<Timestamp>,
         mode: Option<u32>,
     ) -> Self {
-        let mode = mode.filter(|_| kind != Kind::Link).map(|mode| mode & 0o777);
+        let mode = if kind == Kind::Link { None } else { mode.map(|bits| bits & 0o777) };
         Self { kind, content, modified, mode, is_lock: false }
     }
 
+    /// Returns the item for the file with this name in the store.
     pub(super) fn stored(name: &str, File { content, attributes, lock, .. }: &File) -> Self {
         let kind = match attributes.metadata.get("mode") {
             _ if is_folder(name) => Kind::Folder,
@@ -67,7 +72,7 @@ impl fmt::Debug for Item {
     }
 }
 
-/// Returns the stored folder with this prefix.
+/// Returns the contents of the folder `prefix` in this state of the store.
 pub(super) fn stored(state: &State, prefix: &str) -> Tree {
     let files = state.files_in(prefix);
     files.map(|(name, file)| (name[prefix.len()..].to_owned(), Item::stored(name, file))).collect()
@@ -77,7 +82,8 @@ pub(super) fn is_folder(path: &str) -> bool {
     path.is_empty() || path.ends_with('/')
 }
 
-/// Whether a path is `other`, or is below it. A `/` at the end of either makes no difference.
+/// Returns whether `path` is `other`, or is below it. A `/` at the end of either makes no
+/// difference.
 pub(super) fn is_within(path: &str, other: &str) -> bool {
     let rest = path.strip_prefix(other.trim_end_matches('/'));
     rest.is_some_and(|rest| other.is_empty() || rest.is_empty() || rest.starts_with('/'))

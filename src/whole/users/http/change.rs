@@ -2,7 +2,9 @@
 //! the state transition, the response, and the states in which the server may refuse it.
 //!
 //! A simulated client sends a change, and then calls [`Change::account`]. That checks the outcome
-//! against the *history*: the states that the committed log has produced.
+//! against the *history*: the states that the committed log has produced. A `State` is the store
+//! after one log entry, and a `Transition` is the step from one state to the next. A `Call` spans
+//! the part of the history from the client's first attempt to its last response.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,7 +35,9 @@ pub(super) enum Condition {
     Always,
     Absent,
     Exists,
+    /// The file has this version.
     Is(Version),
+    /// The file is absent, or has another version.
     IsNot(Version),
     /// The file has the revision of this version, whatever its uuid.
     Revision(Version),
@@ -41,6 +45,7 @@ pub(super) enum Condition {
     UnmodifiedSince(i64),
 }
 
+/// What a request does. Unless a variant says otherwise, it acts on the file `Change::name`.
 #[derive(Clone)]
 pub(super) enum Action {
     Put {
@@ -50,6 +55,7 @@ pub(super) enum Action {
     Append {
         content: Bytes,
     },
+    /// Creates the file as a copy of `from`. Without `attributes`, it gets those of `from`.
     Copy {
         from: String,
         attributes: Option<Attributes>,
@@ -62,26 +68,32 @@ pub(super) enum Action {
         to: String,
         target: Condition,
     },
+    /// Moves all files in the folder `Change::name` to the folder `to`.
     RenameFolder {
         to: String,
     },
     Delete,
+    /// Deletes the files with these names, in one batch.
     DeleteEach {
         names: Vec<String>,
     },
+    /// Deletes those of `files` that still have the given version, in one batch.
     DeleteUnchanged {
         files: BTreeMap<String, Rc<File>>,
     },
+    /// Begins a multipart upload. `size` is the announced size of the file.
     Begin {
         size: Option<u64>,
         attributes: Attributes,
     },
+    /// Sends a part of an upload. `at` is the part's offset in the final file.
     PutPart {
         upload: Upload,
         number: u32,
         at: u64,
         content: Bytes,
     },
+    /// Completes an upload. `content` is not sent: it is what joining the `parts` must yield.
     Complete {
         upload: Upload,
         parts: Vec<Part>,
@@ -93,6 +105,7 @@ pub(super) enum Action {
 }
 
 impl Condition {
+    /// Returns whether the condition holds for `file`, which is `None` if the file does not exist.
     pub(super) fn holds(self, file: Option<&File>) -> bool {
         match self {
             Self::Always => true,
@@ -101,15 +114,18 @@ impl Condition {
             Self::Is(version) => file.map(File::version) == Some(version),
             Self::IsNot(version) => file.map(File::version) != Some(version),
             Self::Revision((_, revision)) => file.is_some_and(|it| it.revision == revision),
-            Self::UnmodifiedSince(second) => file
-                .is_some_and(|it| it.attributes.modified.is_none_or(|at| at.seconds() <= second)),
+            Self::UnmodifiedSince(second) => {
+                let Some(file) = file else { return false };
+                file.attributes.modified.is_none_or(|modified| modified.seconds() <= second)
+            }
         }
     }
 
     /// Returns whether a request with this condition may fail with `precondition_failed`.
     fn may_fail(self, file: Option<&File>) -> bool {
         match self {
-            // The client first asks for the uuid, and the file may be replaced after that.
+            // The client turns a revision into a full version by first asking for the file's uuid.
+            // If the file is replaced after that, the request fails even if the revision matches.
             Self::Revision(version) => !Self::Is(version).holds(file),
             _ => !self.holds(file),
         }
@@ -125,11 +141,12 @@ impl Change {
     /// and a refusal must be justified by some state during the call.
     pub(super) fn account(&self, call: &Call<'_>, outcome: &Outcome<Value>) -> Check {
         match outcome {
+            // A batch deletion that has deleted nothing has no transition. Check it like a read.
             Ok(answer) if deletes_nothing(answer) => call.saw(answer, |state| {
                 self.deletions(state).iter().all(|(_, is_deleted)| !is_deleted)
             }),
             Ok(answer) => call.changed(answer, |transition| {
-                let Some(expected) = self.answer_to(transition) else { return false };
+                let Some(expected) = self.expected_response(transition) else { return false };
 
                 // The response must have all expected fields. Its index, if any, must not be older
                 // than the change.
@@ -139,18 +156,20 @@ impl Change {
                     && answer["index"].as_u64().is_none_or(is_current)
             }),
             Err(Failure::Refused(code)) => call.saw(code, |state| self.is_refused(code, state)),
+            // The request had no effect, so there is no transition to account for.
             Err(Failure::Outage(_)) => Ok(()),
+            // The request may take effect once, now or later.
             Err(Failure::Unknown(_)) => {
                 let change = self.clone();
-                call.may_change(move |transition| change.answer_to(transition).is_some());
+                call.may_change(move |transition| change.expected_response(transition).is_some());
                 Ok(())
             }
         }
     }
 
-    /// Returns the expected fields of the response if the transition is this change, or else
-    /// `None`.
-    fn answer_to(&self, transition: &Transition) -> Option<Value> {
+    /// Decides whether this change can have caused `transition`. If so, returns the fields that the
+    /// response must have, or `Value::Null` if there are none to check. Otherwise returns `None`.
+    fn expected_response(&self, transition: &Transition) -> Option<Value> {
         let Transition { before, after, .. } = transition;
         let name = self.name.as_str();
         let old = before.file(name);
@@ -167,7 +186,7 @@ impl Change {
                 kept.modified = None;
                 kept.etag = None;
                 kept.checksum = None;
-                require(transition.changes_exactly([name]) && follows(old, new))?;
+                require(transition.changes_exactly([name]) && is_next_revision(old, new))?;
                 require(new.content.strip_prefix(&old.content[..])? == content)?;
                 require(has_attributes(new, &kept, after))?;
                 Some(json!({
@@ -177,17 +196,22 @@ impl Change {
             }
             Action::Copy { from, attributes } => {
                 let source = before.file(from)?;
-                let mut copied = source.attributes.clone();
-                copied.modified = None;
-                let attributes = attributes.as_ref().map_or(copied, |it| replacing(source, it));
-                written(transition, name, &source.content, &attributes)
+                let expected = if let Some(given) = attributes {
+                    replaced_attributes(source, given)
+                } else {
+                    // The copy gets the source's attributes, but a new modification time.
+                    let mut copied = source.attributes.clone();
+                    copied.modified = None;
+                    copied
+                };
+                written(transition, name, &source.content, &expected)
             }
             Action::SetAttributes { attributes } => {
                 let old = old?;
                 let new = new?;
-                require(transition.changes_exactly([name]) && follows(old, new))?;
+                require(transition.changes_exactly([name]) && is_next_revision(old, new))?;
                 require(new.content == old.content)?;
-                require(has_attributes(new, &replacing(old, attributes), after))?;
+                require(has_attributes(new, &replaced_attributes(old, attributes), after))?;
                 Some(json!({ "uuid": new.uuid, "revision": new.revision, "size": new.size() }))
             }
             Action::Rename { to, target } => {
@@ -216,6 +240,7 @@ impl Change {
                 Some(json!({ "deleted": deleted }))
             }
             Action::Begin { attributes, .. } => {
+                // The transition must add an upload, with this name and these attributes.
                 let (id, begun) =
                     after.uploads.iter().find(|(id, _)| !before.uploads.contains_key(*id))?;
                 require(
@@ -224,26 +249,29 @@ impl Change {
                 Some(json!({ "id": id }))
             }
             Action::PutPart { upload, number, content, .. } => {
-                let part =
-                    |state| parts_of(state, upload).into_iter().find(|it| it.number == *number);
+                // The transition must change the upload, which must then have this part.
                 require(before.uploads.get(&upload.id) != after.uploads.get(&upload.id))?;
+                let part = parts_of(after, upload).into_iter().find(|it| it.number == *number)?;
                 let expected =
                     json!({ "number": number, "size": content.len(), "hash": hash(content) });
-                (json!(part(after)?) == expected).then_some(expected)
+                require(json!(part) == expected)?;
+                Some(expected)
             }
             Action::Complete { upload, content, .. } => {
+                // The upload disappears, and its ID becomes the uuid of the new file.
                 require(new?.uuid == upload.id && !after.uploads.contains_key(&upload.id))?;
                 written(transition, name, content, &upload.attributes)
             }
             Action::Abort { upload } => {
                 let is_open = |state: &State| state.uploads.contains_key(&upload.id);
-                (is_open(before) && !is_open(after) && transition.names.is_empty())
-                    .then_some(Value::Null)
+                require(is_open(before) && !is_open(after) && transition.names.is_empty())?;
+                Some(Value::Null)
             }
         }
     }
 
-    /// Returns whether a state justifies the refusal with this code.
+    /// Returns whether a server whose store is in `state` may refuse this change with the error
+    /// `code`.
     fn is_refused(&self, code: &str, state: &State) -> bool {
         let file = state.file(&self.name);
         let usage = state.usage;
@@ -253,7 +281,8 @@ impl Change {
             ("precondition_failed", _) if self.condition.may_fail(file) => true,
             ("precondition_failed" | "name_exists", Action::Rename { to, target }) => {
                 match target {
-                    // The client gives up if the other file keeps changing.
+                    // Even an unconditional rename may fail: the client gives up if the file at
+                    // `to` keeps changing.
                     Condition::Always => state.file(to).is_some(),
                     _ => !target.holds(state.file(to)) || *to == self.name,
                 }
@@ -284,7 +313,9 @@ impl Change {
                 let creates_file = !action.needs_file() && file.is_none();
                 added > free_bytes || (creates_file && usage.files >= usage.capacity.files)
             }
-            ("needs_upgrade", _) => state.level < FeatureLevel::ATTRIBUTES && !self.is_basic(),
+            ("needs_upgrade", _) => {
+                state.level < FeatureLevel::ATTRIBUTES && !self.works_at_every_level()
+            }
             _ => false,
         }
     }
@@ -292,20 +323,21 @@ impl Change {
     /// Returns whether this change would exceed a bucket's quota, by adding `added` bytes or by
     /// moving files into another bucket.
     fn exceeds_quota(&self, state: &State, added: u64) -> bool {
-        let (to, moved) = match &self.action {
+        let (to, moved_bytes) = match &self.action {
             Action::Rename { to, .. } => (to, state.file(&self.name).map_or(0, File::size)),
             Action::RenameFolder { to, .. } => (to, state.bytes_in(&self.name)),
             _ => return state.exceeds_quota(&self.name, added),
         };
         let changes_bucket = to.split('/').next() != self.name.split('/').next();
-        changes_bucket && state.exceeds_quota(to, moved)
+        changes_bucket && state.exceeds_quota(to, moved_bytes)
     }
 
     /// Returns how many bytes this change adds to the store, and the resulting size of its file or
     /// upload.
     fn growth(&self, state: &State) -> (u64, u64) {
         let size_of = |name: &str| state.file(name).map_or(0, File::size);
-        let (added, kept) = match &self.action {
+        // `existing` counts the bytes of the file or upload that are already in the store.
+        let (added, existing) = match &self.action {
             Action::Put { content, .. } => (content.len() as u64, 0),
             Action::Append { content } => (content.len() as u64, size_of(&self.name)),
             Action::Copy { from, .. } => (size_of(from), 0),
@@ -316,11 +348,12 @@ impl Change {
             Action::Complete { content, .. } => (0, content.len() as u64),
             _ => (0, 0),
         };
-        (added, added + kept)
+        (added, added + existing)
     }
 
     /// Returns whether every feature level supports this change.
-    fn is_basic(&self) -> bool {
+    fn works_at_every_level(&self) -> bool {
+        // `FileName::new` accepts only the names that the lowest feature level allows.
         match &self.action {
             Action::Put { attributes, .. } => {
                 *attributes == Attributes::default() && FileName::new(&self.name).is_ok()
@@ -343,14 +376,16 @@ impl Change {
         match &self.action {
             Action::DeleteEach { names } => {
                 // If a name is listed twice, only its first occurrence deletes the file.
-                let is_due =
-                    |at, name| !names[..at].contains(name) && state.files.contains_key(name);
-                names.iter().enumerate().map(|(at, name)| (name, is_due(at, name))).collect()
+                let is_deleted = |position, name| {
+                    !names[..position].contains(name) && state.files.contains_key(name)
+                };
+                let numbered = names.iter().enumerate();
+                numbered.map(|(position, name)| (name, is_deleted(position, name))).collect()
             }
             Action::DeleteUnchanged { files } => {
-                let is_due =
+                let is_unchanged =
                     |name: &str, seen: &File| Condition::Is(seen.version()).holds(state.file(name));
-                files.iter().map(|(name, seen)| (name, is_due(name, seen))).collect()
+                files.iter().map(|(name, seen)| (name, is_unchanged(name, seen))).collect()
             }
             _ => Vec::new(),
         }
@@ -398,6 +433,7 @@ pub(super) fn hash(content: &[u8]) -> String {
     blake3::hash(content).to_string()
 }
 
+/// Returns the parts that `upload` has in `state`. There are none if the upload does not exist.
 pub(super) fn parts_of(state: &State, upload: &Upload) -> Vec<Part> {
     let parts = state.uploads.get(&upload.id).into_iter().flat_map(|it| &it.parts);
     parts.cloned().map(Part::from).collect()
@@ -435,17 +471,18 @@ fn moved<'a>(transition: &'a Transition, from: &str, to: &str) -> Option<&'a Fil
     let old = transition.before.file(from)?;
     let new = transition.after.file(to)?;
     let is_same = old.content == new.content && old.attributes == new.attributes;
-    (follows(old, new) && is_same && transition.after.file(from).is_none()).then_some(new)
+    require(is_next_revision(old, new) && is_same && transition.after.file(from).is_none())?;
+    Some(new)
 }
 
 /// Returns whether `new` is the next revision of `old`.
-fn follows(old: &File, new: &File) -> bool {
+fn is_next_revision(old: &File, new: &File) -> bool {
     new.version() == (old.uuid, old.revision + 1)
 }
 
 /// Returns the attributes of `file` after they are replaced by `given`. The S3 ETag and checksum
 /// are kept.
-fn replacing(file: &File, given: &Attributes) -> Attributes {
+fn replaced_attributes(file: &File, given: &Attributes) -> Attributes {
     let mut attributes = given.clone();
     attributes.etag.clone_from(&file.attributes.etag);
     attributes.checksum.clone_from(&file.attributes.checksum);
@@ -461,5 +498,7 @@ fn has_attributes(file: &File, given: &Attributes, state: &State) -> bool {
     if !file.parts.is_empty() {
         expected.etag = expected.etag.or_else(|| found.etag.clone());
     }
-    expected == *found && found.modified.is_some() == (state.level >= FeatureLevel::ATTRIBUTES)
+
+    let must_have_time = state.level >= FeatureLevel::ATTRIBUTES;
+    expected == *found && found.modified.is_some() == must_have_time
 }

@@ -27,13 +27,15 @@ impl User<'_> {
         outcome::of_call(call(&self.client, change).await)
     }
 
-    /// Makes a change, and cancels it after `limit`. Uses a new client, so that `is_in_doubt`
-    /// refers to this call alone.
+    /// Makes a change, and cancels it after `limit`. The outcome of a cancelled call is `Unknown`
+    /// if a server may have received the change, and otherwise an `Outage`, which has no effect.
     pub(super) async fn change_within(
         &mut self,
         change: &Change,
         limit: Duration,
     ) -> Check<Outcome<Value>> {
+        // `is_in_doubt` tells whether any change of a client has an unknown outcome. Use a new
+        // client, so that it refers to this call alone.
         let client = self.cluster.client(self.rng);
         match timeout(limit, call(&client, change)).await {
             Ok(result) => outcome::of_call(result),
@@ -43,7 +45,7 @@ impl User<'_> {
     }
 }
 
-/// Makes a change with the client's method for it, and returns the result as JSON.
+/// Calls the method of the client that makes `change`, and returns the result as JSON.
 pub(super) async fn call(client: &Client, change: &Change) -> Result<Value, Error> {
     let Change { name, condition, action } = change;
     let condition = match *condition {
@@ -54,6 +56,7 @@ pub(super) async fn call(client: &Client, change: &Change) -> Result<Value, Erro
         other => unreachable!("invariant: {other:?} is drawn only for curl"),
     };
 
+    // Each `drop` that is passed below is a progress callback that does nothing.
     let body = |content: &Bytes| Content::from_bytes(content.clone());
     Ok(match action {
         Action::Put { content, attributes } => {

@@ -21,6 +21,7 @@ use crate::cluster::Port;
 use crate::users::names::escape;
 use crate::violation::{Check, ensure};
 
+/// The header with which a server recognizes the retry of a request.
 const KEY: &str = "idempotency-key";
 
 /// How many times a request with an idempotency key is sent before the user gives up.
@@ -35,7 +36,7 @@ pub(super) struct Curl {
     body: Bytes,
 }
 
-/// A request with an idempotency key, and its first answer.
+/// A request with an idempotency key, and the first definite response to it.
 pub(super) struct Answered(Curl, Outcome<Value>);
 
 impl Curl {
@@ -47,14 +48,17 @@ impl Curl {
     pub(super) fn file(method: &'static str, name: &str, action: &str) -> Self {
         // Without `verbatim`, the server would read these endings as a folder or an action.
         let is_ambiguous = ["/", "/stat", "/append", "/rename"].iter().any(|it| name.ends_with(it));
+        let needs_verbatim = is_ambiguous && action.is_empty();
+
         // A `+` in a path does not stand for a space, so it needs no escaping.
         Self::new(method, format!("/v1/files/{}{action}", escape(name).replace("%2B", "+")))
-            .optional("verbatim", (is_ambiguous && action.is_empty()).then_some(true))
+            .optional("verbatim", needs_verbatim.then_some(true))
     }
 
+    /// Adds a query parameter.
     pub(super) fn parameter(mut self, name: &str, value: impl Display) -> Self {
-        let mark = if self.target.contains('?') { '&' } else { '?' };
-        self.target += &format!("{mark}{name}={}", escape(&value.to_string()));
+        let separator = if self.target.contains('?') { '&' } else { '?' };
+        self.target += &format!("{separator}{name}={}", escape(&value.to_string()));
         self
     }
 
@@ -80,8 +84,11 @@ impl Curl {
         self.body(body.to_string())
     }
 
+    /// Adds a file's attributes as query parameters.
     fn attributes(self, attributes: &Attributes) -> Self {
-        to_parameters(attributes).iter().fold(self, |curl, (name, it)| curl.parameter(name, it))
+        to_parameters(attributes)
+            .iter()
+            .fold(self, |curl, (name, value)| curl.parameter(name, value))
     }
 }
 
@@ -103,6 +110,7 @@ impl User<'_> {
         outcome::of_attempt(self.cluster.send(self.rng, Port::Api, |_| request).await)
     }
 
+    /// Like `send`, but returns the body as JSON, or `Value::Null` if it is not valid JSON.
     pub(super) async fn send_for_json(&mut self, curl: &Curl) -> Check<Outcome<Value>> {
         let outcome = self.send(curl).await?;
         Ok(outcome.map(|response| serde_json::from_slice(response.body()).unwrap_or_default()))
@@ -112,11 +120,13 @@ impl User<'_> {
     /// key, the request is retried until it gets a definite response, up to `ATTEMPTS` times.
     pub(super) async fn change_with_curl(&mut self, change: &Change) -> Check<Outcome<Value>> {
         let curl = self.request_for(change);
+        // Use no key, or a key in one of its two forms: `UUID` or `UUID:NUMBER`.
         let curl = match self.rng.below(5) {
             0 => return self.send_for_json(&curl).await,
             1 | 2 => curl.header(KEY, self.rng.uuid()),
             _ => curl.header(KEY, format!("{}:{}", self.rng.uuid(), self.rng.range(1..1000))),
         };
+
         let mut failure = Failure::Outage("no attempt".to_owned());
         for _ in 0..ATTEMPTS {
             self.cluster.note(&curl);
@@ -124,9 +134,10 @@ impl User<'_> {
                 // Once an attempt may have taken effect, a later outage leaves the outcome unknown.
                 Err(Failure::Outage(_)) if matches!(failure, Failure::Unknown(_)) => {}
                 Err(latest @ (Failure::Outage(_) | Failure::Unknown(_))) => failure = latest,
-                first => {
-                    self.answered.push(Answered(curl, first.clone()));
-                    return Ok(first);
+                // A success or a refusal is definite. Keep it for `repeat_requests`.
+                definite => {
+                    self.answered.push(Answered(curl, definite.clone()));
+                    return Ok(definite);
                 }
             }
             if !self.has_time() {
@@ -141,6 +152,7 @@ impl User<'_> {
     /// its original response, and must not take effect again.
     pub(super) async fn repeat_requests(&mut self) -> Check {
         sleep(self.rng.millis(0..3000)).await;
+        // Extend the user's deadline, which the original requests may have used up.
         self.leaves_at += STAY;
         while self.has_time()
             && let Some(Answered(mut curl, mut expected)) = self.answered.pop()
@@ -150,6 +162,7 @@ impl User<'_> {
                 curl = Curl::file("DELETE", "another", "").header(KEY, &curl.headers[KEY]);
                 expected = Err(Failure::Refused("key_reused".to_owned()));
             }
+
             let call = self.begin(format_args!("repeat {curl}"));
             let again = self.send_for_json(&curl).await?;
             self.note(&call, &again);
@@ -169,8 +182,9 @@ impl User<'_> {
 
     /// Builds the request for a change, choosing at random among equivalent encodings.
     fn request_for(&mut self, Change { name, condition, action }: &Change) -> Curl {
-        let at = |method, route: &str| Curl::new(method, format!("/v1/{route}/{}", escape(name)));
-        let at_upload = |method, id| at(method, &format!("upload/{id}"));
+        let request =
+            |method, route: &str| Curl::new(method, format!("/v1/{route}/{}", escape(name)));
+        let upload_request = |method, id| request(method, &format!("upload/{id}"));
         let rename = Curl::file("POST", name, "/rename");
         let delete = Curl::new("POST", "/v1/delete");
 
@@ -183,12 +197,16 @@ impl User<'_> {
             Action::Append { content } => {
                 self.with_content(Curl::file("POST", name, "/append"), content)
             }
-            Action::Copy { from, attributes: None } => at("POST", "copy").parameter("from", from),
+            Action::Copy { from, attributes: None } => {
+                request("POST", "copy").parameter("from", from)
+            }
             Action::Copy { from, attributes: Some(given) } => {
-                let curl = at("POST", "copy").parameter("from", from);
+                let curl = request("POST", "copy").parameter("from", from);
                 curl.parameter("attributes", "given").attributes(given)
             }
-            Action::SetAttributes { attributes } => at("PUT", "attributes").attributes(attributes),
+            Action::SetAttributes { attributes } => {
+                request("PUT", "attributes").attributes(attributes)
+            }
             Action::Rename { to, target: Condition::Is(version) } => {
                 rename.json(&json!({ "to": to, "replace": version_text(*version) }))
             }
@@ -202,17 +220,17 @@ impl User<'_> {
                 delete.json(&json!({ "names": names, "versions": versions }))
             }
             Action::Begin { size, attributes } => {
-                at("POST", "uploads").optional("size", *size).attributes(attributes)
+                request("POST", "uploads").optional("size", *size).attributes(attributes)
             }
             Action::PutPart { upload, number, at, content } => {
-                let curl = at_upload("PUT", upload.id).parameter("part", number);
+                let curl = upload_request("PUT", upload.id).parameter("part", number);
                 let curl = curl.optional("at", self.rng.chance(0.5).then_some(at));
                 self.with_content(curl, content)
             }
             Action::Complete { upload, parts, .. } => {
-                at_upload("POST", upload.id).json(&json!({ "parts": parts }))
+                upload_request("POST", upload.id).json(&json!({ "parts": parts }))
             }
-            Action::Abort { upload } => at_upload("DELETE", upload.id),
+            Action::Abort { upload } => upload_request("DELETE", upload.id),
         };
 
         if self.rng.chance(0.3) {
@@ -234,8 +252,10 @@ impl User<'_> {
             Condition::Always => curl,
             Condition::Absent => curl.header("if-none-match", "*"),
             Condition::Exists => curl.header("if-match", "*"),
-            Condition::Is(it) | Condition::Revision(it) => curl.header("if-match", tags(it)),
-            Condition::IsNot(it) => curl.header("if-none-match", tags(it)),
+            Condition::Is(version) | Condition::Revision(version) => {
+                curl.header("if-match", tags(version))
+            }
+            Condition::IsNot(version) => curl.header("if-none-match", tags(version)),
             Condition::UnmodifiedSince(second) => curl.header("if-unmodified-since", date(second)),
         }
     }
@@ -243,11 +263,12 @@ impl User<'_> {
     /// Adds the attributes as query parameters. A `text/` media type goes into `Content-Type`
     /// instead, if the cluster supports attributes. Otherwise that header has curl's default value.
     fn with_attributes(&self, curl: Curl, attributes: &Attributes) -> Curl {
-        let mut others = attributes.clone();
-        let kind =
-            others.content_type.take_if(|it| it.starts_with("text/") && self.has_attributes());
-        let kind = kind.as_deref().unwrap_or("application/x-www-form-urlencoded");
-        curl.attributes(&others).header("content-type", kind)
+        let mut in_query = attributes.clone();
+        let in_header = in_query
+            .content_type
+            .take_if(|media_type| media_type.starts_with("text/") && self.has_attributes());
+        let content_type = in_header.as_deref().unwrap_or("application/x-www-form-urlencoded");
+        curl.attributes(&in_query).header("content-type", content_type)
     }
 
     /// Adds the body. Sometimes it is sent chunked, or with `Expect: 100-continue`.
@@ -262,7 +283,7 @@ impl User<'_> {
     }
 }
 
-/// Removes the one field that may differ in the answer to a retry.
+/// Removes the field `index`, the only one that may differ in the response to a retry.
 fn without_index(mut answer: Value) -> Value {
     if let Some(fields) = answer.as_object_mut() {
         fields.remove("index");
@@ -278,7 +299,8 @@ pub(super) fn etag(version: Version) -> String {
     format!("\"{}\"", version_text(version))
 }
 
-/// Returns the HTTP date of [`NOON`], or of the second before it.
+/// Formats a Unix time as an HTTP date. Only the two times that the simulation draws are supported:
+/// [`NOON`], and the second before it.
 pub(super) fn date(second: i64) -> &'static str {
     if second == NOON { "Fri, 01 May 2020 12:00:00 GMT" } else { "Fri, 01 May 2020 11:59:59 GMT" }
 }

@@ -17,32 +17,36 @@ use crate::violation::{Check, Violation};
 /// Lists and reads all files: from the leader, and then from the copy that each server has.
 pub(crate) async fn read_everything(cluster: &Cluster, rng: &mut Rng) -> Check {
     let user = User { client: cluster.client(rng), ..User::new(cluster, rng, Tool::Client) };
-    answered(user.read_all(Consistency::Linearizable).await?)?;
+    require_success(user.read_all(Consistency::Linearizable).await?)?;
+
     for machine in cluster.machines() {
-        // A server that finds corruption falls back to its snapshot or rejoins, so its stale reads
-        // may be arbitrarily old.
+        // `oldest` is the oldest log index that a stale read may reflect. Once a server has caught
+        // up, that is the current commit index. But a server with a corrupted disk may fall back to
+        // its snapshot or rejoin at any time, so its stale reads may be arbitrarily old.
         let is_reliable = !machine.is_unreliable.get();
         let oldest = if is_reliable { cluster.history.committed() } else { 0 };
         catch_up(cluster, &machine).await?;
+
         let client = cluster.client_of(&[machine], rng);
         let user = User { client, oldest, ..User::new(cluster, rng, Tool::Client) };
         match user.read_all(Consistency::Stale).await? {
             Err(Failure::Outage(_)) if !is_reliable => heal(cluster, rng).await?,
-            outcome => answered(outcome)?,
+            outcome => require_success(outcome)?,
         }
     }
     Ok(())
 }
 
 impl User<'_> {
-    /// Reads each file, up to the first outage.
+    /// Lists all files, and reads each. Stops at the first outage, and returns it for the caller to
+    /// judge.
     async fn read_all(&self, consistency: Consistency) -> Check<Outcome<()>> {
         let files = self.list("", false, consistency).await?;
         for listed in files.iter().flatten() {
             let options = ReadOptions { consistency, ..ReadOptions::default() };
             match self.download(&listed.file.name, options, Duration::ZERO).await? {
                 outage @ Err(Failure::Outage(_)) => return Ok(outage),
-                outcome => answered(outcome)?,
+                outcome => require_success(outcome)?,
             }
         }
         Ok(files.map(drop))
@@ -52,25 +56,29 @@ impl User<'_> {
 /// Aborts all uploads, and deletes all files.
 pub(crate) async fn delete_everything(cluster: &Cluster, rng: &mut Rng) -> Check {
     let user = User { client: cluster.client(rng), ..User::new(cluster, rng, Tool::Client) };
-    let uploads = answered(user.list_uploads("").await?)?;
-    let files = answered(user.list("", false, Consistency::Linearizable).await?)?;
-    let aborts =
-        uploads.iter().map(|it| Change::new(&it.name, Action::Abort { upload: it.clone() }));
-    for change in aborts.chain(files.iter().map(|it| Change::new(&it.file.name, Action::Delete))) {
+    let uploads = require_success(user.list_uploads("").await?)?;
+    let files = require_success(user.list("", false, Consistency::Linearizable).await?)?;
+
+    let aborts = uploads
+        .iter()
+        .map(|upload| Change::new(&upload.name, Action::Abort { upload: upload.clone() }));
+    let deletions = files.iter().map(|listed| Change::new(&listed.file.name, Action::Delete));
+    for change in aborts.chain(deletions) {
         let call = user.begin(&change);
         let outcome = outcome::of_call(client::call(&user.client, &change).await)?;
         user.note(&call, &outcome);
         change.account(&call, &outcome)?;
-        answered(outcome)?;
+        require_success(outcome)?;
     }
     Ok(())
 }
 
 /// Returns the result of a call that must succeed, and reports any failure as a violation.
-fn answered<T: Default>(outcome: Outcome<T>) -> Check<T> {
+fn require_success<T: Default>(outcome: Outcome<T>) -> Check<T> {
     match outcome {
         Ok(answer) => Ok(answer),
-        // A lock may expire after it was listed. The history has confirmed that it is gone.
+        // A lock may expire after it was listed. The caller has already checked this refusal
+        // against the store's recorded states, so the file is really gone.
         Err(Failure::Refused(code)) if code == "no_such_file" => Ok(T::default()),
         Err(failure) => Err(Violation::new("healed_cluster_answers", format!("{failure:?}"))),
     }

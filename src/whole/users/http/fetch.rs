@@ -33,23 +33,31 @@ const COMPARED: [&str; 8] = [
 /// The parameters of one read request.
 struct Fetch {
     name: String,
+    /// The consistency of the read, and the log index at which it reads, if any.
     view: View,
     is_head: bool,
     /// Whether the request asks for the file's metadata (`/stat`) instead of its content.
     is_stat: bool,
     condition: Condition,
+    /// The value of `If-Modified-Since`, in Unix time.
     modified_since: Option<i64>,
     range: Option<ByteRange>,
+    /// The value of `If-Range`: `range` applies only if the file has this version.
     if_range: Option<Version>,
+    /// Whether the request asks for the hash of the response's body, with `Prefer: hash`.
     wants_hash: bool,
 }
 
+/// The value of a `Range` header.
 #[derive(Clone, Copy)]
 enum ByteRange {
+    /// From this offset to the end.
     From(u64),
+    /// From the first offset to the second, inclusive.
     Between(u64, u64),
+    /// This many bytes at the end.
     Last(u64),
-    /// A server may ignore a request for several ranges, and this one does.
+    /// Several ranges. HTTP allows a server to ignore such a header, and jangada does.
     Several,
 }
 
@@ -62,17 +70,20 @@ struct Page {
 }
 
 impl User<'_> {
-    /// Sends a random read, and checks that some permitted state of the store explains the
-    /// response.
+    /// Sends a random read. Checks that the response equals the model's response for one of the
+    /// states of the store that the read may see.
     pub(super) async fn fetch(&mut self) -> Check {
         let fetch = self.random_fetch();
         let curl = self.with_condition(fetch.request(), fetch.condition);
         let call = self.begin(&curl);
-        let outcome = self.send(&curl).await?.map(|it| (Page::of(&it), index_of(&it)));
+        let outcome =
+            self.send(&curl).await?.map(|response| (Page::of(&response), index_of(&response)));
         self.account_for_read(call, fetch.view, &outcome, |state, answer| match answer {
             Ok((page, index)) => {
-                (fetch.view.at.is_some() || self.is_state_at(state, *index))
-                    && fetch.response_in(state).as_ref() == Ok(page)
+                // Unless the request names a log index, the state must be the one at the index that
+                // the response reports.
+                let has_right_index = fetch.view.at.is_some() || self.is_state_at(state, *index);
+                has_right_index && fetch.response_in(state).as_ref() == Ok(page)
             }
             Err(found) => fetch.response_in(state).is_err_and(|(status, code)| {
                 // The response to a `HEAD` has no body, and so no error code.
@@ -81,7 +92,8 @@ impl User<'_> {
         })
     }
 
-    /// Returns whether this is the state at the index that a response claims to reflect.
+    /// Returns whether `state` is the state of the store at `index`, the log index that a response
+    /// reports. Returns `false` if the response has reported none.
     pub(super) fn is_state_at(&self, state: &State, index: Option<u64>) -> bool {
         index.is_some_and(|index| self.cluster.history.state_at(index).index == state.index)
     }
@@ -111,6 +123,7 @@ impl User<'_> {
 }
 
 impl Fetch {
+    /// Builds the request, except for the header of `condition`, which the caller adds.
     fn request(&self) -> Curl {
         let method = if self.is_head { "HEAD" } else { "GET" };
         let curl = Curl::file(method, &self.name, if self.is_stat { "/stat" } else { "" });
@@ -126,11 +139,18 @@ impl Fetch {
             ("if-modified-since", self.modified_since.map(|it| date(it).to_owned())),
             ("prefer", self.wants_hash.then(|| "hash".to_owned())),
         ];
-        let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        headers.fold(self.view.add_to(curl), |curl, (name, value)| curl.header(name, value))
+
+        let mut curl = self.view.add_to(curl);
+        for (name, value) in headers {
+            if let Some(value) = value {
+                curl = curl.header(name, value);
+            }
+        }
+        curl
     }
 
-    /// Returns the response in this state, or the status and the code of the refusal.
+    /// Returns the response that a server must send if the store is in `state`. For a refusal,
+    /// returns its HTTP status and its error code.
     fn response_in(&self, state: &State) -> Result<Page, (u16, &'static str)> {
         let file = state.file(&self.name).ok_or((404, "no_such_file"))?;
         let mut page = Page { status: 200, headers: BTreeMap::new(), body_hash: hash(b"") };
@@ -138,6 +158,8 @@ impl Fetch {
         if self.is_not_modified(file)? {
             return Ok(Page { status: 304, ..page });
         }
+
+        // The body is the file's metadata as JSON, or else its content or the requested range.
         let details = self.view.details_of(&self.name, file);
         page.set("x-jangada-hash", details.file.hash.as_ref());
         let mut body = file.content.clone();
@@ -157,21 +179,25 @@ impl Fetch {
                 (self.wants_hash && !self.is_head).then(|| hash(&body)),
             );
         }
+
+        // The response to a `HEAD` has the same length header, but an empty body.
         page.set("content-length", Some(body.len()));
         Ok(if self.is_head { page } else { Page { body_hash: hash(&body), ..page } })
     }
 
     /// Evaluates the preconditions in the order of RFC 9110, section 13.2.2. Returns whether the
-    /// response is 304 Not Modified.
+    /// response is 304 Not Modified, or the refusal if a precondition fails.
     fn is_not_modified(&self, file: &File) -> Result<bool, (u16, &'static str)> {
         let holds = self.condition.holds(Some(file));
         // An HTTP date cannot express a time before 1970.
         let modified = file.attributes.modified.map(Timestamp::seconds).filter(|it| *it >= 0);
         match self.condition {
+            // These two are sent as `If-None-Match`, which overrides `If-Modified-Since`.
             Condition::Absent | Condition::IsNot(_) => Ok(!holds),
-            _ if holds => {
-                Ok(modified.zip(self.modified_since).is_some_and(|(at, since)| at <= since))
-            }
+            _ if holds => match (modified, self.modified_since) {
+                (Some(modified), Some(since)) => Ok(modified <= since),
+                _ => Ok(false),
+            },
             _ => Err((412, "precondition_failed")),
         }
     }
@@ -194,6 +220,7 @@ impl Fetch {
 }
 
 impl Page {
+    /// Extracts the compared parts from a real response.
     fn of(response: &Response<Bytes>) -> Self {
         let status = response.status().as_u16();
         let mut page = Self { status, headers: BTreeMap::new(), body_hash: hash(response.body()) };
@@ -205,17 +232,23 @@ impl Page {
         page
     }
 
+    /// Sets a header, unless `value` is `None`.
     fn set(&mut self, name: &str, value: Option<impl ToString>) {
-        self.headers.extend(value.map(|it| (name.to_owned(), it.to_string().trim().to_owned())));
+        if let Some(value) = value {
+            self.headers.insert(name.to_owned(), value.to_string().trim().to_owned());
+        }
     }
 
+    /// Sets the headers in which a server sends the attributes of a file.
     fn set_attributes(&mut self, File { attributes, .. }: &File) {
         // The server never sends a multipart type, because a browser could be tricked into running
         // the parts.
-        let kind = attributes.content_type.as_deref().filter(|it| !it.contains("multipart/"));
-        self.set("content-type", kind.or(Some("application/octet-stream")));
+        let media_type = attributes.content_type.as_deref().filter(|it| !it.contains("multipart/"));
+        self.set("content-type", media_type.or(Some("application/octet-stream")));
         self.set("x-jangada-modified", attributes.modified.map(format_time));
         self.set("x-jangada-mode", attributes.mode.map(|mode| format!("{mode:04o}")));
+
+        // Metadata values are percent-encoded: `%`, control characters and non-ASCII bytes.
         let escape = |byte: u8| match byte {
             b'%' | ..b' ' | 0x7f.. => format!("%{byte:02X}"),
             _ => char::from(byte).to_string(),
@@ -227,6 +260,7 @@ impl Page {
     }
 }
 
+/// Returns the log index of the state that a response says it reflects.
 fn index_of(response: &Response<Bytes>) -> Option<u64> {
     response.headers().get("x-jangada-index")?.to_str().ok()?.parse().ok()
 }

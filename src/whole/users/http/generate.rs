@@ -21,6 +21,7 @@ use crate::users::names;
 pub(super) const NOON: i64 = 1_588_334_400;
 
 impl User<'_> {
+    /// Draws a write request of any kind except the steps of a multipart upload.
     pub(super) fn random_change(&mut self) -> Change {
         let action = match self.rng.below(20) {
             0..7 => {
@@ -40,12 +41,15 @@ impl User<'_> {
             }
             _ => return Change::new("", self.random_deletions()),
         };
+
         let name =
             if action.needs_file() { self.random_used_name() } else { names::name(self.rng) };
         self.last_name = Some(name.clone());
         Change { condition: self.random_condition(&name, action.needs_file()), name, action }
     }
 
+    /// Draws a rename. Half of the renames require that the new name is free. The others replace
+    /// the file there: unconditionally with the client, and only at a given version with curl.
     fn random_rename(&mut self) -> Action {
         let to = names::name(self.rng);
         let target = match self.tool {
@@ -56,20 +60,26 @@ impl User<'_> {
         Action::Rename { to, target }
     }
 
+    /// Draws a batch deletion, either by name or of particular versions.
     fn random_deletions(&mut self) -> Action {
         let names: Vec<_> = (0..self.rng.range(1..4)).map(|_| self.random_used_name()).collect();
         let mut files = (*self.random_state().files).clone();
         files.retain(|name, _| names.contains(name));
+
         if self.rng.chance(0.4) {
-            // The user has a listing of the bucket that misses the latest change of each file.
+            // Act like a user with an outdated listing of the bucket: take each file as it was just
+            // before its latest change.
             let history = &self.cluster.history;
             let latest = self.cluster.history.latest();
             let in_bucket = latest.files.iter().filter(|(name, _)| name.starts_with(names::BUCKET));
             let outdated = in_bucket.filter_map(|(name, file)| {
-                Some((name.clone(), history.state_at(file.index - 1).files.get(name)?.clone()))
+                let earlier_state = history.state_at(file.index - 1);
+                let earlier_file = earlier_state.files.get(name)?.clone();
+                Some((name.clone(), earlier_file))
             });
             files = outdated.take(10).collect();
         }
+
         if files.is_empty() || self.rng.chance(0.3) {
             Action::DeleteEach { names }
         } else {
@@ -77,7 +87,8 @@ impl User<'_> {
         }
     }
 
-    /// Draws a condition that the user's tool can express.
+    /// Draws a precondition on the file `name` that the user's tool, curl or the client, can
+    /// express. `needs_file` says whether the request requires an existing file.
     pub(super) fn random_condition(&mut self, name: &str, needs_file: bool) -> Condition {
         let version = self.random_version(name);
         let is_curl = self.tool == Tool::Curl;
@@ -101,6 +112,8 @@ impl User<'_> {
         {
             return name;
         }
+
+        // Try a few random names, and take the first that exists.
         let state = self.cluster.history.latest();
         let used = (0..6).map(|_| names::name(self.rng)).find(|it| state.file(it).is_some());
         used.unwrap_or_else(|| names::name(self.rng))
@@ -109,8 +122,8 @@ impl User<'_> {
     /// Draws the current state, or a recent one.
     fn random_state(&mut self) -> Rc<State> {
         let history = &self.cluster.history;
-        let age = *self.rng.pick(&[0, 0, 0, 5, 20, 80]);
-        history.state_at(history.committed().saturating_sub(age))
+        let entries_back = *self.rng.pick(&[0, 0, 0, 5, 20, 80]);
+        history.state_at(history.committed().saturating_sub(entries_back))
     }
 
     /// Draws a recent log index, or one that the log has not reached yet. After a salvage, the
@@ -121,6 +134,8 @@ impl User<'_> {
         recent.max(oldest_readable) + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
     }
 
+    /// Draws a current or recent version of a file. If the file did not exist in the drawn state,
+    /// returns a made-up version.
     pub(super) fn random_version(&mut self, name: &str) -> Version {
         self.random_state().file(name).map_or((self.rng.uuid(), 1), File::version)
     }
@@ -132,6 +147,7 @@ impl User<'_> {
         *self.rng.pick(&[0, 1, inside, inside, inside, size.saturating_sub(1), size, size + 1])
     }
 
+    /// Draws the time for a date precondition: `NOON`, or the second before it.
     pub(super) fn random_second(&mut self) -> i64 {
         NOON - self.rng.below(2) as i64
     }
@@ -139,15 +155,19 @@ impl User<'_> {
     /// Draws a file's content. Some contents exceed one chunk, and so take a different code path in
     /// the server.
     pub(super) fn random_content(&mut self) -> Bytes {
-        let large = CHUNK_BYTES + self.rng.range(1..100_000) as usize;
-        if self.rng.chance(0.04) { self.rng.bytes(large) } else { names::content(self.rng) }
+        let large_size = CHUNK_BYTES + self.rng.range(1..100_000) as usize;
+        if self.rng.chance(0.04) { self.rng.bytes(large_size) } else { names::content(self.rng) }
     }
 
+    /// Draws the attributes of a file. They are mostly left empty if the cluster's feature level
+    /// does not support attributes.
     pub(super) fn random_attributes(&mut self) -> Attributes {
         let mut attributes = Attributes::default();
         let probability = if self.has_attributes() { 0.6 } else { 0.15 };
         let rng = &mut *self.rng;
         if rng.chance(probability) {
+            // The times are edge cases: both ends of the second `NOON`, the Unix epoch, and just
+            // before it.
             let nanos =
                 *rng.pick(&[NOON * 1_000_000_000, NOON * 1_000_000_000 + 999_999_999, 0, -1]);
             attributes.modified = rng.chance(0.5).then(|| Timestamp::from_nanos(nanos));
@@ -158,6 +178,7 @@ impl User<'_> {
         attributes
     }
 
+    /// Returns the current size of a file, or 0 if it does not exist.
     pub(super) fn size_of(&self, name: &str) -> u64 {
         self.cluster.history.latest().file(name).map_or(0, File::size)
     }

@@ -21,6 +21,7 @@ use crate::violation::Check;
 struct Listing<'a> {
     prefix: &'a str,
     delimiter: Option<&'a str>,
+    /// The last name of the previous page, or `None` for the first page.
     after: Option<String>,
     limit: usize,
 }
@@ -28,19 +29,24 @@ struct Listing<'a> {
 impl Listing<'_> {
     /// Returns the page that the server must send if the store is in `state`.
     fn page_in(&self, state: &State) -> Page {
-        // A name with the delimiter after the prefix collapses into a folder, which maps to `None`.
+        // A name that has the delimiter after the prefix is listed as a folder, which maps to
+        // `None` here. For example, with the prefix `a/` and the delimiter `/`, `a/b/c` becomes
+        // `a/b/`.
         let mut entries = BTreeMap::new();
         for (name, file) in state.files_in(self.prefix) {
-            match self.delimiter.and_then(|it| name[self.prefix.len()..].split_once(it)) {
+            let after_prefix = &name[self.prefix.len()..];
+            match self.delimiter.and_then(|delimiter| after_prefix.split_once(delimiter)) {
                 Some((_, inside)) => entries.insert(&name[..name.len() - inside.len()], None),
                 None => entries.insert(name, Some(file)),
             };
         }
 
+        // Skip the earlier pages. If more than one page remains, `next` is this page's last name.
         entries.retain(|name, _| Some(*name) > self.after.as_deref());
         let has_more = entries.len() > self.limit;
         let last = if has_more { entries.keys().nth(self.limit - 1) } else { None };
         let next = last.map(ToString::to_string);
+
         let mut page = Page { files: Vec::new(), folders: Vec::new(), next, index: state.index };
         for (name, file) in entries.into_iter().take(self.limit) {
             match file {
@@ -60,12 +66,15 @@ impl User<'_> {
         let delimiter = *self.rng.pick(&[None, None, Some("/"), Some("/"), Some("ir"), Some("ç")]);
         let limit = self.rng.range(1..6) as usize;
         let mut listing = Listing { prefix: &prefix, delimiter, after: None, limit };
+
         for _ in 0..5 {
             let curl = view.add_to(Curl::new("GET", "/v1/files")).parameter("prefix", &prefix);
             let curl = curl.optional("delimiter", delimiter).parameter("limit", limit);
             let curl = curl.optional("after", listing.after.as_ref());
             let call = self.begin(&curl);
             let outcome = self.send_for_json(&curl).await?;
+
+            // The page must match the state at the log index that it reports.
             self.account_for_read(call, view, &outcome, |state, answer| {
                 let Some(index) = answer.ok().and_then(|it| it["index"].as_u64()) else {
                     return false;
@@ -73,6 +82,7 @@ impl User<'_> {
                 self.is_state_at(state, Some(index))
                     && answer == Ok(&json!(Page { index, ..listing.page_in(state) }))
             })?;
+
             listing.after = outcome.ok().and_then(|page| Some(page["next"].as_str()?.to_owned()));
             if listing.after.is_none() || !self.has_time() {
                 break;
@@ -91,7 +101,8 @@ impl User<'_> {
                 .files_in("")
                 .filter_map(|(name, file)| Some((file.lock?.token, name)))
                 .collect();
-            // A lock that was renamed has no holder any more.
+            // Renaming the file of a lock ends the lock, although the file keeps its token. Drop
+            // the locks that had already ended in this state.
             held.retain(|(token, _)| {
                 locks::end_of(self.cluster, *token).is_none_or(|end| end.index > state.index)
             });
@@ -106,6 +117,7 @@ impl User<'_> {
         })
     }
 
+    /// Lists a random prefix with the production client.
     pub(super) async fn list_with_client(&mut self) -> Check {
         let prefix = self.random_prefix();
         let is_one_level = self.rng.chance(0.5);
@@ -113,7 +125,8 @@ impl User<'_> {
         self.list(&prefix, is_one_level, consistency).await.map(drop)
     }
 
-    /// Lists with the client, and returns the files of all pages.
+    /// Lists `prefix` with the production client, checks each page, and returns the files of all
+    /// pages. With `is_one_level`, subfolders are listed as folders instead of recursively.
     pub(super) async fn list(
         &self,
         prefix: &str,
@@ -126,15 +139,18 @@ impl User<'_> {
             (self.client.list(prefix, consistency), None)
         };
         let view = View { consistency, at: None };
-        let mut all = Vec::new();
+        let mut all_files = Vec::new();
         let mut listing = Listing { prefix, delimiter, after: None, limit: MAX_PAGE };
 
         loop {
-            // Each page is a call of its own, because the pages may come from different states.
+            // Check each page as a separate call, because the pages may come from different states.
             let call = self.begin(format_args!("list `{prefix:.40}` by {delimiter:?} in {view:?}"));
             let outcome = outcome::of_call(pages.next_page().await)?;
-            let outcome =
-                outcome.map(|page| page.map(|it| (it.files, it.folders)).unwrap_or_default());
+            // The end of the listing counts as an empty page.
+            let outcome = outcome.map(|page| match page {
+                Some(page) => (page.files, page.folders),
+                None => (Vec::new(), Vec::new()),
+            });
             self.account_for_read(call, view, &outcome, |state, answer| {
                 let Page { files, folders, .. } = listing.page_in(state);
                 answer == Ok(&(files, folders))
@@ -142,10 +158,10 @@ impl User<'_> {
 
             // A page that is not full is the last. The next page begins after the greatest name in
             // this one, whether of a file or a folder.
-            let Ok((files, folders)) = &outcome else { return Ok(outcome.map(|_| all)) };
-            all.extend_from_slice(files);
+            let Ok((files, folders)) = &outcome else { return Ok(outcome.map(|_| all_files)) };
+            all_files.extend_from_slice(files);
             if files.len() + folders.len() < MAX_PAGE {
-                return Ok(Ok(all));
+                return Ok(Ok(all_files));
             }
             listing.after = files.last().map(|it| &it.file.name).max(folders.last()).cloned();
         }

@@ -1,6 +1,7 @@
 //! Lets a simulated HTTP user send common invalid requests, and fetch the pages that must always
-//! work. Each invalid request must be refused with the right error code. If one changes the store,
-//! the check of the history detects that.
+//! work. Each invalid request must be refused with the right error code. It must not change the
+//! store either, which needs no check here: the simulation reports any change that no valid request
+//! explains.
 
 use super::User;
 use super::curl::Curl;
@@ -93,19 +94,20 @@ impl User<'_> {
     /// origin would.
     pub(super) async fn browse(&mut self) -> Check {
         let page = *self.rng.pick(&PAGES);
-        let from_page = |method| Curl::new(method, page).header("origin", "https://example.org");
+        let cross_origin = |method| Curl::new(method, page).header("origin", "https://example.org");
         let curl = match self.rng.below(8) {
             0 => Curl::new("HEAD", "/v1/watch"),
             1 | 2 => Curl::new("HEAD", page),
-            3 => from_page("OPTIONS").header("access-control-request-method", "GET"),
-            4 => from_page("GET"),
+            3 => cross_origin("OPTIONS").header("access-control-request-method", "GET"),
+            4 => cross_origin("GET"),
             _ => Curl::new("GET", page),
         };
         self.expect(&curl, None, "page_is_served").await
     }
 
-    /// Checks that a request is refused with `code`, or succeeds if `code` is `None`. Faults may
-    /// make it fail in either case.
+    /// Sends a request, which must be refused with `code`, or succeed if `code` is `None`.
+    /// Otherwise returns a violation of `property`. A failure that a fault can cause is always
+    /// accepted.
     async fn expect(&mut self, curl: &Curl, code: Option<&str>, property: &'static str) -> Check {
         let call = self.begin(curl);
         let outcome = self.send(curl).await?.map(|response| response.status());

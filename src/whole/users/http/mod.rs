@@ -3,6 +3,9 @@
 //! Both kinds make the same [changes](change). The effects and refusals of those changes are
 //! modelled from the manual, independently of the server's code. Every call is checked against the
 //! *history*, the sequence of states that the committed log has produced.
+//!
+//! Each `pub(crate)` function here is an activity that a simulated run can start. The child modules
+//! add the methods of `User` for each kind of request.
 
 mod change;
 mod client;
@@ -36,12 +39,16 @@ use crate::violation::Check;
 /// How long a user keeps starting new calls.
 const STAY: Duration = Duration::from_secs(10);
 
+/// How a user sends its requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Tool {
+    /// The production client, which retries by itself.
     Client,
+    /// Raw HTTP requests.
     Curl,
 }
 
+/// One simulated user, who makes one call after the other.
 struct User<'a> {
     cluster: &'a Cluster,
     rng: &'a mut Rng,
@@ -52,9 +59,9 @@ struct User<'a> {
     answered: Vec<Answered>,
     /// The file name that the user last used, and is likely to use again.
     last_name: Option<String>,
-    /// The time since the start of the run after which the user starts no new call.
+    /// The user's deadline, measured from the start of the run. No new call begins after it.
     leaves_at: Duration,
-    /// The oldest index whose state a stale read may see.
+    /// The oldest log index whose state a stale read may see.
     oldest: u64,
     /// Whether the faults were over and the cluster was healthy when the current call began.
     began_healed: Cell<bool>,
@@ -104,13 +111,18 @@ pub(crate) async fn uploader(cluster: &Cluster, rng: &mut Rng) -> Check {
 pub(crate) async fn lose_answers(cluster: &Cluster, rng: &mut Rng) -> Check {
     let effect = Effect::Reset(*rng.pick(&[0.1, 0.3, 0.6]));
     let _fault = cluster.network.one_way(Hosts::SERVERS, Hosts::only(CLIENTS), effect);
-    let second = &mut rng.fork();
-    let third = &mut rng.fork();
-    try_join!(client_user(cluster, rng), curl_user(cluster, second), uploader(cluster, third))?;
+    let curl_rng = &mut rng.fork();
+    let upload_rng = &mut rng.fork();
+    try_join!(
+        client_user(cluster, rng),
+        curl_user(cluster, curl_rng),
+        uploader(cluster, upload_rng)
+    )?;
     Ok(())
 }
 
-/// Sends requests that must be refused, and looks at the pages that are not about files.
+/// Sends invalid requests, which must be refused, and requests general pages such as `/metrics`,
+/// which must be served.
 pub(crate) async fn blunderer(cluster: &Cluster, rng: &mut Rng) -> Check {
     let mut user = User::new(cluster, rng, Tool::Curl);
     while user.goes_on().await {
@@ -123,7 +135,6 @@ impl<'a> User<'a> {
     fn new(cluster: &'a Cluster, rng: &'a mut Rng, tool: Tool) -> Self {
         let timeout = Duration::from_secs(*rng.pick(&[1, 3, 10, 10]));
         let client = cluster.client(rng).with_timeout(timeout);
-        let leaves_at = cluster.now() + STAY;
         Self {
             cluster,
             rng,
@@ -131,16 +142,16 @@ impl<'a> User<'a> {
             client,
             answered: Vec::new(),
             last_name: None,
-            leaves_at,
+            leaves_at: cluster.now() + STAY,
             oldest: 0,
             began_healed: Cell::default(),
         }
     }
 
-    /// Pauses between two calls. Returns whether to make another.
+    /// Pauses between two calls. Returns whether the user makes another call.
     async fn goes_on(&mut self) -> bool {
-        let longest = *self.rng.pick(&[1, 50, 800]);
-        sleep(self.rng.millis(0..longest)).await;
+        let longest_ms = *self.rng.pick(&[1, 50, 800]);
+        sleep(self.rng.millis(0..longest_ms)).await;
         self.has_time() && self.rng.chance(0.95)
     }
 
@@ -153,8 +164,8 @@ impl<'a> User<'a> {
         self.make(&change).await.map(drop)
     }
 
-    /// Makes a change, and checks its outcome against the history. A success holds the JSON
-    /// response.
+    /// Makes a change, and checks its outcome against the history. The outer error is a violation.
+    /// The inner result is the JSON response, or a legitimate failure of the call.
     async fn make(&mut self, change: &Change) -> Check<Outcome<Value>> {
         let call = self.begin(change);
         let outcome = match self.tool {

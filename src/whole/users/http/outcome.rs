@@ -1,5 +1,9 @@
-//! Classifies the failures of a simulated user's HTTP calls by what they guarantee: that the
-//! request had no effect, or nothing at all. The classes follow the manual's table of retries.
+//! Classifies the failures of a simulated user's HTTP calls. Some failures guarantee that the
+//! request had no effect, and others leave its outcome unknown. The classes follow the manual's
+//! table of retries.
+//!
+//! In a `Check<Outcome<T>>`, the outer error is a violation, which ends the simulated run. The
+//! inner error is a `Failure` of the call, which may well be legitimate.
 
 use std::fmt::{Debug, Display};
 
@@ -47,14 +51,17 @@ pub(super) fn of_attempt(
     result: Result<Response<Bytes>, NoAnswer>,
 ) -> Check<Outcome<Response<Bytes>>> {
     let failure = match result {
-        Ok(it) if it.status().is_success() || it.status() == 304 => return Ok(Ok(it)),
-        Ok(it) => of_refusal(Refusal::of(it.status().as_u16(), it.body()))?,
+        Ok(response) if response.status().is_success() || response.status() == 304 => {
+            return Ok(Ok(response));
+        }
+        Ok(response) => of_refusal(Refusal::of(response.status().as_u16(), response.body()))?,
         Err(NoAnswer::NotSent) => Failure::Outage("no connection".to_owned()),
         Err(NoAnswer::Lost) => Failure::Unknown("no response".to_owned()),
     };
     Ok(Err(failure))
 }
 
+/// Classifies an error response by its HTTP status. The status 500 is always a violation.
 fn of_refusal(Refusal { status, code, detail, .. }: Refusal) -> Check<Failure> {
     ensure!(status != 500, "no_internal_error", "a server answers 500 {code}: {detail}");
     Ok(match status {
@@ -67,7 +74,8 @@ fn of_refusal(Refusal { status, code, detail, .. }: Refusal) -> Check<Failure> {
 }
 
 impl<'a> User<'a> {
-    /// Begins a call in the history and in the trace.
+    /// Notes the start of a call in the trace. Returns the `Call`, which checks the outcome against
+    /// the states that the store has from this moment on.
     pub(super) fn begin(&self, what: impl Display) -> Call<'a> {
         let call = self.cluster.history.begin(what.to_string());
         self.cluster.note(format_args!("{:.300} begins at index {}", call.what, call.began));
@@ -75,17 +83,22 @@ impl<'a> User<'a> {
         call
     }
 
-    /// Writes the outcome of a call to the trace, and counts it. An outage after the faults have
-    /// ended is reported as suspicious.
+    /// Writes the outcome of a call to the trace, and counts it.
+    ///
+    /// If the call began in a healthy cluster after all faults had ended, it should not end in an
+    /// outage or with an unknown outcome. `doubt_outage` then reports a violation, unless something
+    /// like a leader change explains the failure.
     pub(super) fn note(&self, call: &Call<'_>, outcome: &Outcome<impl Debug>) {
         self.cluster.note(format_args!("{:.80}: {:.400}", call.what, format!("{outcome:?}")));
-        if let Err(Failure::Outage(why) | Failure::Unknown(why)) = outcome
-            // A request may have asked to be redirected.
-&& ![DROPPED, "not_leader"].contains(&why.as_str())
-            && self.began_healed.get()
-        {
-            self.cluster.doubt_outage(format!("{:.80}: {why}", call.what));
+
+        if let Err(Failure::Outage(why) | Failure::Unknown(why)) = outcome {
+            // The user may have cancelled the call, or asked to be redirected to the leader.
+            let is_caused_by_user = [DROPPED, "not_leader"].contains(&why.as_str());
+            if !is_caused_by_user && self.began_healed.get() {
+                self.cluster.doubt_outage(format!("{:.80}: {why}", call.what));
+            }
         }
+
         self.cluster.count(match outcome {
             Ok(_) => "HTTP calls answered",
             Err(Failure::Refused(_)) => "HTTP calls refused",

@@ -1,5 +1,6 @@
 //! Lets a simulated HTTP user read files and their metadata with the production client. Also
-//! defines, for all HTTP reads, which states of the store a response may reflect.
+//! defines, for all HTTP reads, which states of the store a response may reflect. Those states come
+//! from the *history*, the simulation's record of the store after each committed log entry.
 
 use std::cmp::max_by_key;
 use std::fmt::Debug;
@@ -26,13 +27,14 @@ pub(super) struct View {
 }
 
 impl View {
+    /// Adds the query parameters that request this view.
     pub(super) fn add_to(self, curl: Curl) -> Curl {
-        let word = match self.consistency {
+        let consistency = match self.consistency {
             Consistency::Linearizable => None,
             Consistency::Lease => Some("lease"),
             Consistency::Stale => Some("stale"),
         };
-        curl.optional("consistency", word).optional("at", self.at)
+        curl.optional("consistency", consistency).optional("at", self.at)
     }
 
     /// Returns the metadata of a file in this view. A read at a given index returns no hash.
@@ -48,10 +50,15 @@ impl View {
 /// Returns the metadata of a file as the API describes it.
 pub(super) fn details_of(name: &str, file: &File) -> FileDetails {
     let File { uuid, revision, index, .. } = *file;
-    let name = name.to_owned();
-    let size = file.size();
-    let hash = file.hash();
-    let info = FileInfo { uuid, name, size, hash, revision, index, replaced: None };
+    let info = FileInfo {
+        uuid,
+        name: name.to_owned(),
+        size: file.size(),
+        hash: file.hash(),
+        revision,
+        index,
+        replaced: None,
+    };
     let mut details = FileDetails::new(info, file.lock.map(|it| it.ttl), file.attributes.clone());
     details.parts = file.parts.len() as u32;
     details
@@ -64,8 +71,11 @@ impl User<'_> {
         View { consistency, at: self.rng.chance(0.15).then(|| self.random_index()) }
     }
 
-    /// Checks the response to a read, or the code of its refusal. `explains` must return `true` for
-    /// one of the states that `view` allows.
+    /// Checks the outcome of a read against the history.
+    ///
+    /// `explains` gets a state of the store, and the response or the error code of the refusal. It
+    /// returns whether a server in that state may respond so. It must return `true` for at least
+    /// one of the states that `view` allows. An outage or a lost response is not checked.
     pub(super) fn account_for_read<T: Debug>(
         &self,
         call: Call<'_>,
@@ -85,16 +95,19 @@ impl User<'_> {
             if view.consistency == Consistency::Stale { call.since(self.oldest) } else { call };
         let history = &self.cluster.history;
         match (view.at, answer) {
+            // A read of the current state must match some state during the call.
             (None, _) => call.saw(answer, |state| explains(state, answer)),
             // A server may lack the old state if it has skipped that part of the log by installing
             // a snapshot, or if a file of that state has been replaced since.
-            (Some(at), Err("history_gone" | "http_410")) => call.saw(answer, |now| {
-                let is_kept = |version| now.files.values().any(|it| it.version() == version);
+            (Some(at), Err("history_gone" | "http_410")) => call.saw(answer, |current| {
+                let is_kept = |version| current.files.values().any(|it| it.version() == version);
                 history.was_skipped(at + 1)
                     || !history.state_at(at).files.values().all(|it| is_kept(it.version()))
             }),
             // The index was not yet committed when the call began.
             (Some(at), Err("not_yet" | "http_404")) if at > call.began => Ok(()),
+            // Any other response must match exactly the state at `at`. Here `saw` serves only to
+            // build the violation.
             (Some(at), _) => {
                 let is_right = at <= history.committed() && explains(&history.state_at(at), answer);
                 call.saw(answer, |_| is_right)
@@ -102,6 +115,7 @@ impl User<'_> {
         }
     }
 
+    /// Reads the metadata of a random file, and checks it.
     pub(super) async fn stat(&mut self) -> Check {
         let name = self.random_used_name();
         let view = self.random_view();
@@ -116,20 +130,23 @@ impl User<'_> {
 
     /// Downloads the larger of two random files, with random options.
     pub(super) async fn download_anything(&mut self) -> Check {
-        let one = self.random_used_name();
-        let other = self.random_used_name();
-        let name = max_by_key(one, other, |name| self.size_of(name));
+        let first = self.random_used_name();
+        let second = self.random_used_name();
+        let name = max_by_key(first, second, |name| self.size_of(name));
+
         let View { consistency, at } = self.random_view();
         let range = self.rng.chance(0.3).then(|| {
             let start = self.random_offset(&name);
             let length = self.random_offset(&name);
-            start..if length == 0 { u64::MAX } else { start + length }
+            let end = if length == 0 { u64::MAX } else { start + length };
+            start..end
         });
         let version = self.rng.chance(0.1).then(|| self.random_version(&name));
         let options = ReadOptions { at, range, consistency, version };
         if self.rng.chance(0.5) {
             return self.download(&name, options, Duration::ZERO).await.map(drop);
         }
+
         // Read slowly, while another user makes a change, probably to the same file.
         let pause = self.rng.millis(0..3000);
         let rng = &mut self.rng.fork();
@@ -148,13 +165,18 @@ impl User<'_> {
     ) -> Check<Outcome<()>> {
         let view = View { consistency: options.consistency, at: options.at };
         let call = self.begin(format_args!("read `{name:.40}` with {options:?}"));
+
+        // The download can fail at two stages: `begun` is the outcome of the response's head, and
+        // `body_outcome` that of its body.
         let mut received = Vec::new();
-        let mut end = Ok(());
+        let mut body_outcome = Ok(());
         let mut begun = outcome::of_call(self.client.read(name, options.clone()).await)?;
         if let Ok(download) = &mut begun {
-            end = outcome::of_call(receive(download, &mut received, pause).await)?;
+            body_outcome = outcome::of_call(receive(download, &mut received, pause).await)?;
         }
-        let outcome = begun.map(|it| (it.length(), it.modified(), it.mode(), end.clone()));
+        let outcome = begun.map(|download| {
+            (download.length(), download.modified(), download.mode(), body_outcome.clone())
+        });
 
         // One state must explain both the metadata and the received bytes. The download may break
         // off with `changed` only if the file has changed since that state.
@@ -166,25 +188,27 @@ impl User<'_> {
             }
 
             let wanted = match &options.range {
-                Some(it) if it.start >= file.size() => {
+                Some(range) if range.start >= file.size() => {
                     return answer == Err("range_not_satisfiable");
                 }
-                Some(it) => &file.content[it.start as usize..it.end.min(file.size()) as usize],
+                Some(range) => {
+                    &file.content[range.start as usize..range.end.min(file.size()) as usize]
+                }
                 None => &file.content,
             };
 
-            let is_end_explained = match &end {
+            let is_end_explained = match &body_outcome {
                 Ok(()) => received.len() == wanted.len(),
                 Err(Failure::Refused(code)) => code == "changed" && latest.file(name) != Some(file),
                 Err(_) => true,
             };
             let modified = file.attributes.modified;
             let mode = file.attributes.mode;
-            answer == Ok(&(wanted.len() as u64, modified, mode, end.clone()))
+            answer == Ok(&(wanted.len() as u64, modified, mode, body_outcome.clone()))
                 && wanted.starts_with(&received)
                 && is_end_explained
         })?;
-        Ok(outcome.and(end))
+        Ok(outcome.and(body_outcome))
     }
 }
 

@@ -24,13 +24,20 @@ impl User<'_> {
             Action::Put { content: self.rng.bytes(size), attributes: self.random_attributes() };
         let mut change = Change::new(&names::name(self.rng), put);
         change.condition = self.random_condition(&change.name, false);
+
+        // Make the first attempt, and check its outcome.
         let call = self.begin(&change);
         let timeout = self.rng.millis(0..300);
         let outcome = self.change_within(&change, timeout).await?;
         self.note(&call, &outcome);
         change.account(&call, &outcome)?;
-        if outcome.is_err() && self.make(&change).await?.is_ok() {
-            self.cluster.count("HTTP puts in parts resumed");
+
+        // If it has not succeeded, repeat the same put, which resumes the upload.
+        if outcome.is_err() {
+            let second_outcome = self.make(&change).await?;
+            if second_outcome.is_ok() {
+                self.cluster.count("HTTP puts in parts resumed");
+            }
         }
         Ok(())
     }
@@ -43,7 +50,8 @@ impl User<'_> {
         let Ok(begun) = self.make(&Change::new(&name, begin)).await? else { return Ok(()) };
         let upload: Upload = from_value(begun).expect("invariant: the answer was checked");
 
-        // Take random steps, sometimes even after the upload has ended.
+        // Take random steps, sometimes even after the upload has been completed or aborted. `sent`
+        // holds the acknowledged parts with their contents, by part number.
         let mut sent = BTreeMap::<u32, (Part, Bytes)>::new();
         let mut is_open = true;
         while self.goes_on().await && (is_open || self.rng.chance(0.3)) {
@@ -65,8 +73,8 @@ impl User<'_> {
                     if self.make(&completion).await?.is_ok() {
                         is_open = false;
                     }
-                    // Without an idempotency key, the server would treat a second completion with
-                    // the same parts as a retry.
+                    // Forget the parts, so that no second completion names the same ones. Without
+                    // an idempotency key, the server would treat that as a retry of the first.
                     sent.clear();
                     // Multipart files are rare, so make more requests about this one.
                     for _ in 0..3 {
@@ -77,6 +85,7 @@ impl User<'_> {
                 }
                 // Abandon the upload.
                 7..9 if !sent.is_empty() => break,
+                // Send a part. Its offset `at` is the total size of the parts with lower numbers.
                 _ => {
                     let number = *self.rng.pick(&[1, 2, 3, 10_000]);
                     let content = self.random_content();
@@ -94,7 +103,8 @@ impl User<'_> {
 
     /// Returns a request that completes the upload, sometimes without its first part.
     fn random_completion(&mut self, upload: Upload, sent: &BTreeMap<u32, (Part, Bytes)>) -> Change {
-        let left_out = usize::from(sent.len() > 1 && self.rng.chance(0.2));
+        let omits_first_part = sent.len() > 1 && self.rng.chance(0.2);
+        let left_out = usize::from(omits_first_part);
         let (parts, contents): (Vec<_>, Vec<_>) = sent.values().skip(left_out).cloned().unzip();
         let name = upload.name.clone();
         let condition = self.random_condition(&upload.name, false);
@@ -102,6 +112,7 @@ impl User<'_> {
         Change { name, condition, action }
     }
 
+    /// Lists the parts of an upload, and checks the response.
     async fn list_parts(&self, upload: &Upload) -> Check {
         let call = self.begin(format_args!("list the parts of `{:.40}`", upload.name));
         let outcome = outcome::of_call(self.client.parts(upload).await)?;
@@ -114,13 +125,14 @@ impl User<'_> {
         })
     }
 
+    /// Lists the unfinished uploads whose names begin with `prefix`, and checks the response.
     pub(super) async fn list_uploads(&self, prefix: &str) -> Check<Outcome<Vec<Upload>>> {
         let call = self.begin(format_args!("list the uploads in `{prefix:.40}`"));
         let outcome = outcome::of_call(self.client.uploads(prefix).await)?;
         self.account_for_read(call, View::default(), &outcome, |state, answer| {
             let all = state.uploads.values().map(|it| Upload::from(it.upload.clone()));
             let mut expected: Vec<_> = all.filter(|it| it.name.starts_with(prefix)).collect();
-            expected.sort_by(|one, other| one.name.cmp(&other.name));
+            expected.sort_by(|left, right| left.name.cmp(&right.name));
             answer == Ok(&expected)
         })?;
         Ok(outcome)
