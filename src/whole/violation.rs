@@ -6,10 +6,10 @@ use std::fmt;
 /// A property that has not held.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The name of the property. Shrinking a failed plan looks for a violation of the same
-    /// property.
+    /// The name of the property. When the simulation shrinks a failed run to fewer steps, it
+    /// accepts only runs that violate the same property.
     pub property: &'static str,
-    /// What was seen.
+    /// A description of what the check observed.
     pub text: String,
 }
 

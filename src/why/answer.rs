@@ -17,6 +17,7 @@ use super::symptom::{Loss, Symptom};
 /// The answer to a question.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Answer {
+    /// The fact that was asked about, or `None` if the run does not show it.
     #[doc(hidden)]
     pub symptom: Option<Symptom>,
     /// A sentence that states the symptom or, if there is none, what is true instead.
@@ -28,6 +29,7 @@ pub struct Answer {
     pub chain: Vec<ChainLink>,
     /// How many replays were needed to find the verdict.
     pub replays: usize,
+    /// Which orders the replays have tested.
     #[doc(hidden)]
     pub examined: Examined,
     /// Whether the answer is about a replay that was not identical to the original run.
@@ -38,19 +40,21 @@ pub struct Answer {
     pub elected: BTreeMap<Term, ServerId>,
 }
 
-/// How the orders before a symptom were examined.
+/// How the orders before a symptom were tested as its cause. Each test is a replay that leaves out
+/// one order, or a group of orders.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Examined {
     /// How many orders were carried out.
     pub orders: usize,
-    /// How many of them were left out of a replay one at a time.
+    /// How many orders were tested individually, by a replay that left out only that order.
     pub in_turn: usize,
-    /// How many of them were left out only together with others.
+    /// How many orders were tested only as part of a group.
     pub in_groups: usize,
     /// How many further orders were refused when they were given. All replays leave those out.
     pub refused: usize,
     /// The orders that the question presupposes: without them, there would be nothing to ask about.
-    /// The replays that tested whether other orders are sufficient kept these.
+    /// These orders stayed in the replays that tested whether another order is sufficient by
+    /// itself.
     pub given: Vec<Cause>,
 }
 
@@ -88,8 +92,8 @@ pub struct Cause {
     pub text: String,
     /// Its line number, if it is part of a scenario.
     pub line: Option<usize>,
-    /// Whether the verdict names only this order because it is sufficient by itself, although
-    /// leaving out some other orders also prevents the symptom.
+    /// Whether this order was singled out from several. Leaving out any one of them prevents the
+    /// symptom, but this order also causes the symptom by itself, so the verdict names no other.
     pub alone: bool,
 }
 
@@ -199,39 +203,39 @@ impl Display for Answer {
         writeln!(f, "{}", self.statement)?;
 
         // Introduce the causes, and say how they were tested.
-        let orders = &self.examined;
+        let examined = &self.examined;
         match &self.verdict {
             Verdict::NotTrue => return Ok(()),
             Verdict::Because(cause) if cause.alone => writeln!(
                 f,
-                "This command alone is enough to cause it (tested by replaying without {orders}, \
+                "This command alone is enough to cause it (tested by replaying without {examined}, \
                  and with only this one):"
             )?,
             Verdict::Because(_) => {
-                writeln!(f, "This command caused it (tested by replaying without {orders}):")?;
+                writeln!(f, "This command caused it (tested by replaying without {examined}):")?;
             }
             Verdict::EachNecessary(_) => {
                 writeln!(
                     f,
                     "These commands caused it, and each is necessary (tested by replaying without \
-                     {orders}):"
+                     {examined}):"
                 )?;
             }
             Verdict::EachSufficient(_) => {
                 writeln!(
                     f,
                     "Each of these commands is enough to cause it (tested by replaying without \
-                     {orders}, and without all of them):"
+                     {examined}, and without all of them):"
                 )?;
             }
             Verdict::JointlyNecessary(_) => {
                 writeln!(
                     f,
                     "These commands caused it: removing all of them prevents it (tested by \
-                     replaying without {orders}):"
+                     replaying without {examined}):"
                 )?;
             }
-            Verdict::NoOrder if orders.orders == 0 => {
+            Verdict::NoOrder if examined.orders == 0 => {
                 writeln!(f, "No command ran before it, so none caused it.")?;
             }
             Verdict::NoOrder => {
@@ -251,15 +255,15 @@ impl Display for Answer {
         }
 
         // Add the caveats about the replays.
-        if !orders.given.is_empty() {
-            let given: Vec<_> = orders.given.iter().map(|it| format!("`{}`", it.text)).collect();
+        if !examined.given.is_empty() {
+            let given: Vec<_> = examined.given.iter().map(|it| format!("`{}`", it.text)).collect();
             writeln!(
                 f,
                 "(The replays kept the commands that the question presupposes: {}.)",
                 given.join(", ")
             )?;
         }
-        if orders.refused > 0 && self.verdict != Verdict::Unconfirmed {
+        if examined.refused > 0 && self.verdict != Verdict::Unconfirmed {
             writeln!(f, "(Commands that were refused were left out of every replay.)")?;
         }
         if self.replayed {

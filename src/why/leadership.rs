@@ -8,7 +8,8 @@ use jangada_raft::{Configuration, Index, ServerId, Term, Time};
 
 use super::run_log::{Event, RunLog};
 
-/// The leader that a majority followed, with the time of each change.
+/// The changes of the leader that a majority followed, oldest first. Each item is a time, and the
+/// leader from then on, or `None` if there was no such leader.
 pub(super) struct Leadership(Vec<(Time, Option<ServerId>)>);
 
 /// What the events have shown so far about a running server.
@@ -21,9 +22,11 @@ struct Running {
 }
 
 impl Leadership {
-    /// Derives the changes of leader from the log of a run with this many initial members. If all
-    /// events are about a single server, that server's view is used, because the log does not show
-    /// which leader a majority follows.
+    /// Derives the changes of leader from the recorded events of a run. `servers` is the number of
+    /// initial members.
+    ///
+    /// If only a single server was recorded, the events do not show which leader a majority
+    /// follows. Then the leader that this server follows is used instead.
     pub(super) fn of(run_log: &RunLog, servers: u64) -> Self {
         let sole_observer = run_log.sole_observer();
         let mut running: BTreeMap<ServerId, Running> = BTreeMap::new();
@@ -47,9 +50,9 @@ impl Leadership {
                     running.remove(server);
                 }
                 Event::Became { server, term, leader, .. } => {
-                    let it = running.entry(*server).or_default();
-                    it.term = *term;
-                    it.leader = *leader;
+                    let state = running.entry(*server).or_default();
+                    state.term = *term;
+                    state.leader = *leader;
                 }
                 Event::Configured { at, configuration } if *at >= members_index => {
                     members = configuration.clone();
@@ -61,7 +64,7 @@ impl Leadership {
             // Record a change if this event has altered which leader is followed.
             let leader = match sole_observer {
                 Some(sole_observer) => running.get(&sole_observer).and_then(|it| it.leader),
-                None => followed(&running, &members),
+                None => leader_with_quorum(&running, &members),
             };
             if changes.last().is_none_or(|(_, before)| *before != leader) {
                 changes.push((event.at, leader));
@@ -72,8 +75,9 @@ impl Leadership {
 
     /// Returns the time of the last change up to `at`, and the leader since then, if there is one.
     pub(super) fn at(&self, at: Time) -> (Time, Option<ServerId>) {
-        let after = self.0.partition_point(|(since, _)| *since <= at);
-        after.checked_sub(1).and_then(|place| self.0.get(place)).copied().unwrap_or_default()
+        let count = self.0.partition_point(|(since, _)| *since <= at);
+        let changes_so_far = &self.0[..count];
+        changes_so_far.last().copied().unwrap_or_default()
     }
 
     /// Returns the last leader up to the time `at`, even if it was elected and lost at the same
@@ -84,15 +88,18 @@ impl Leadership {
 }
 
 fn set_paused(running: &mut BTreeMap<ServerId, Running>, who: &Servers, paused: bool) {
-    for (id, it) in running {
+    for (id, state) in running {
         if *who == Servers::All || matches!(who, Servers::Only(some) if some.contains(id)) {
-            it.paused = paused;
+            state.paused = paused;
         }
     }
 }
 
 /// Returns the leader of the latest term, if a quorum follows it. Paused servers do not count.
-fn followed(running: &BTreeMap<ServerId, Running>, members: &Configuration) -> Option<ServerId> {
+fn leader_with_quorum(
+    running: &BTreeMap<ServerId, Running>,
+    members: &Configuration,
+) -> Option<ServerId> {
     let leaders = running.iter().filter(|(id, it)| it.leader == Some(**id));
     let (leader, leader_state) = leaders.max_by_key(|(_, it)| it.term)?;
     if leader_state.paused {

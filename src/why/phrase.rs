@@ -10,8 +10,8 @@ use jangada_raft::ServerId;
 use jangada_script::internal::{Percent, Time, pluralize};
 use jangada_storage::DiskFault;
 
-/// Describes what the orders of one step did, as a sentence without a full stop. `all` are the
-/// servers that existed.
+/// Describes what the orders of one console command did, as a sentence without a full stop. `all`
+/// are the servers that existed.
 pub(super) fn describe(orders: &[Order], all: &BTreeSet<ServerId>) -> String {
     match orders {
         [one] => sentence(one, false, all),
@@ -23,7 +23,8 @@ pub(super) fn describe(orders: &[Order], all: &BTreeSet<ServerId>) -> String {
     }
 }
 
-/// Returns whether these orders are the two directions of one command with `<->`.
+/// Returns whether these two orders are of the same kind, and apply to the same links in opposite
+/// directions. A command with `<->` between its servers produces such a pair.
 fn is_there_and_back(there: &Order, back: &Order) -> bool {
     let mut there = there.clone();
     let mut back = back.clone();
@@ -134,13 +135,13 @@ fn sentence(order: &Order, both_ways: bool, all: &BTreeSet<ServerId>) -> String 
 
 /// Describes a partition. The servers among `all` that are in no group form one more group.
 fn partition(groups: &[Servers], all: &BTreeSet<ServerId>) -> String {
-    let is_left = |id: &ServerId| {
+    let is_in_no_group = |id: &ServerId| {
         groups.iter().all(|group| matches!(group, Servers::Only(some) if !some.contains(id)))
     };
-    let left: Vec<ServerId> = all.iter().copied().filter(is_left).collect();
+    let remaining: Vec<ServerId> = all.iter().copied().filter(is_in_no_group).collect();
     let mut sides: Vec<String> = groups.iter().map(name).collect();
-    if !left.is_empty() {
-        sides.push(list(&left));
+    if !remaining.is_empty() {
+        sides.push(list(&remaining));
     }
     match sides.as_slice() {
         [_] => "no link was cut any more".to_owned(),
@@ -176,12 +177,12 @@ fn disk_fault(servers: &Servers, fault: DiskFault) -> String {
 
 /// Formats servers with their verb, as in `S1 was` and `S1 and S2 were`.
 fn were(servers: &Servers) -> String {
-    let many = match servers {
+    let is_plural = match servers {
         Servers::All | Servers::Leader => false,
         Servers::Followers => true,
         Servers::Only(some) => some.len() > 1,
     };
-    format!("{} {}", name(servers), if many { "were" } else { "was" })
+    format!("{} {}", name(servers), if is_plural { "were" } else { "was" })
 }
 
 fn name(servers: &Servers) -> String {

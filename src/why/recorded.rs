@@ -1,6 +1,9 @@
 //! Answers a `why` question from the recording of a run, without running it again. Such an answer
 //! lists the events that led to the symptom. It names a command as the cause only if the caller
 //! supplies a replay that has confirmed it.
+//!
+//! The *symptom* is the fact that the question asks about. An answer's *verdict* names its causes,
+//! and the answer's *chain* lists the events.
 
 use std::time::Duration;
 
@@ -8,12 +11,12 @@ use jangada_engine::TraceEvent;
 use jangada_raft::{Time, Timing};
 use jangada_script::internal::{AnyInquiry, AnyQuestion};
 
-use super::answer::{Answer, AnswerExt, Verdict};
+use super::answer::{Answer, AnswerExt, Examined, Verdict};
 use super::run_log::RunLog;
 use super::symptom::{Observation, Symptom};
 
-/// Answers a question about the events that a single server has recorded. `timing` is the
-/// server's own.
+/// Answers a question about the events that a single server has recorded. `timing` has that
+/// server's election timeout and heartbeat interval.
 pub fn explain_events(events: &[TraceEvent], timing: Timing, inquiry: &AnyInquiry) -> Answer {
     let until = Time::default() + inquiry.at.unwrap_or(Duration::MAX);
     RunLog::of(events, until).explain(timing, inquiry)
@@ -24,11 +27,11 @@ impl RunLog {
     /// one.
     pub fn explain(self, timing: Timing, inquiry: &AnyInquiry) -> Answer {
         if let AnyQuestion::NotCommitted(_) | AnyQuestion::Overwritten(..) = inquiry.question {
-            return Answer::not_true(
-            "This trace does not show what is in the logs, and its scenario does not reproduce it."
-                .to_owned(),
-        );
+            let statement = "This trace does not show what is in the logs, and its scenario does \
+                             not reproduce it.";
+            return Answer::not_true(statement.to_owned());
         }
+
         let at = self.latest().unwrap_or_default();
         let servers = self.servers();
         let observation = Observation { run_log: self, statuses: Vec::new(), servers };
@@ -49,8 +52,9 @@ impl Symptom {
         timing: Timing,
     ) -> Answer {
         match confirmed {
-            // The replay went the same way as the run, so use its whole answer: all of the replay's
-            // messages are known.
+            // The replay went the same way as the recorded run, so use its whole answer. Its chain
+            // is better, because all messages of a replay are known, whereas a recording may lack
+            // some.
             Some(answer)
                 if answer.symptom.as_ref().is_some_and(|it| it.resembles(&self))
                     && has_same_leaders(&answer, &observation.run_log) =>
@@ -59,11 +63,10 @@ impl Symptom {
             }
             // Otherwise take only the verdict from the replay, and the chain from the recording.
             confirmed => {
-                let (replays, examined) = confirmed
-                    .as_ref()
-                    .map(|it| (it.replays, it.examined.clone()))
-                    .unwrap_or_default();
-                let verdict = confirmed.map_or(Verdict::Unconfirmed, |it| it.verdict);
+                let (verdict, replays, examined) = match confirmed {
+                    Some(answer) => (answer.verdict, answer.replays, answer.examined),
+                    None => (Verdict::Unconfirmed, 0, Examined::default()),
+                };
                 let replayed = verdict != Verdict::Unconfirmed;
                 let chain = self.chain(&[], observation, timing);
                 Answer { chain, replays, examined, replayed, ..Answer::of(self, verdict) }
@@ -72,10 +75,10 @@ impl Symptom {
     }
 }
 
-/// Whether a replay elected the same leaders as the recorded run, whose oldest events may be
-/// missing.
+/// Returns whether a replay elected the same leaders as the recorded run. The recording may lack
+/// its oldest events, so the comparison begins at the first term for which it has an election.
 fn has_same_leaders(replay: &Answer, recorded: &RunLog) -> bool {
     let elected = recorded.elected();
-    let since = elected.keys().next().copied().unwrap_or_default();
-    replay.elected.range(since..).all(|(term, leader)| elected.get(term) == Some(leader))
+    let first_term = elected.keys().next().copied().unwrap_or_default();
+    replay.elected.range(first_term..).all(|(term, leader)| elected.get(term) == Some(leader))
 }

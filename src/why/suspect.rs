@@ -1,6 +1,10 @@
-//! Finds the *suspects* for a `why` question: the steps of a run that gave orders, such as `crash
-//! 2`, and so may have caused the symptom. This module also determines which suspects could do
-//! harm, and how long each was in effect.
+//! Finds the *suspects* for a `why` question: the steps of a run that gave orders, and so may have
+//! caused the *symptom*, the fact that was asked about. This module also determines which suspects
+//! could do harm, and how long each was in effect. The search for the cause, in `jangada-lab`, then
+//! replays the run without some of the suspects.
+//!
+//! A *step* is one item of the session's timeline, and may give several orders, such as `crash 2`.
+//! An *intervention* is an order that only a sandbox can carry out, such as holding back a message.
 
 use jangada_engine::internal::{Intervention, MessageAction, MessageChoice, TimerAction};
 use jangada_engine::{Order, Servers};
@@ -22,14 +26,14 @@ pub struct Suspect {
     pub orders: Vec<Order>,
     /// The orders that only a sandbox can carry out.
     pub(super) interventions: Vec<Intervention>,
-    /// When a later order undid each of `orders`, if one did. An order with a momentary effect
-    /// counts as undone at once.
+    /// For each of `orders`, the time at which a later order undid it, or `None` if it is still in
+    /// force. An order with a momentary effect counts as undone at once.
     undone: Vec<Option<Time>>,
 }
 
 impl RunLog {
-    /// Returns the steps that gave orders before this sequence number, oldest first, and the steps
-    /// whose orders were all refused.
+    /// Returns two lists about the steps before the sequence number `before`: the suspects, oldest
+    /// first, and the indexes of the steps whose orders were all refused.
     pub fn suspects(&self, before: u64) -> (Vec<Suspect>, Vec<usize>) {
         let mut suspects: Vec<Suspect> = Vec::new();
         let mut refused = Vec::new();
@@ -45,31 +49,33 @@ impl RunLog {
                     Event::Ordered { refused: true, .. } | Event::Intervened { refused: true, .. },
                     _,
                 ) => {
-                    refused.extend(step);
+                    if let Some(step) = step {
+                        refused.push(step);
+                    }
                 }
                 (Event::Ordered { order, .. }, Some(step)) => {
                     // Mark the earlier orders that this one undoes.
-                    in_force.retain(|(suspect, place)| {
-                        let suspect = &mut suspects[*suspect];
-                        let is_undone = undoes(order, &suspect.orders[*place]);
-                        suspect.undone[*place] = is_undone.then_some(event.at);
+                    in_force.retain(|(suspect_index, order_index)| {
+                        let suspect = &mut suspects[*suspect_index];
+                        let is_undone = undoes(order, &suspect.orders[*order_index]);
+                        suspect.undone[*order_index] = is_undone.then_some(event.at);
                         !is_undone
                     });
 
                     // Add the order to its step's suspect. It stays in force unless its effect is
                     // momentary.
-                    let place = find_or_add_suspect(step, event, &mut suspects);
-                    let suspect = &mut suspects[place];
+                    let suspect_index = find_or_add_suspect(step, event, &mut suspects);
+                    let suspect = &mut suspects[suspect_index];
                     let is_over = is_over_at_once(order);
                     if !is_over {
-                        in_force.push((place, suspect.orders.len()));
+                        in_force.push((suspect_index, suspect.orders.len()));
                     }
                     suspect.orders.push(order.clone());
                     suspect.undone.push(is_over.then_some(event.at));
                 }
                 (Event::Intervened { order, .. }, Some(step)) => {
-                    let place = find_or_add_suspect(step, event, &mut suspects);
-                    suspects[place].interventions.push(order.clone());
+                    let suspect_index = find_or_add_suspect(step, event, &mut suspects);
+                    suspects[suspect_index].interventions.push(order.clone());
                 }
                 _ => {}
             }
@@ -85,36 +91,40 @@ impl RunLog {
 /// this event.
 fn find_or_add_suspect(step: usize, event: &Record<Event>, suspects: &mut Vec<Suspect>) -> usize {
     if suspects.last().is_none_or(|last| last.step != step) {
-        let at = event.at;
-        let seq = event.seq;
-        let orders = Vec::new();
-        let interventions = Vec::new();
-        suspects.push(Suspect { step, at, seq, orders, interventions, undone: Vec::new() });
+        suspects.push(Suspect {
+            step,
+            at: event.at,
+            seq: event.seq,
+            orders: Vec::new(),
+            interventions: Vec::new(),
+            undone: Vec::new(),
+        });
     }
     suspects.len() - 1
 }
 
 impl Suspect {
-    /// Whether one of its orders may still have been in force at this moment.
+    /// Returns whether one of the step's orders may still have been in force at this moment.
     pub fn lasts_until(&self, moment: Time) -> bool {
         let lasts = |order: &Intervention| self.at >= moment || !acts_once(order);
         self.undone.iter().any(|undone| undone.is_none_or(|undone| undone >= moment))
             || self.interventions.iter().any(lasts)
     }
 
-    /// Whether the step can do harm. Other steps only repair a fault, or prepare the cluster.
+    /// Returns whether the step can do harm, as opposed to only repairing a fault or preparing the
+    /// cluster.
     pub fn is_fault(&self) -> bool {
         self.orders.iter().any(is_fault) || self.interventions.iter().any(disturbs)
     }
 
-    /// Whether the step only makes things happen sooner or later, and disables nothing.
+    /// Returns whether the step only makes things happen sooner or later, and disables nothing.
     pub fn only_shifts_timing(&self) -> bool {
-        let expires =
+        let expires_timer =
             |it: &_| matches!(it, Intervention::Timer { action: TimerAction::Expire, .. });
-        self.orders.iter().all(shifts_timing) && self.interventions.iter().all(expires)
+        self.orders.iter().all(shifts_timing) && self.interventions.iter().all(expires_timer)
     }
 
-    /// Whether one of its orders changes the members of the cluster.
+    /// Returns whether one of the step's orders changes the members of the cluster.
     pub fn changes_members(&self) -> bool {
         use Order::{Add, Members, Remove, Salvage};
         let changes = |it: &Order| matches!(it, Add { .. } | Remove(_) | Members(_) | Salvage(_));
@@ -122,6 +132,8 @@ impl Suspect {
     }
 }
 
+/// Returns whether an order can do harm. An order that restores a normal value, such as a latency
+/// of zero, cannot.
 fn is_fault(order: &Order) -> bool {
     match order {
         Order::Recover(_)
@@ -177,7 +189,8 @@ fn shifts_timing(order: &Order) -> bool {
     }
 }
 
-/// Whether an intervention can do harm, as opposed to undoing another or changing a setting.
+/// Returns whether an intervention can do harm, as opposed to undoing another or changing a
+/// setting.
 fn disturbs(order: &Intervention) -> bool {
     let repairs = matches!(
         order,
@@ -187,7 +200,7 @@ fn disturbs(order: &Intervention) -> bool {
     !repairs && !order.is_setting()
 }
 
-/// Whether an intervention has only a momentary effect.
+/// Returns whether an intervention has only a momentary effect.
 fn acts_once(order: &Intervention) -> bool {
     match order {
         Intervention::Timer { action, .. } => *action != TimerAction::Hold,
@@ -198,13 +211,14 @@ fn acts_once(order: &Intervention) -> bool {
     }
 }
 
-/// Whether the effect is momentary, so that there is nothing to undo.
+/// Returns whether an order leaves nothing to undo, because it is momentary or harmless.
 fn is_over_at_once(order: &Order) -> bool {
     matches!(order, Order::Timeout(_) | Order::ClockJump { .. } | Order::Transfer(_))
         || !is_fault(order)
 }
 
-/// Whether a later order undoes all that `fault` did.
+/// Returns whether a `later` order undoes all that `fault` did, by repairing it or by replacing it
+/// with a new value.
 fn undoes(later: &Order, fault: &Order) -> bool {
     match (later, fault) {
         (Order::Heal, _) => matches!(
@@ -216,6 +230,7 @@ fn undoes(later: &Order, fault: &Order) -> bool {
                 | Order::Duplicate { .. }
                 | Order::Reorder { .. }
         ),
+        // Orders about servers: the later order's servers `a` must include the fault's servers `b`.
         (
             Order::Recover(a) | Order::Start(a) | Order::Rejoin(a),
             Order::Crash(b) | Order::Stop(b),
@@ -239,6 +254,7 @@ fn undoes(later: &Order, fault: &Order) -> bool {
         | (Order::ClockRate { servers: a, .. }, Order::ClockRate { servers: b, .. }) => {
             covers(a, b)
         }
+        // Orders about links: the later order's links `a -> b` must include the fault's `c -> d`.
         (
             Order::HealLinks { from: a, to: b },
             Order::Cut { from: c, to: d }
@@ -253,10 +269,12 @@ fn undoes(later: &Order, fault: &Order) -> bool {
         | (Order::Reorder { from: a, to: b, .. }, Order::Reorder { from: c, to: d, .. }) => {
             covers(a, c) && covers(b, d)
         }
-        (Order::Add { server: a, .. }, Order::Remove(Servers::Only(b)))
-        | (Order::Remove(Servers::Only(b)), Order::Add { server: a, .. }) => {
-            b.iter().all(|b| b == a)
+        // Adding and removing the same server undo each other.
+        (Order::Add { server: added, .. }, Order::Remove(Servers::Only(removed)))
+        | (Order::Remove(Servers::Only(removed)), Order::Add { server: added, .. }) => {
+            removed.iter().all(|id| id == added)
         }
+        // These orders apply to the whole cluster, and replace whatever was set before.
         (Order::Members(_), Order::Members(_) | Order::Add { .. } | Order::Remove(_))
         | (Order::Partition(_), Order::Partition(_) | Order::Cut { .. })
         | (Order::ElectionTimeout { .. }, Order::ElectionTimeout { .. })
@@ -265,7 +283,7 @@ fn undoes(later: &Order, fault: &Order) -> bool {
     }
 }
 
-/// Whether the servers of a `later` order include all servers of the `fault`.
+/// Returns whether the servers of a `later` order include all servers of the `fault`.
 fn covers(later: &Servers, fault: &Servers) -> bool {
     match (later, fault) {
         (Servers::All, _) => true,

@@ -3,6 +3,9 @@
 //!
 //! It also decides whether another run reproduces the symptom. That is how a cause is found: the
 //! other run is a replay with some commands left out.
+//!
+//! A run is examined through its `RunLog`, the record of its events and messages, which is not a
+//! Raft log. A `seq` is a sequence number in that record.
 
 use std::time::Duration;
 
@@ -51,7 +54,7 @@ pub enum Symptom {
         at: Time,
         /// The highest committed index.
         committed: Index,
-        /// How long this has been the case, at least.
+        /// A lower bound on how long the entry has been in a log without being committed.
         age: Duration,
     },
     /// This server refused this candidate its vote.
@@ -96,7 +99,8 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// Returns how a server stopped leading with this event.
+    /// Returns how `event` ends the leadership of its server, assuming that the server was leading.
+    /// Returns `None` if the event is neither a change of role nor the end of a process.
     pub(super) fn by(event: &Event) -> Option<Self> {
         match event {
             Event::Became { why, .. } => Some(Self::SteppedDown(*why)),
@@ -127,8 +131,9 @@ pub enum Reproduced {
     Unclear,
 }
 
-/// How long before the question the logs are observed, to learn how long an uncommitted entry has
-/// been stuck. The longest of these ages at which the entry already existed is used.
+/// For a question about an uncommitted entry, the logs are observed at each of these intervals
+/// before the moment in question. The earliest observation that has the entry gives its age. For
+/// example, an entry that existed 20 ms before, but not 100 ms before, has the age 20 ms.
 const AGES: [Duration; 4] = [
     Duration::from_millis(100),
     Duration::from_millis(20),
@@ -136,9 +141,9 @@ const AGES: [Duration; 4] = [
     Duration::ZERO,
 ];
 
-/// The qualification that a statement gets if the run is so long that its oldest events were
-/// dropped.
-const KEPT: &str =
+/// Ends a statement that something did not happen, if the run is so long that its oldest events
+/// were dropped.
+const IN_RECENT_EVENTS: &str =
     "in the recent events that are kept. To ask about an earlier time, add `at TIME`";
 
 /// Returns when to observe the servers, to find out whether `question` has a symptom at this
@@ -196,17 +201,20 @@ impl Symptom {
         if let Some(lost) = lost {
             return Ok(lost);
         }
+
+        // The server has not lost a leadership: either it has never led, or it still considers
+        // itself the leader.
         let Some(Reign { since, term, .. }) = reigns.last() else {
             if !observation.run_log.has_all_events() {
-                return Err(format!("{server} was not the leader {KEPT}."));
+                return Err(format!("{server} was not the leader {IN_RECENT_EVENTS}."));
             }
             return Err(format!("{server} has never been the leader."));
         };
         let elected = observation.run_log.elected();
         Err(match elected.last_key_value().filter(|(later, _)| *later > term) {
-            Some((later, it)) => format!(
-                "{server} has led term {term} since {since} s, and has not heard that {it} was \
-                 elected in term {later}."
+            Some((later, successor)) => format!(
+                "{server} has led term {term} since {since} s, and has not heard that {successor} \
+                 was elected in term {later}."
             ),
             None => format!("{server} leads: it has led term {term} since {since} s."),
         })
@@ -220,30 +228,35 @@ impl Symptom {
         if committed >= index {
             return Err(describe_committed(index, now, &observation.run_log));
         }
-        let logged = |status: &ClusterStatus| longest(status) >= index;
-        if !logged(now) {
+        let has_entry = |status: &ClusterStatus| highest_log_index(status) >= index;
+        if !has_entry(now) {
             return Err(format!(
                 "No log has an entry {index}: the longest ends at {}.",
-                longest(now)
+                highest_log_index(now)
             ));
         }
+
+        // There is one status for each of `AGES`. Take the oldest in which some log has the entry.
         let mut ages = AGES.iter().zip(&observation.statuses);
-        let age = ages.find(|(_, status)| logged(status)).map_or(Duration::ZERO, |(age, _)| *age);
+        let age =
+            ages.find(|(_, status)| has_entry(status)).map_or(Duration::ZERO, |(age, _)| *age);
         Ok(Self::NotCommitted { index, at, committed, age })
     }
 
     fn refused_vote(voter: ServerId, observation: &Observation) -> Result<Self, String> {
-        for message_event in observation.run_log.messages().rev() {
-            let it = &message_event.what;
-            if let Message::RequestVoteReply(reply) = it.message
+        // Find the last refusal that the voter has sent.
+        for record in observation.run_log.messages().rev() {
+            let event = &record.what;
+            if let Message::RequestVoteReply(reply) = event.message
                 && let Err(reason) = reply.vote
-                && (it.from, &it.status) == (voter, &MessageStatus::Sent)
+                && event.from == voter
+                && event.status == MessageStatus::Sent
             {
                 return Ok(Self::RefusedVote {
                     voter,
-                    candidate: it.to,
-                    at: message_event.at,
-                    seq: message_event.seq,
+                    candidate: event.to,
+                    at: record.at,
+                    seq: record.seq,
                     term: reply.term,
                     pre_vote: reply.pre_vote,
                     reason,
@@ -253,15 +266,16 @@ impl Symptom {
         Err(if observation.run_log.is_whole() {
             format!("{voter} has refused nobody its vote.")
         } else {
-            format!("{voter} has refused nobody its vote {KEPT}.")
+            format!("{voter} has refused nobody its vote {IN_RECENT_EVENTS}.")
         })
     }
 
     fn overwritten(index: Index, term: Option<Term>, run_log: &RunLog) -> Result<Self, String> {
-        let is_meant = |entry: Position| term.is_none_or(|term| term == entry.term);
+        // The run log has these events only for the watched `index`, so only the term is compared.
+        let is_asked_about = |entry: Position| term.is_none_or(|term| term == entry.term);
         let losses = || {
             run_log.events().filter_map(|event| match event.what {
-                Event::Overwritten { server, entry, .. } if is_meant(entry) => {
+                Event::Overwritten { server, entry, .. } if is_asked_about(entry) => {
                     Some((entry, server, event))
                 }
                 _ => None,
@@ -276,11 +290,15 @@ impl Symptom {
             let since = run_log.copies(entry).next().map_or(at, |(_, event)| event.at);
             return Ok(Self::Overwritten { entry, server, since, at, seq });
         }
+
+        // The entry was not overwritten, so say what is true instead.
         let name = term.map_or(index.to_string(), |term| Position::new(term, index).to_string());
-        let stores =
-            |it: &Record<Event>| matches!(it.what, Event::Stored { entry, .. } if is_meant(entry));
+        let stores = |event: &Record<Event>| {
+            matches!(event.what, Event::Stored { entry, .. }
+                if is_asked_about(entry))
+        };
         Err(if !run_log.has_all_events() {
-            format!("Entry {name} was not overwritten {KEPT}.")
+            format!("Entry {name} was not overwritten {IN_RECENT_EVENTS}.")
         } else if run_log.events().any(stores) {
             format!("Entry {name} has not been overwritten in any log.")
         } else {
@@ -294,8 +312,8 @@ impl Symptom {
         if let Self::Overwritten { entry, .. } = self { Some(entry.index) } else { None }
     }
 
-    /// Whether two symptoms are of the same kind, and about the same former leader if they name
-    /// one. Their times may differ.
+    /// Returns whether two symptoms are of the same kind, and about the same former leader if they
+    /// name one. A leadership must also have been lost in the same way. The times may differ.
     pub(super) fn resembles(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::NoLeader { last, .. }, Self::NoLeader { last: other_last, .. }) => {
@@ -309,17 +327,24 @@ impl Symptom {
         }
     }
 
-    /// Whether `other`, from a run with the same orders, is the same incident. That run may have
-    /// had other leaders, and its times may differ a little.
+    /// Returns whether `other`, from a run with the same orders, is the same incident. That run may
+    /// have had other leaders, and its times may differ a little.
     pub fn is_same_incident(&self, other: &Self, timing: &Timing) -> bool {
-        let same = match (self, other) {
+        let has_same_details = match (self, other) {
             (
-                Self::RefusedVote { candidate: a, pre_vote: b, reason: c, .. },
-                Self::RefusedVote { candidate: d, pre_vote: e, reason: f, .. },
-            ) => (a, b, c) == (d, e, f),
+                Self::RefusedVote { candidate, pre_vote, reason, .. },
+                Self::RefusedVote {
+                    candidate: other_candidate,
+                    pre_vote: other_pre_vote,
+                    reason: other_reason,
+                    ..
+                },
+            ) => {
+                candidate == other_candidate && pre_vote == other_pre_vote && reason == other_reason
+            }
             _ => true,
         };
-        same && are_close(self.at(), other.at(), timing)
+        has_same_details && are_close(self.at(), other.at(), timing)
     }
 
     /// Returns when the symptom occurred or, if it is a lasting state, when it was observed.
@@ -352,7 +377,8 @@ impl Symptom {
         }
     }
 
-    /// Returns when to observe the servers of another run, which ends at the last of these times.
+    /// Returns the times at which to take the cluster's status in another run, to check that run
+    /// for this symptom. That run ends at the last of these times.
     pub fn observation_times(&self, timing: &Timing) -> Vec<Time> {
         match self {
             Self::NoLeader { at, .. } => vec![*at],
@@ -365,35 +391,38 @@ impl Symptom {
         }
     }
 
-    /// Returns the symptom with its times translated to another run by the function `there`.
+    /// Returns a copy of the symptom for use with another run. `translate` maps a time in this run
+    /// to the corresponding time in the other run.
     #[must_use]
-    pub fn moved(&self, there: impl Fn(Time) -> Time) -> Self {
+    pub fn moved(&self, translate: impl Fn(Time) -> Time) -> Self {
         let mut moved = self.clone();
         match &mut moved {
             Self::NoLeader { at, since, .. }
             | Self::LostLeadership { at, since, .. }
             | Self::Overwritten { at, since, .. } => {
-                *at = there(*at);
-                *since = there(*since);
+                *at = translate(*at);
+                *since = translate(*since);
             }
-            Self::NotCommitted { at, .. } | Self::RefusedVote { at, .. } => *at = there(*at),
+            Self::NotCommitted { at, .. } | Self::RefusedVote { at, .. } => *at = translate(*at),
         }
         moved
     }
 
-    /// Whether the symptom has arisen in the same way in another run that reproduces it: the same
-    /// leader was lost at about the same time, or the same entry is stuck.
+    /// Returns whether the symptom has arisen in the same way in another run that reproduces it:
+    /// the same leader was lost at about the same time, or the same entry is stuck.
     pub fn arises_alike_in(&self, observation: &Observation, timing: &Timing) -> bool {
-        let there = match *self {
+        let in_other_run = match *self {
             Self::NoLeader { at, .. } => Self::no_leader(at, observation),
             Self::LostLeadership { server, .. } => Self::lost_leadership(server, observation),
             Self::NotCommitted { index, at, .. } => Self::not_committed(index, at, observation),
             Self::RefusedVote { .. } | Self::Overwritten { .. } => return true,
         };
-        there.is_ok_and(|it| self.resembles(&it) && are_close(self.onset(), it.onset(), timing))
+        in_other_run
+            .is_ok_and(|it| self.resembles(&it) && are_close(self.onset(), it.onset(), timing))
     }
 
-    /// Whether another run, observed at these times, reproduces the symptom.
+    /// Returns whether another run reproduces the symptom. `observation` must have that run's
+    /// status at each of the symptom's `observation_times`.
     pub fn is_shown_by(&self, observation: &Observation, timing: &Timing) -> Reproduced {
         match self {
             Self::NoLeader { at, last, .. } => {
@@ -410,10 +439,10 @@ impl Symptom {
             Self::LostLeadership { server, since, at, .. } => {
                 // Look at the server's last period as leader that overlaps the original one.
                 let reigns = reigns(*server, &observation.run_log);
-                let meant = |reign: &&Reign<'_>| {
+                let overlaps = |reign: &&Reign<'_>| {
                     reign.since < *at && reign.end.is_none_or(|end| end.at > *since)
                 };
-                match reigns.iter().rfind(meant) {
+                match reigns.iter().rfind(overlaps) {
                     None => Reproduced::Unclear,
                     Some(reign) => Reproduced::from(reign.end.is_some()),
                 }
@@ -426,7 +455,7 @@ impl Symptom {
                 // Any entry that stays uncommitted between the two observations counts, whatever
                 // its index.
                 let committed = committed(now, &observation.run_log);
-                if longest(then) > committed {
+                if highest_log_index(then) > committed {
                     Reproduced::Yes
                 } else if committed >= *index {
                     Reproduced::No
@@ -446,20 +475,19 @@ impl Symptom {
             Self::RefusedVote { voter, candidate, at, pre_vote, reason, .. } => {
                 // Compare the reasons, because another election may follow soon, with refusals of
                 // its own. It does not matter which leader the voter had heard from.
-                let same = |other: VoteRefusal| match (reason, other) {
+                let is_same_reason = |other: VoteRefusal| match (reason, other) {
                     (VoteRefusal::LeaderAlive(_), VoteRefusal::LeaderAlive(_)) => true,
                     _ => *reason == other,
                 };
                 let refuses = |message: &Message| {
                     matches!(message, Message::RequestVoteReply(reply)
-                        if reply.pre_vote == *pre_vote && reply.vote.is_err_and(same))
+                        if reply.pre_vote == *pre_vote && reply.vote.is_err_and(is_same_reason))
                 };
                 let earliest = before(*at, slack(timing));
-                Reproduced::from(observation.run_log.messages().any(|message_event| {
-                    let it = &message_event.what;
-                    message_event.at >= earliest
-                        && it.is_sent(*voter, *candidate)
-                        && refuses(&it.message)
+                Reproduced::from(observation.run_log.messages().any(|record| {
+                    record.at >= earliest
+                        && record.what.is_sent(*voter, *candidate)
+                        && refuses(&record.what.message)
                 }))
             }
         }
@@ -472,7 +500,7 @@ impl From<bool> for Reproduced {
     }
 }
 
-/// By how much the times of two runs may differ if they are to count as the same.
+/// Returns by how much the times of two runs may differ if they are to count as the same.
 fn slack(timing: &Timing) -> Duration {
     timing.election_timeout_max.saturating_mul(2)
 }
@@ -524,10 +552,12 @@ fn describe_committed(index: Index, now: &ClusterStatus, run_log: &RunLog) -> St
         _ => format!("{index} is committed: {} know it.", list(&who)),
     };
     let Some(term) = term_of(index, &knowing, run_log) else { return known };
-    // Terms never decrease along a log, so a log that ends in an older term lacks this entry.
-    let lacks = |it: &&&ServerStatus| it.last_log.index >= index && it.last_log.term < term;
-    let wrong: Vec<ServerId> = others.iter().filter(lacks).map(|it| it.id).collect();
-    let have = match wrong.len() {
+
+    // Terms never decrease along a log. So a log that reaches the index but ends in an older term
+    // must have a different entry there.
+    let has_conflict = |it: &&&ServerStatus| it.last_log.index >= index && it.last_log.term < term;
+    let conflicting: Vec<ServerId> = others.iter().filter(has_conflict).map(|it| it.id).collect();
+    let have = match conflicting.len() {
         0 => return known,
         1 => "has",
         _ => "have",
@@ -535,7 +565,7 @@ fn describe_committed(index: Index, now: &ClusterStatus, run_log: &RunLog) -> St
     format!(
         "{known} That is the entry of term {term}; {} {have} another one there, of an older term, \
          which will be replaced.",
-        list(&wrong)
+        list(&conflicting)
     )
 }
 
@@ -559,6 +589,6 @@ fn term_of(index: Index, knowing: &[&ServerStatus], run_log: &RunLog) -> Option<
 }
 
 /// Returns the last index of the longest log.
-fn longest(status: &ClusterStatus) -> Index {
+fn highest_log_index(status: &ClusterStatus) -> Index {
     status.servers.iter().map(|server| server.last_log.index).max().unwrap_or_default()
 }

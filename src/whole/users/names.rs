@@ -18,6 +18,8 @@ pub(crate) const BUCKET: &str = "shared";
 /// The keys that most requests use.
 const BUSY_KEYS: [&str; 3] = ["a", "b.txt", "dir/a"];
 
+/// The keys that fewer requests use. They need escaping, or are easily confused with another key,
+/// with a folder or with a route of the HTTP API.
 const ODD_KEYS: [&str; 11] = [
     "dir",
     "dir/",
@@ -32,7 +34,8 @@ const ODD_KEYS: [&str; 11] = [
     "A",
 ];
 
-/// The last name, `cafe`, is hexadecimal, and so could be mistaken for the prefix of a UUID.
+/// The names of files that are not in `BUCKET`. The last name, `cafe`, is hexadecimal, and so could
+/// be mistaken for the prefix of a UUID.
 const OUTSIDE_THE_BUCKET: [&str; 3] = ["top", "shared.old/a", "cafe"];
 
 const FOLDERS: [&str; 5] =
@@ -41,6 +44,7 @@ const FOLDERS: [&str; 5] =
 /// Returns the key of an object in the [bucket](BUCKET).
 pub(crate) fn key(rng: &mut Rng) -> String {
     match rng.below(50) {
+        // The longest key that S3 allows, 1024 bytes.
         0 => "long/".repeat(204) + "name",
         1..=18 => one_of(rng, &ODD_KEYS),
         _ => one_of(rng, &BUSY_KEYS),
@@ -98,7 +102,8 @@ pub(crate) fn size(rng: &mut Rng) -> usize {
         18..21 => 16 << 10,
         21..25 => 64 << 10,
         25..28 => CHUNK_BYTES,
-        // The end of such a content is sent in large chunks, unless its link is slow.
+        // A file that is big enough for the uploader to switch to large chunks before its end,
+        // unless the link is slow.
         28 if rng.chance(0.03) => 6 * LARGE_CHUNK_BYTES,
         28 => CHUNK_BYTES * (2 + rng.below(4) as usize),
         _ => return 1 + rng.below(100) as usize,
@@ -106,7 +111,8 @@ pub(crate) fn size(rng: &mut Rng) -> usize {
     boundary - 1 + rng.below(3) as usize
 }
 
-/// Returns random bytes of some [size], or sometimes a fixed content, so that files share it.
+/// Returns random bytes of some [size]. Sometimes returns a fixed text instead, so that several
+/// files have identical content.
 pub(crate) fn content(rng: &mut Rng) -> Bytes {
     if rng.chance(0.15) {
         return Bytes::from_static(b"the same again");
@@ -127,6 +133,7 @@ pub(crate) fn escape(text: &str) -> String {
     })
 }
 
+/// Returns a copy of one of `texts`, chosen at random.
 pub(crate) fn one_of(rng: &mut Rng, texts: &[&str]) -> String {
     texts[rng.below(texts.len() as u64) as usize].to_owned()
 }

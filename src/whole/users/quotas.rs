@@ -25,24 +25,33 @@ pub(crate) async fn lift(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
 }
 
-/// Sets the quota, where 0 means none, and checks the outcome against the history.
+/// Sets the quota, where 0 means none. Checks the outcome against the history, the sequence of
+/// states that the committed log has produced.
 async fn set(cluster: &Cluster, rng: &mut Rng, quota: u64) -> Check {
     let mut change = BucketChange::default();
     let was_healed = cluster.is_healed();
     change.quota = Some(quota);
     let call = cluster.history.begin(format!("setting the quota to {quota}"));
-    let told = cluster.client(rng).configure_bucket(BUCKET, &change).await;
-    cluster.note(format_args!("{}: {told:?}", call.what));
-    let is_meant = move |it: &Transition| it.configures(BUCKET, |it| it.quota = quota);
-    if matches!(told, Ok(()) | Err(Error::Unknown(_))) {
-        call.may_change(is_meant);
+    let result = cluster.client(rng).configure_bucket(BUCKET, &change).await;
+    cluster.note(format_args!("{}: {result:?}", call.what));
+
+    // Permit the change without requiring it. Even a successful call changes nothing if the bucket
+    // already has this quota.
+    let sets_quota = move |transition: &Transition| {
+        transition.configures(BUCKET, |settings| settings.quota = quota)
+    };
+    if matches!(result, Ok(()) | Err(Error::Unknown(_))) {
+        call.may_change(sets_quota);
     }
-    match told.as_ref().map_err(Error::code) {
-        Ok(()) => call.saw(&told, |state| state.settings(BUCKET).quota == quota),
-        Err("needs_upgrade") => call.saw(&told, |state| !state.has_settings()),
-        Err("no_such_file") => call.saw(&told, |state| !super::s3::has_bucket(state, BUCKET)),
+
+    // Some state during the call must explain the response. Other errors are excused only if the
+    // call began before the cluster had healed from its faults.
+    match result.as_ref().map_err(Error::code) {
+        Ok(()) => call.saw(&result, |state| state.settings(BUCKET).quota == quota),
+        Err("needs_upgrade") => call.saw(&result, |state| !state.has_settings()),
+        Err("no_such_file") => call.saw(&result, |state| !super::s3::has_bucket(state, BUCKET)),
         Err(_) => {
-            ensure!(!was_healed, "healed_cluster_answers", "{} got {told:?}", call.what);
+            ensure!(!was_healed, "healed_cluster_answers", "{} got {result:?}", call.what);
             Ok(())
         }
     }

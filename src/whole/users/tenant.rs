@@ -19,16 +19,19 @@ use crate::violation::{Check, ensure};
 /// The scope of the tenant's token.
 const PREFIXES: [&str; 2] = ["shared/a", "shared/dir/"];
 /// How long the tenant keeps starting new calls.
-const STAY: Duration = Duration::from_secs(6);
+const RUN_TIME: Duration = Duration::from_secs(6);
 
-fn is_own(name: &str) -> bool {
+fn is_in_scope(name: &str) -> bool {
     PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-fn own_names(state: &State) -> impl Iterator<Item = &str> {
-    state.files.keys().map(|name| &**name).filter(|name| is_own(name))
+fn names_in_scope(state: &State) -> impl Iterator<Item = &str> {
+    state.files.keys().map(|name| &**name).filter(|name| is_in_scope(name))
 }
 
+/// Creates a scoped token, and lists and deletes files with it, over HTTP and the native port.
+/// Checks each call against the history, the sequence of states that the committed log has
+/// produced.
 pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
     let [first, second] = PREFIXES.map(|prefix| format!("prefix={prefix}"));
     let admin = admin_client(cluster, rng);
@@ -38,27 +41,27 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
     let http = cluster.client_with_token(&cluster.machines(), &secret, rng);
     let native = native::connect_as(cluster, &secret, rng).await;
 
-    let leaves_at = cluster.now() + STAY;
-    while cluster.now() < leaves_at {
+    let end = cluster.now() + RUN_TIME;
+    while cluster.now() < end {
         sleep(rng.millis(0..600)).await;
 
         // Listings and sizes must cover exactly the files in the scope.
         let call = cluster.history.begin("a tenant lists its files");
         if let Ok(listing) = native.browse(Selection::new("")).await {
             let listed = || listing.files.iter().map(|file| file.info.name.as_str());
-            call.saw(&listing, |state| own_names(state).eq(listed()))?;
+            call.saw(&listing, |state| names_in_scope(state).eq(listed()))?;
             cluster.count("listings within a scope");
         }
         if let Ok(size) = http.folder_size("", None, Consistency::Linearizable).await {
-            let files = |state: &State| own_names(state).filter(|it| !it.ends_with('/')).count();
-            call.saw(&size, |state| files(state) as u64 == size.files)?;
+            let count_files =
+                |state: &State| names_in_scope(state).filter(|it| !it.ends_with('/')).count();
+            call.saw(&size, |state| count_files(state) as u64 == size.files)?;
         }
 
-        // Delete a file, which may be outside the scope. Only deletions inside the scope are
-        // claimed, so the history reports any other.
+        // Try to delete a file, which may be outside the scope.
         let name = names::name(rng);
         let call = cluster.history.begin(format!("a tenant deletes {name}"));
-        let (is_done, is_refused) = if rng.chance(0.5) {
+        let (is_deleted, is_forbidden) = if rng.chance(0.5) {
             match http.delete(&name, Precondition::Always).await {
                 Err(Error::Refused(refusal)) => (false, refusal.status == 403),
                 done => (done.is_ok(), false),
@@ -72,13 +75,19 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
             }
         };
 
-        let is_inside = is_own(&name);
-        let is_scope_kept = if is_inside { !is_refused } else { !is_done };
+        // A deletion inside the scope must not be forbidden, and one outside must not succeed.
+        let is_inside = is_in_scope(&name);
+        let is_scope_kept = if is_inside { !is_forbidden } else { !is_deleted };
         ensure!(is_scope_kept, "scope_is_kept", "{}", call.what);
-        let deletes = move |it: &Transition| {
-            it.names.len() == 1 && it.before.file(&name).is_some() && it.after.file(&name).is_none()
+
+        // Register only a deletion inside the scope with the history. If one outside the scope took
+        // effect, the history would report it as a change that no call accounts for.
+        let deletes = move |transition: &Transition| {
+            transition.names.len() == 1
+                && transition.before.file(&name).is_some()
+                && transition.after.file(&name).is_none()
         };
-        match (is_inside, is_done) {
+        match (is_inside, is_deleted) {
             (true, true) => call.changed("deleted", deletes)?,
             (true, false) => call.may_change(deletes),
             (false, _) => cluster.count("deletions outside a scope"),

@@ -3,7 +3,10 @@
 //!
 //! The *chain* is the list of events in an answer to `why`, and each event is a *link*. A
 //! *campaign* is one round of requests for votes or pre-votes. A `seq` is a sequence number in the
-//! run log, where `u64::MAX` stands for the end of the run.
+//! run log, the record of a run's events and messages. `u64::MAX` stands for the end of the run.
+//!
+//! A method that *explains* something adds links for it. A link's `Rank` decides which links are
+//! kept if there are too many: `End` first, then `Near`, then `Far`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,44 +61,54 @@ impl ChainBuilder<'_> {
         self.add(Rank::Near, event.seq, event.at, text);
 
         // Go one step further back: to the pre-vote, to the end of the leader's process, or to the
-        // last message from the leader. That message is irrelevant if this server has led since.
-        let led = |event: &Event| {
-            matches!(event, Event::Became { server: it, role: RoleKind::Leader, .. }
-                if *it == server)
-        };
+        // last message from the leader.
         if (*role, *why) == (RoleKind::Candidate, RoleChangeReason::PreVotesWon) {
             self.explain_last_candidacy(seq, server, &[RoleKind::PreCandidate]);
         } else if *why == RoleChangeReason::LeaderEnded
-            && let Some(heard) = self.last_heard(server, None, seq)
+            && let Some(last_message) = self.last_heard(server, None, seq)
         {
-            self.add_outage(heard.what.from, seq);
-        } else if *why == RoleChangeReason::ElectionTimeout
-            && let Some(heard) = self.last_heard(server, None, seq)
-            && self.event_before(seq, led).is_none_or(|it| it.seq < heard.seq)
-        {
-            let leader = heard.what.from;
-            let at = heard.at;
-            let term = heard.what.message.term();
-            let text = format!(
-                "{server} heard from {leader}, the leader of term {term}, for the last time"
-            );
-            self.add(Rank::Near, heard.seq, at, text);
-            self.explain_lost_messages(&[(leader, server)], heard.seq, seq);
+            self.add_outage(last_message.what.from, seq);
+        } else if *why == RoleChangeReason::ElectionTimeout {
+            self.explain_election_timeout(server, seq);
         }
     }
 
-    /// Explains why this server last took one of these roles, before this sequence number.
+    /// Explains why the election timeout of `server` expired in the event `seq`. Adds the last
+    /// message that it received from a leader, and what happened to that leader's later messages.
+    fn explain_election_timeout(&mut self, server: ServerId, seq: u64) {
+        let Some(last_message) = self.last_heard(server, None, seq) else { return };
+
+        // The message is irrelevant if this server has itself been the leader since.
+        let is_own_election = |event: &Event| {
+            matches!(event, Event::Became { server: id, role: RoleKind::Leader, .. }
+                if *id == server)
+        };
+        let own_election = self.event_before(seq, is_own_election);
+        if own_election.is_some_and(|election| election.seq >= last_message.seq) {
+            return;
+        }
+
+        let leader = last_message.what.from;
+        let term = last_message.what.message.term();
+        let text =
+            format!("{server} heard from {leader}, the leader of term {term}, for the last time");
+        self.add(Rank::Near, last_message.seq, last_message.at, text);
+        self.explain_lost_messages(&[(leader, server)], last_message.seq, seq);
+    }
+
+    /// Finds the last event before `seq` in which `server` took one of `roles`, and explains why
+    /// the server did so.
     pub(super) fn explain_last_candidacy(
         &mut self,
         seq: u64,
         server: ServerId,
         roles: &[RoleKind],
     ) {
-        let stood = |event: &Event| {
-            matches!(event, Event::Became { server: it, role, .. }
-                if *it == server && roles.contains(role))
+        let is_candidacy = |event: &Event| {
+            matches!(event, Event::Became { server: id, role, .. }
+                if *id == server && roles.contains(role))
         };
-        if let Some(event) = self.event_before(seq, stood) {
+        if let Some(event) = self.event_before(seq, is_candidacy) {
             self.explain_candidacy(event);
         }
     }
@@ -111,35 +124,39 @@ impl ChainBuilder<'_> {
             Some(status) => status.server(id).is_some_and(ServerStatus::is_up),
             None => self.outage(id, u64::MAX).is_none(),
         };
-        let idle: Vec<ServerId> =
+        let down: Vec<ServerId> =
             self.members.voters().into_iter().filter(|id| !is_up(*id)).collect();
-        for id in &idle {
+        for id in &down {
             self.add_outage(*id, u64::MAX);
         }
         let quorum = self.quorum();
-        let silence =
-            format!("{} cannot answer: a leader needs the votes of {quorum}", list(&idle));
+        let no_quorum_text =
+            format!("{} cannot answer: a leader needs the votes of {quorum}", list(&down));
         let has_quorum =
-            idle.is_empty() || self.members.reached_by_quorum(|id| !idle.contains(&id));
+            down.is_empty() || self.members.reached_by_quorum(|id| !down.contains(&id));
         let Some(status) = status else {
-            // Without a status, the events show only which servers were down.
+            // There is no status of the cluster, as in a run that is known only from a recording.
+            // The events show only which servers were down, so no other conclusion is possible.
             if !has_quorum {
-                self.conclude(Rank::End, at, silence);
+                self.conclude(Rank::End, at, no_quorum_text);
             }
             return;
         };
 
+        // No leader has a majority, so a server that still leads must lack followers.
         let unfollowed_leader =
             status.leader().filter(|leader| leader.is_up()).map(|leader| leader.id);
-        let eligible: Vec<_> = status.servers.iter().filter(|server| may_stand(server)).collect();
-        let next = eligible.iter().filter_map(|server| Some((server.timer?, server.id))).min();
+        let eligible: Vec<_> =
+            status.servers.iter().filter(|server| may_start_election(server)).collect();
+        let first_timeout =
+            eligible.iter().filter_map(|server| Some((server.timer?, server.id))).min();
         let has_campaigns = self.add_last_campaigns(since, election_seq.unwrap_or(0));
 
         // Conclude with the most fundamental obstacle to an election.
         let text = if self.members.voters().is_empty() {
             "no running server knows who may vote: each of them has lost its disk".to_owned()
         } else if !has_quorum {
-            silence
+            no_quorum_text
         } else if let Some(leader) = unfollowed_leader {
             format!("{leader} believes that it leads, but no majority follows it")
         } else if has_campaigns {
@@ -148,7 +165,7 @@ impl ChainBuilder<'_> {
             "no running server may start an election: each has priority 0, or has lost its disk"
                 .to_owned()
         } else {
-            let next = next.map_or(String::new(), |(timer, server)| {
+            let next = first_timeout.map_or(String::new(), |(timer, server)| {
                 format!(": {server}'s election timeout ends first, at {} s", at + timer)
             });
             format!("no server has started an election yet{next}")
@@ -177,8 +194,9 @@ impl ChainBuilder<'_> {
 
     /// Adds the last two campaigns since the leader was lost, and returns whether there was any.
     ///
-    /// The last leader may have been elected and lost at the same moment. So its own campaign is
-    /// excluded by `election_seq`, the sequence number of its election.
+    /// `since` is the time of the loss, and `election_seq` the sequence number of that leader's
+    /// election. The time alone would not exclude the leader's own campaign, because a leader may
+    /// be elected and lost at the same moment.
     fn add_last_campaigns(&mut self, since: Time, election_seq: u64) -> bool {
         let is_campaign = |event: &&Record<Event>| {
             event.at >= since
@@ -209,6 +227,7 @@ impl ChainBuilder<'_> {
     /// trip of the last vote since `since`, or if its range is too narrow to break a tie. Otherwise
     /// returns an empty string.
     fn timing_problem(&self, since: Time) -> String {
+        // Formats a duration as the console does.
         use jangada_script::internal::Time as Shown;
         let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
         let Some(round_trip) = self.last_vote_round_trip(since) else { return String::new() };
@@ -232,27 +251,33 @@ impl ChainBuilder<'_> {
 
     /// Returns the time from request to reply, for the last vote that arrived since this moment.
     fn last_vote_round_trip(&self, since: Time) -> Option<Duration> {
-        let reply = self.message_before(u64::MAX, |it| {
-            it.status == MessageStatus::Delivered
-                && matches!(it.message, Message::RequestVoteReply(_))
+        let reply = self.message_before(u64::MAX, |event| {
+            event.status == MessageStatus::Delivered
+                && matches!(event.message, Message::RequestVoteReply(_))
         });
         let reply = reply.filter(|it| it.at >= since)?;
-        let request = self.message_before(self.sending(reply)?.seq, |it| {
-            it.is_delivered(reply.what.to, reply.what.from)
-                && matches!(it.message, Message::RequestVote(_))
+
+        // The matching request is the last one that the voter received before it sent the reply.
+        let reply_sent = self.sending(reply)?;
+        let request = self.message_before(reply_sent.seq, |event| {
+            event.is_delivered(reply.what.to, reply.what.from)
+                && matches!(event.message, Message::RequestVote(_))
         })?;
-        Some(reply.at.since(self.sending(request)?.at))
+        let request_sent = self.sending(request)?;
+        Some(reply.at.since(request_sent.at))
     }
 
     /// Returns the term of the last election that `server` won up to the time `until`, and the
-    /// sequence number of that event. In the recording of a single server, another server's
-    /// election shows only as the event of following it.
+    /// sequence number of that event.
+    ///
+    /// A run log that a single server has recorded lacks the elections of other servers. There, the
+    /// event in which the recording server began to follow `server` counts as the election.
     fn last_election(&self, server: ServerId, until: Time) -> Option<(Term, u64)> {
         let has_sole_observer = self.run_log().sole_observer().is_some();
         self.run_log().events().rev().find_map(|event| match &event.what {
-            Event::Became { server: it, term, leader, .. }
+            Event::Became { server: id, term, leader, .. }
                 if *leader == Some(server)
-                    && (has_sole_observer || *it == server)
+                    && (has_sole_observer || *id == server)
                     && event.at <= until =>
             {
                 Some((*term, event.seq))
@@ -270,23 +295,24 @@ impl ChainBuilder<'_> {
         since: Time,
     ) {
         let run_log = self.run_log();
-        let after = || run_log.events().filter(move |event| event.seq > election_seq);
+        let later_events = || run_log.events().filter(move |event| event.seq > election_seq);
 
         // The leader itself may have ended or stepped down.
-        if let Some(event) = after().find(|event| event.what.changes() == Some(last))
+        if let Some(event) = later_events().find(|event| event.what.changes() == Some(last))
             && let Some(how) = Loss::by(&event.what)
         {
             return self.lost_leadership(last, term, event.at, event.seq, &how, Rank::Near);
         }
 
-        // Otherwise, its followers left it. Servers that began to follow it at the same moment do
-        // not count.
-        let left = |event: &&Record<Event>| match &event.what {
+        // Otherwise, the leader lost its followers. Find the last event at the time `since` in
+        // which a server ended or changed its role, except a change that made it follow this
+        // leader.
+        let is_departure = |event: &&Record<Event>| match &event.what {
             Event::Became { leader, .. } => event.at == since && *leader != Some(last),
             Event::Ended { .. } => event.at == since,
             _ => false,
         };
-        let Some(event) = after().rev().find(left) else { return };
+        let Some(event) = later_events().rev().find(is_departure) else { return };
         match &event.what {
             Event::Became { role: RoleKind::PreCandidate | RoleKind::Candidate, .. } => {
                 self.explain_candidacy(event);
@@ -336,13 +362,13 @@ impl ChainBuilder<'_> {
         let ended = events.find(|it| it.seq > start && it.what.changes() == Some(server));
         let end = ended.map_or(u64::MAX, |it| it.seq);
 
-        // Collect each peer's response (`None` is a granted vote), and the last known state of the
-        // messages to and from it.
+        // Collect each peer's response: the reason for its refusal, or `None` for a granted vote.
+        // Also note what last happened to the request to each peer, or to the peer's reply.
         let mut answers: BTreeMap<ServerId, Option<String>> = BTreeMap::new();
-        let mut silent: BTreeMap<ServerId, &'static str> = BTreeMap::new();
+        let mut message_states: BTreeMap<ServerId, &'static str> = BTreeMap::new();
         let within = |it: &&Record<MessageEvent>| it.seq > start && it.seq < end;
-        for it in self.run_log().messages().filter(within) {
-            let message_event = &it.what;
+        for record in self.run_log().messages().filter(within) {
+            let message_event = &record.what;
             let peer = match &message_event.message {
                 Message::RequestVote(request)
                     if message_event.from == server && request.pre_vote == pre_vote =>
@@ -370,14 +396,14 @@ impl ChainBuilder<'_> {
                 MessageStatus::Lost(_) => "lost on the way",
                 MessageStatus::Delivered => "the request arrived",
             };
-            silent.insert(peer, state);
+            message_states.insert(peer, state);
         }
 
-        // Group the peers that have not responded by that state.
-        silent.retain(|id, _| !answers.contains_key(id));
-        let mut states: BTreeMap<&str, Vec<ServerId>> = BTreeMap::new();
-        for (id, state) in silent {
-            states.entry(state).or_default().push(id);
+        // Group the peers that have not responded by the state of their last message.
+        message_states.retain(|id, _| !answers.contains_key(id));
+        let mut unanswered: BTreeMap<&str, Vec<ServerId>> = BTreeMap::new();
+        for (id, state) in message_states {
+            unanswered.entry(state).or_default().push(id);
         }
 
         // List the votes, the refusals and the missing responses.
@@ -392,7 +418,7 @@ impl ChainBuilder<'_> {
                 parts.push(format!("{id} refused ({why})"));
             }
         }
-        for (state, ids) in states {
+        for (state, ids) in unanswered {
             parts.push(format!("no answer from {} ({state})", list(&ids)));
         }
         parts
@@ -401,7 +427,7 @@ impl ChainBuilder<'_> {
 
 /// Returns whether a server would start an election when its election timeout ends. If its Raft
 /// state is unknown, it is assumed to be eligible.
-fn may_stand(server: &ServerStatus) -> bool {
+fn may_start_election(server: &ServerStatus) -> bool {
     let is_eligible = server.raft.as_ref().is_none_or(|raft| {
         let members = &raft.configuration;
         !raft.recovering && members.is_voter(server.id) && members.priority(server.id) > 0

@@ -1,6 +1,9 @@
 //! The part of the chain builder that explains why an entry is not committed: which servers have
 //! the entry, and what has kept it from the others. The *chain* is the list of events in an answer
-//! to `why`.
+//! to `why`, and each event is a *link*.
+//!
+//! A `seq` is a sequence number in the run log, the record of a run's events and messages.
+//! `u64::MAX` stands for the end of the run.
 
 use jangada_engine::ServerStatus;
 use jangada_raft::{AppendOutcome, Index, Message, ServerId, Time};
@@ -14,6 +17,7 @@ impl ChainBuilder<'_> {
     pub(super) fn not_committed(&mut self, index: Index, at: Time) {
         let Some(status) = self.observation.statuses.last() else { return };
         let has_index = |it: &&ServerStatus| it.last_log.index >= index;
+
         // Take the view of the leader, which counts the replicas. If there is none, use the server
         // with the highest term among those that have the entry.
         let leader =
@@ -36,12 +40,12 @@ impl ChainBuilder<'_> {
                 leader.last_log.index
             );
             self.elected(id, leader.term, Rank::Near);
-            let sent = |it: &MessageEvent| {
-                holders.contains(&it.from)
-                    && it.status == MessageStatus::Sent
-                    && carries_index(it, index)
+            let sends_entry = |event: &MessageEvent| {
+                holders.contains(&event.from)
+                    && event.status == MessageStatus::Sent
+                    && carries_index(event, index)
             };
-            if let Some(sent) = self.message_before(u64::MAX, sent) {
+            if let Some(sent) = self.message_before(u64::MAX, sends_entry) {
                 self.explain_replication(sent.what.from, index);
             }
             return self.conclude(Rank::End, at, text);
@@ -84,17 +88,20 @@ impl ChainBuilder<'_> {
     fn explain_replication(&mut self, leader: ServerId, index: Index) -> Vec<ServerId> {
         let latest =
             self.message_before(u64::MAX, |it| it.from == leader && carries_index(it, index));
-        // In an earlier term, the leader may have sent a different entry for this index.
+        // Consider only the term in which the leader last sent this index. In an earlier term, it
+        // may have sent a different entry for the same index.
         let term = latest.map(|it| it.what.message.term());
-        let carries = |it: &MessageEvent| {
-            it.from == leader && Some(it.message.term()) == term && carries_index(it, index)
+        let carries_entry = |event: &MessageEvent| {
+            event.from == leader
+                && Some(event.message.term()) == term
+                && carries_index(event, index)
         };
 
         // Add when the leader first sent the entry.
         let run_log = self.run_log();
         let messages = || run_log.messages();
         let first =
-            messages().find(|it| it.what.status == MessageStatus::Sent && carries(&it.what));
+            messages().find(|it| it.what.status == MessageStatus::Sent && carries_entry(&it.what));
         let first_seq = first.map_or(0, |it| it.seq);
         if let Some(first) = first {
             let text = format!("{leader} began to send entry {index}");
@@ -102,53 +109,54 @@ impl ChainBuilder<'_> {
         }
 
         // The leader counts itself only once the entry is durable on its own disk.
-        let mut have = Vec::new();
-        let own = self
+        let mut replicas = Vec::new();
+        let leader_raft = self
             .observation
             .statuses
             .last()
             .and_then(|status| status.server(leader)?.raft.as_ref());
-        if own.is_some_and(|raft| raft.durable_index >= index) {
-            have.push(leader);
+        if leader_raft.is_some_and(|raft| raft.durable_index >= index) {
+            replicas.push(leader);
         }
 
         // A peer counts once the leader has its acknowledgement. For every other peer, note the
-        // direction in which a message is missing.
+        // sender and the receiver of the missing message: the entry, or its acknowledgement.
         let mut missing = Vec::new();
         for peer in self.others(leader) {
-            let answered = messages().find(|it| {
-                it.seq > first_seq
-                    && it.what.is_delivered(peer, leader)
-                    && matches!(it.what.message, Message::AppendEntriesReply(reply)
+            let acknowledgement = messages().find(|record| {
+                record.seq > first_seq
+                    && record.what.is_delivered(peer, leader)
+                    && matches!(record.what.message, Message::AppendEntriesReply(reply)
                         if !reply.recovering
                             && matches!(reply.outcome, AppendOutcome::Matched(to) if to >= index))
             });
-            let got = messages().find(|it| {
-                it.what.to == peer
-                    && it.what.status == MessageStatus::Delivered
-                    && carries(&it.what)
+            let delivery = messages().find(|record| {
+                record.what.to == peer
+                    && record.what.status == MessageStatus::Delivered
+                    && carries_entry(&record.what)
             });
-            match (answered, got) {
-                (Some(_), _) => have.push(peer),
-                (None, Some(got)) => {
+            match (acknowledgement, delivery) {
+                (Some(_), _) => replicas.push(peer),
+                (None, Some(delivery)) => {
                     let text = format!(
                         "{peer} got entry {index}; {leader} has not heard since that its disk has it"
                     );
-                    self.add(Rank::Near, got.seq, got.at, text);
+                    self.add(Rank::Near, delivery.seq, delivery.at, text);
                     missing.push((peer, leader));
                 }
                 (None, None) => missing.push((leader, peer)),
             }
         }
 
+        // The range excludes its start, so subtract 1 to include the first message with the entry.
         self.explain_lost_messages(&missing, first_seq.saturating_sub(1), u64::MAX);
-        have.sort_unstable();
-        have
+        replicas.sort_unstable();
+        replicas
     }
 }
 
-/// Whether this message carries an entry for this index.
-fn carries_index(it: &MessageEvent, index: Index) -> bool {
-    matches!(it.message, Message::AppendEntries(append)
+/// Returns whether the message of this event carries an entry for `index`.
+fn carries_index(event: &MessageEvent, index: Index) -> bool {
+    matches!(event.message, Message::AppendEntries(append)
         if append.prev_log.index < index && append.last >= index)
 }

@@ -2,7 +2,8 @@
 //! the last message that arrived, and the later messages that were lost or delayed.
 //!
 //! The *chain* is the list of events in an answer to `why`. In this file, a *link* is a network
-//! link: a pair of sender and receiver. A `seq` is a sequence number in the run log.
+//! link: a pair of sender and receiver. A `seq` is a sequence number in the run log, the record of
+//! a run's events and messages.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +16,16 @@ use crate::run_log::{Event, MessageEvent, MessageStatus, Record};
 /// What went wrong with a message.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Trouble {
-    /// The message was lost for this reason. Unless the loss was random, the time says when such
-    /// losses began on its link. It separates links that were cut, or servers that went down, at
-    /// different times.
+    /// The message was lost for this reason. The time is when losses for that reason began on the
+    /// message's link, or `None` for a random loss. Messages are grouped by their `Trouble`, so the
+    /// time keeps apart links that were cut, or servers that went down, at different moments.
     Lost(String, Option<Time>),
     /// The message took a heartbeat interval or more, or has not arrived yet.
     Late,
 }
 
 /// A group of messages with the same `Trouble`.
-struct Troubled {
+struct AffectedMessages {
     /// The sequence number of the event in which the first message was sent.
     seq: u64,
     /// When the first message was sent.
@@ -35,89 +36,99 @@ struct Troubled {
     messages: usize,
 }
 
+/// The last reply to a heartbeat that a leader has received from one peer.
+struct LastReply<'a> {
+    peer: ServerId,
+    /// The delivery of the reply, or `None` if the peer has never replied.
+    reply: Option<&'a Record<MessageEvent>>,
+    /// The sequence number at which the answered heartbeat was sent, or 0 if none is known.
+    heartbeat_seq: u64,
+}
+
 impl<'a> ChainBuilder<'a> {
-    /// Returns the last message that `server` accepted from `leader`, or with `None` from any
-    /// leader, before the sequence number `seq`. A server does not accept messages of earlier
-    /// terms.
+    /// Returns the last message that `server` accepted from `leader` before the sequence number
+    /// `seq`. If `leader` is `None`, any leader counts. A message does not count as accepted if its
+    /// term was older than the server's term when it arrived.
     pub(super) fn last_heard(
         &self,
         server: ServerId,
         leader: Option<ServerId>,
         seq: u64,
     ) -> Option<&'a Record<MessageEvent>> {
-        // The known terms of the server and the sequence numbers at which it entered them. They are
-        // in reverse order, as the messages are, so that a single pass is enough.
-        let became = |event: &Record<Event>| match &event.what {
-            Event::Became { server: it, term, .. } if *it == server => Some((event.seq, *term)),
+        // `terms` yields the server's terms, each with the sequence number at which the server
+        // entered it. Both the terms and the messages go from newest to oldest, so that a single
+        // pass over them is enough.
+        let term_change = |event: &Record<Event>| match &event.what {
+            Event::Became { server: id, term, .. } if *id == server => Some((event.seq, *term)),
             _ => None,
         };
-        let mut terms = self.run_log().events().rev().filter_map(became).peekable();
-        self.run_log().messages().rev().find(|heard| {
+        let mut terms = self.run_log().events().rev().filter_map(term_change).peekable();
+        self.run_log().messages().rev().find(|record| {
             // Skip to the term that the server was in when this message arrived.
-            while terms.next_if(|(entered, _)| *entered >= heard.seq).is_some() {}
-            let it = &heard.what;
-            heard.seq < seq
-                && it.to == server
-                && it.status == MessageStatus::Delivered
-                && leader.is_none_or(|leader| leader == it.from)
-                && request_round(&it.message).is_some()
-                && terms.peek().is_none_or(|(_, term)| it.message.term() >= *term)
+            while terms.next_if(|(entered, _)| *entered >= record.seq).is_some() {}
+
+            let event = &record.what;
+            let has_arrived =
+                record.seq < seq && event.to == server && event.status == MessageStatus::Delivered;
+            let is_from_leader = leader.is_none_or(|leader| leader == event.from)
+                && request_round(&event.message).is_some();
+            has_arrived
+                && is_from_leader
+                && terms.peek().is_none_or(|(_, term)| event.message.term() >= *term)
         })
     }
 
-    /// Explains why a leader had no answers from a majority.
+    /// Explains why `leader` had no replies from a majority when it stepped down, in the event
+    /// `seq`.
     pub(super) fn quorum_lost(&mut self, leader: ServerId, seq: u64) {
         // Sort the peers by the last heartbeat that each has answered, oldest first.
-        let peers = self.others(leader);
-        let last_answer = |peer: ServerId| {
-            self.message_before(seq, |it| {
-                it.is_delivered(peer, leader) && reply_round(&it.message).is_some()
-            })
-        };
-        let mut answers: Vec<(u64, ServerId, Option<&Record<MessageEvent>>)> = peers
-            .iter()
-            .map(|peer| {
-                let answer = last_answer(*peer);
-                let asked = answer.and_then(|it| self.heartbeat_answered_by(leader, *peer, it));
-                (asked.map_or(0, |it| it.seq), *peer, answer)
-            })
-            .collect();
-        answers.sort_unstable_by_key(|(asked, peer, _)| (*asked, *peer));
+        let mut peers: Vec<LastReply<'a>> =
+            self.others(leader).iter().map(|peer| self.last_reply(leader, *peer, seq)).collect();
+        peers.sort_unstable_by_key(|it| (it.heartbeat_seq, it.peer));
 
-        // Treat the peers with the oldest responses as silent, and take just enough of them to
-        // leave no quorum.
-        let lacks_quorum = |silent: &usize| {
-            let heard = |id: ServerId| {
-                id == leader || answers[*silent..].iter().any(|(_, peer, _)| *peer == id)
-            };
-            !self.members.reached_by_quorum(heard)
+        // Blame the peers with the oldest replies, and take just enough of them to leave no quorum.
+        // With five voters, for example, three of the leader's four peers are blamed.
+        let leaves_no_quorum = |blamed_count: &usize| {
+            let remaining = &peers[*blamed_count..];
+            let is_responsive =
+                |id: ServerId| id == leader || remaining.iter().any(|it| it.peer == id);
+            !self.members.reached_by_quorum(is_responsive)
         };
-        let silent_count = (0..answers.len()).find(lacks_quorum).unwrap_or(answers.len());
-        answers.truncate(silent_count);
-        let silent: Vec<ServerId> = answers.iter().map(|(_, peer, _)| *peer).collect();
+        let blamed_count = (0..peers.len()).find(leaves_no_quorum).unwrap_or(peers.len());
+        let blamed = &peers[..blamed_count];
 
-        // Add the last response from a silent peer, with its delay if that is a heartbeat interval
-        // or more.
-        let latest = answers.iter().filter_map(|(.., answer)| *answer).max_by_key(|it| it.seq);
-        let mut after = 0;
-        if let Some(answer) = latest {
-            let from = answer.what.from;
-            let asked = self.heartbeat_answered_by(leader, from, answer);
-            let late = asked.map(|asked| answer.at.since(asked.at));
-            let late = match late.filter(|late| *late >= self.timing.heartbeat) {
-                Some(late) => {
-                    format!(", {} ms after the heartbeat that it answers", late.as_millis())
+        // Add the last reply from a blamed peer, with its delay if that is a heartbeat interval or
+        // more.
+        let replies = || blamed.iter().filter_map(|it| it.reply);
+        if let Some(reply) = replies().max_by_key(|it| it.seq) {
+            let from = reply.what.from;
+            let heartbeat = self.heartbeat_answered_by(leader, from, reply);
+            let delay = heartbeat.map(|heartbeat| reply.at.since(heartbeat.at));
+            let late = match delay {
+                Some(delay) if delay >= self.timing.heartbeat => {
+                    format!(", {} ms after the heartbeat that it answers", delay.as_millis())
                 }
-                None => String::new(),
+                _ => String::new(),
             };
             let text = format!("{from}'s last answer reached {leader}{late}");
-            self.add(Rank::Near, answer.seq, answer.at, text);
-            after = answers.iter().filter_map(|(.., it)| it.map(|it| it.seq)).min().unwrap_or(0);
+            self.add(Rank::Near, reply.seq, reply.at, text);
         }
 
-        // Explain what happened to the later messages, in both directions.
-        let both = silent.iter().flat_map(|peer| [(leader, *peer), (*peer, leader)]);
-        self.explain_lost_messages(&both.collect::<Vec<_>>(), after, seq);
+        // Explain what happened to the messages since the oldest of these replies, in both
+        // directions.
+        let oldest_reply_seq = replies().map(|it| it.seq).min().unwrap_or(0);
+        let links: Vec<_> =
+            blamed.iter().flat_map(|it| [(leader, it.peer), (it.peer, leader)]).collect();
+        self.explain_lost_messages(&links, oldest_reply_seq, seq);
+    }
+
+    /// Finds the last reply that `leader` received from `peer` before the sequence number `seq`.
+    fn last_reply(&self, leader: ServerId, peer: ServerId, seq: u64) -> LastReply<'a> {
+        let reply = self.message_before(seq, |event| {
+            event.is_delivered(peer, leader) && reply_round(&event.message).is_some()
+        });
+        let heartbeat = reply.and_then(|reply| self.heartbeat_answered_by(leader, peer, reply));
+        LastReply { peer, reply, heartbeat_seq: heartbeat.map_or(0, |it| it.seq) }
     }
 
     /// Returns the heartbeat that a reply answers.
@@ -128,29 +139,29 @@ impl<'a> ChainBuilder<'a> {
         reply: &Record<MessageEvent>,
     ) -> Option<&'a Record<MessageEvent>> {
         let round = reply_round(&reply.what.message)?;
-        self.message_before(reply.seq, |it| {
-            it.is_sent(leader, peer) && request_round(&it.message) == Some(round)
+        self.message_before(reply.seq, |event| {
+            event.is_sent(leader, peer) && request_round(&event.message) == Some(round)
         })
     }
 
     /// Returns the messages that were sent on these links between two sequence numbers, and did not
-    /// arrive in time.
+    /// arrive in time, grouped by what went wrong. The range excludes both `after` and `until`.
     fn troubles(
         &self,
         links: &[(ServerId, ServerId)],
         after: u64,
         until: u64,
-    ) -> BTreeMap<Trouble, Troubled> {
+    ) -> BTreeMap<Trouble, AffectedMessages> {
         // Index the fate of each message by its number.
         let mut arrived = BTreeMap::new();
         let mut lost = BTreeMap::new();
-        for it in self.run_log().messages() {
-            match &it.what.status {
-                MessageStatus::Delivered if it.seq < until => {
-                    arrived.entry(it.what.number).or_insert(it.at);
+        for record in self.run_log().messages() {
+            match &record.what.status {
+                MessageStatus::Delivered if record.seq < until => {
+                    arrived.entry(record.what.number).or_insert(record.at);
                 }
                 MessageStatus::Lost(why) => {
-                    lost.insert(it.what.number, why);
+                    lost.insert(record.what.number, why);
                 }
                 _ => {}
             }
@@ -158,60 +169,64 @@ impl<'a> ChainBuilder<'a> {
 
         // Group the affected messages by their trouble. A message is late if it took a heartbeat
         // interval or more, or has not arrived yet.
-        let mut troubles: BTreeMap<Trouble, Troubled> = BTreeMap::new();
-        let mut began = BTreeMap::new();
+        let mut troubles: BTreeMap<Trouble, AffectedMessages> = BTreeMap::new();
+        let mut first_losses = BTreeMap::new();
         let within = |it: &&Record<MessageEvent>| it.seq > after && it.seq < until;
-        for it in self.run_log().messages().filter(within) {
-            let pair = (it.what.from, it.what.to);
-            if it.what.status != MessageStatus::Sent || !links.contains(&pair) {
+        for record in self.run_log().messages().filter(within) {
+            let pair = (record.what.from, record.what.to);
+            if record.what.status != MessageStatus::Sent || !links.contains(&pair) {
                 continue;
             }
-            let trouble = match (lost.get(&it.what.number), arrived.get(&it.what.number)) {
+            let number = record.what.number;
+            let trouble = match (lost.get(&number), arrived.get(&number)) {
                 (Some(why), None) => {
-                    let link = (pair.0.min(pair.1), pair.0.max(pair.1));
-                    let since = *began.entry((link, *why)).or_insert(it.at);
+                    // Both directions share the time of the first loss, so that they form one
+                    // group.
+                    let undirected = (pair.0.min(pair.1), pair.0.max(pair.1));
+                    let since = *first_losses.entry((undirected, *why)).or_insert(record.at);
                     let is_random_loss = *why == "lost on the way";
                     Trouble::Lost((*why).clone(), if is_random_loss { None } else { Some(since) })
                 }
-                (_, Some(at)) if at.since(it.at) < self.timing.heartbeat => continue,
+                (_, Some(arrival)) if arrival.since(record.at) < self.timing.heartbeat => continue,
                 _ => Trouble::Late,
             };
 
-            let troubled = troubles.entry(trouble).or_insert_with(|| Troubled {
-                seq: it.seq,
-                at: it.at,
+            let affected = troubles.entry(trouble).or_insert_with(|| AffectedMessages {
+                seq: record.seq,
+                at: record.at,
                 pairs: Vec::new(),
                 messages: 0,
             });
-            troubled.messages += 1;
-            if !troubled.pairs.contains(&pair) {
-                troubled.pairs.push(pair);
+            affected.messages += 1;
+            if !affected.pairs.contains(&pair) {
+                affected.pairs.push(pair);
             }
         }
         troubles
     }
 
-    /// Adds what went wrong with the messages on these links between two sequence numbers.
+    /// Adds to the chain which messages on these links were lost or late, between the sequence
+    /// numbers `after` and `until`.
     pub(super) fn explain_lost_messages(
         &mut self,
         links: &[(ServerId, ServerId)],
         after: u64,
         until: u64,
     ) {
-        for (trouble, troubled) in self.troubles(links, after, until) {
+        for (trouble, affected) in self.troubles(links, after, until) {
             // Compare the number of affected messages with all that were sent on the same links.
-            let sent = self.run_log().messages().filter(|it| {
-                let pair = (it.what.from, it.what.to);
-                (troubled.seq..until).contains(&it.seq)
-                    && it.what.status == MessageStatus::Sent
-                    && troubled.pairs.contains(&pair)
+            let sent = self.run_log().messages().filter(|record| {
+                let pair = (record.what.from, record.what.to);
+                (affected.seq..until).contains(&record.seq)
+                    && record.what.status == MessageStatus::Sent
+                    && affected.pairs.contains(&pair)
             });
-            let messages = match (troubled.messages, sent.count()) {
+            let messages = match (affected.messages, sent.count()) {
                 (all, sent) if all == sent => pluralize(all, "message"),
                 (some, sent) => format!("{some} of {sent} messages"),
             };
 
-            let who = describe_links(&troubled.pairs);
+            let who = describe_links(&affected.pairs);
             let text = match trouble {
                 Trouble::Lost(why, _) if why.starts_with("the server") => {
                     format!("from here on, {who} reached nobody ({messages}): {why}")
@@ -223,7 +238,7 @@ impl<'a> ChainBuilder<'a> {
                     format!("from here on, {who} came late, or has not come yet ({messages})")
                 }
             };
-            self.add(Rank::Near, troubled.seq, troubled.at, text);
+            self.add(Rank::Near, affected.seq, affected.at, text);
         }
 
         // Also add the outage of any server at either end of a link.
@@ -237,8 +252,9 @@ impl<'a> ChainBuilder<'a> {
     pub(super) fn add_outage(&mut self, server: ServerId, until: u64) {
         if let Some(Record { at, seq, what: Event::Ended { how, .. } }) = self.outage(server, until)
         {
-            // The chain may have this event already: as a cause, or as the end of the server's
-            // leadership.
+            // Skip the event if the chain has it already. It may be there as the end of the
+            // server's leadership, under the same sequence number. Or the command that ended the
+            // server may be there as a cause, in which case `self.ends` has its time.
             let is_mentioned = self.links.range((*seq, 0)..=(*seq, usize::MAX)).next().is_some();
             if !is_mentioned && !self.ends.contains(at) {
                 self.add(Rank::Far, *seq, *at, format!("{server} {how}"));
@@ -274,9 +290,11 @@ fn describe_links(pairs: &[(ServerId, ServerId)]) -> String {
         side.sort_unstable();
         side.dedup();
     }
-    if from.iter().all(|id| !to.contains(id)) {
+    let is_one_way = from.iter().all(|id| !to.contains(id));
+    if is_one_way {
         return format!("what {} sent to {}", list(&from), list(&to));
     }
+
     // A server that is an end of every link.
     let hub = from.iter().find(|id| pairs.iter().all(|(from, to)| from == *id || to == *id));
     let mut all: Vec<ServerId> = from.iter().chain(&to).copied().collect();

@@ -5,8 +5,9 @@
 //! method searches the run log for the event's reason, and adds links with a sentence each. In the
 //! end, the ten most important links are kept.
 //!
-//! A `seq` is a sequence number in the run log, where `u64::MAX` stands for the end of the run.
-//! Section numbers refer to the Raft paper.
+//! The *run log* is the record of a run's events and messages. A `seq` is a sequence number in it,
+//! where `u64::MAX` stands for the end of the run. A *cause* is a console command, such as `crash
+//! 2`, that replays have shown to cause the symptom. Section numbers refer to the Raft paper.
 
 mod campaign;
 mod commit;
@@ -56,12 +57,13 @@ struct ChainBuilder<'a> {
     /// The configuration in force at the end: the latest in a log, committed or not (section 6).
     members: Configuration,
     timing: Timing,
-    /// The times of the causes that crashed or stopped servers.
+    /// The times at which a cause crashed or stopped servers. The cause's own link says so already,
+    /// so other links need not repeat it.
     ends: Vec<Time>,
-    /// The servers whose clocks the causes disturbed.
-    clocks: Vec<Servers>,
-    /// The links so far, ordered by their sequence numbers in the run log, and then by when they
-    /// were found.
+    /// The servers whose clocks a cause has set, or made run at another rate.
+    disturbed_clocks: Vec<Servers>,
+    /// The links so far. The key is the event's sequence number, and then a counter that keeps
+    /// several links for one event in the order in which they were added.
     links: BTreeMap<(u64, usize), (Rank, ChainLink)>,
 }
 
@@ -84,13 +86,20 @@ impl Symptom {
             }
             _ => None,
         });
-        let clocks = clocks.collect();
+        let disturbed_clocks = clocks.collect();
 
+        // Take the members from the cluster's last status. If that has none, use the events.
         let members = observation.statuses.last().and_then(ClusterStatus::configuration).cloned();
         let members = members
             .unwrap_or_else(|| observation.run_log.configuration(observation.servers, self.seq()));
-        let mut builder =
-            ChainBuilder { observation, members, timing, ends, clocks, links: BTreeMap::new() };
+        let mut builder = ChainBuilder {
+            observation,
+            members,
+            timing,
+            ends,
+            disturbed_clocks,
+            links: BTreeMap::new(),
+        };
 
         // Each cause is a link.
         for cause in causes {
@@ -150,16 +159,18 @@ impl<'a> ChainBuilder<'a> {
         links.map(|(_, (_, link))| link).collect()
     }
 
-    /// Returns a remark for a server whose clock a cause disturbed, and nothing for others.
+    /// Returns the words to put before a statement about a timeout of `server`. They are empty
+    /// unless a cause has disturbed that server's clock.
     fn by_its_clock(&self, server: ServerId) -> &'static str {
-        let wrong = |servers: &Servers| match servers {
+        let includes_server = |servers: &Servers| match servers {
             Servers::Only(some) => some.contains(&server),
             _ => true,
         };
-        if self.clocks.iter().any(wrong) { "by its own clock, " } else { "" }
+        if self.disturbed_clocks.iter().any(includes_server) { "by its own clock, " } else { "" }
     }
 
-    /// Describes how many voters are a quorum.
+    /// Describes how many voters are a quorum, such as `2 of 3`. During a change of members, names
+    /// the majorities of both the old and the new voters.
     fn quorum(&self) -> String {
         let new = self.members.incoming();
         match self.members.outgoing() {
@@ -179,52 +190,60 @@ impl<'a> ChainBuilder<'a> {
         self.members.voters().into_iter().filter(|id| *id != server).collect()
     }
 
-    /// Returns the last event before this sequence number that matches.
-    fn event_before(&self, seq: u64, is: impl Fn(&Event) -> bool) -> Option<&'a Record<Event>> {
-        self.run_log().events().rev().find(|event| event.seq < seq && is(&event.what))
+    /// Returns the last event before `seq` that satisfies `predicate`.
+    fn event_before(
+        &self,
+        seq: u64,
+        predicate: impl Fn(&Event) -> bool,
+    ) -> Option<&'a Record<Event>> {
+        self.run_log().events().rev().find(|event| event.seq < seq && predicate(&event.what))
     }
 
-    /// Returns the event with which this server ended before this sequence number, unless it has
-    /// started again since.
+    /// If `server` was down at the sequence number `until`, returns the event in which it crashed,
+    /// stopped or failed.
     fn outage(&self, server: ServerId, until: u64) -> Option<&'a Record<Event>> {
-        let about = |event: &Event| match event {
-            Event::Started(it) | Event::Ended { server: it, .. } => *it == server,
+        let is_start_or_end = |event: &Event| match event {
+            Event::Started(id) | Event::Ended { server: id, .. } => *id == server,
             _ => false,
         };
-        let last = self.event_before(until, about);
+        let last = self.event_before(until, is_start_or_end);
         last.filter(|event| matches!(event.what, Event::Ended { .. }))
     }
 
-    /// Returns the last message before this sequence number that matches.
+    /// Returns the last sending, delivery or loss of a message before `seq` that satisfies
+    /// `predicate`.
     fn message_before(
         &self,
         seq: u64,
-        is: impl Fn(&MessageEvent) -> bool,
+        predicate: impl Fn(&MessageEvent) -> bool,
     ) -> Option<&'a Record<MessageEvent>> {
-        self.run_log().messages().rev().find(|message| message.seq < seq && is(&message.what))
+        self.run_log()
+            .messages()
+            .rev()
+            .find(|message| message.seq < seq && predicate(&message.what))
     }
 
     /// Returns the event in which a delivered message was sent.
     fn sending(&self, arrived: &Record<MessageEvent>) -> Option<&'a Record<MessageEvent>> {
-        self.message_before(arrived.seq, |it| {
-            it.number == arrived.what.number && it.status == MessageStatus::Sent
+        self.message_before(arrived.seq, |event| {
+            event.number == arrived.what.number && event.status == MessageStatus::Sent
         })
     }
 
-    /// Adds that this server became the leader of this term.
+    /// Adds a link for the election of `server` as the leader of `term`, if the run log has it.
     fn elected(&mut self, server: ServerId, term: Term, rank: Rank) {
-        let led = |event: &Event| {
-            matches!(event, Event::Became { server: it, role: RoleKind::Leader, term: of, .. }
-                if (*it, *of) == (server, term))
+        let is_election = |event: &Event| {
+            matches!(event, Event::Became { server: id, role: RoleKind::Leader, term: won, .. }
+                if *id == server && *won == term)
         };
-        if let Some(event) = self.event_before(u64::MAX, led) {
+        if let Some(event) = self.event_before(u64::MAX, is_election) {
             let text = format!("{server} became the leader of term {term}");
             self.add(rank, event.seq, event.at, text);
         }
     }
 
-    /// Adds how this leader stopped leading, according to the event at this time and with this
-    /// sequence number.
+    /// Adds a link for the event `seq`, in which `server` stopped leading `term` at the time `at`.
+    /// For some kinds of loss, also adds the earlier events that led to it.
     fn lost_leadership(
         &mut self,
         server: ServerId,
@@ -243,19 +262,20 @@ impl<'a> ChainBuilder<'a> {
                 };
                 format!("{what}: a server restarts as a follower")
             }
-            Loss::SteppedDown(RoleChangeReason::HigherTerm(to))
-                if self.explain_handover(server, *to, seq) =>
-            {
-                format!(
-                    "{server} stepped down: {to}, to which it had handed over, started an election"
-                )
-            }
-            Loss::SteppedDown(RoleChangeReason::HigherTerm(from)) => {
-                self.higher_term(server, *from, term, seq);
-                format!(
-                    "{server} stepped down: {from} has a higher term, and a server that hears of \
-                     one becomes a follower (section 5.1)"
-                )
+            Loss::SteppedDown(RoleChangeReason::HigherTerm(peer)) => {
+                let had_handed_over = self.explain_handover(server, *peer, seq);
+                if had_handed_over {
+                    format!(
+                        "{server} stepped down: {peer}, to which it had handed over, started an \
+                         election"
+                    )
+                } else {
+                    self.explain_higher_term(server, *peer, term, seq);
+                    format!(
+                        "{server} stepped down: {peer} has a higher term, and a server that hears \
+                         of one becomes a follower (section 5.1)"
+                    )
+                }
             }
             Loss::SteppedDown(RoleChangeReason::QuorumLost) => {
                 self.quorum_lost(server, seq);
@@ -269,7 +289,7 @@ impl<'a> ChainBuilder<'a> {
             }
             Loss::SteppedDown(RoleChangeReason::Stalled(reason)) => format!(
                 "{server} stepped down: {}, and nobody took over from it in time",
-                stalled(*reason, self.timing)
+                describe_stall(*reason, self.timing)
             ),
             Loss::SteppedDown(why) => format!("{server} stepped down: {why}"),
         };
@@ -281,14 +301,14 @@ impl<'a> ChainBuilder<'a> {
     fn explain_handover(&mut self, server: ServerId, to: ServerId, seq: u64) -> bool {
         // The handover counts only if it was not aborted, and the server was not elected again
         // since.
-        let about = |event: &Event| match event {
-            Event::HandingOver { server: it, .. } | Event::HandoverAborted { server: it, .. } => {
-                *it == server
+        let is_handover_or_election = |event: &Event| match event {
+            Event::HandingOver { server: id, .. } | Event::HandoverAborted { server: id, .. } => {
+                *id == server
             }
-            Event::Became { server: it, role: RoleKind::Leader, .. } => *it == server,
+            Event::Became { server: id, role: RoleKind::Leader, .. } => *id == server,
             _ => false,
         };
-        let Some(event) = self.event_before(seq, about) else { return false };
+        let Some(event) = self.event_before(seq, is_handover_or_election) else { return false };
         let Event::HandingOver { to: other, why, .. } = &event.what else { return false };
         if *other != to {
             return false;
@@ -307,18 +327,20 @@ impl<'a> ChainBuilder<'a> {
             HandoverReason::DiskStalled | HandoverReason::ApplyStalled => format!(
                 "{server} handed over to {to}, because {}; its messages arrived all the time, so \
                  the network is not the cause",
-                stalled(*why, self.timing)
+                describe_stall(*why, self.timing)
             ),
         };
         self.add(Rank::Near, event.seq, event.at, text);
         true
     }
 
-    /// Explains how `server` learned from the server `from` of a term above `old`, and who started
-    /// that term.
-    fn higher_term(&mut self, server: ServerId, from: ServerId, old: Term, seq: u64) {
-        let news = |it: &MessageEvent| it.is_delivered(from, server) && it.message.term() > old;
-        let Some(message) = self.message_before(seq, news) else { return };
+    /// Adds the message in which `server` received a term above `old_term` from the server `from`.
+    /// Also explains the candidacy that raised the term.
+    fn explain_higher_term(&mut self, server: ServerId, from: ServerId, old_term: Term, seq: u64) {
+        let brings_higher_term = |event: &MessageEvent| {
+            event.is_delivered(from, server) && event.message.term() > old_term
+        };
+        let Some(message) = self.message_before(seq, brings_higher_term) else { return };
         let term = message.what.message.term();
         let what = match message.what.message {
             Message::RequestVote(_) => "asked for its vote",
@@ -329,11 +351,11 @@ impl<'a> ChainBuilder<'a> {
         self.add(Rank::Near, message.seq, message.at, text);
 
         // The first server that became a candidate in a higher term has caused the increase.
-        let stood = |event: &&Record<Event>| {
-            matches!(&event.what, Event::Became { role: RoleKind::Candidate, term: of, .. }
-                if *of > old && *of <= term)
+        let is_candidacy = |event: &&Record<Event>| {
+            matches!(&event.what, Event::Became { role: RoleKind::Candidate, term: new_term, .. }
+                if *new_term > old_term && *new_term <= term)
         };
-        let first = self.run_log().events().find(|it| it.seq < message.seq && stood(it));
+        let first = self.run_log().events().find(|it| it.seq < message.seq && is_candidacy(it));
         if let Some(first) = first {
             self.explain_candidacy(first);
         }
@@ -351,28 +373,38 @@ impl<'a> ChainBuilder<'a> {
         let kind = if pre_vote { "pre-vote" } else { "vote" };
 
         // Find the request that was refused.
-        let asked = |it: &MessageEvent| {
-            it.is_delivered(candidate, voter)
-                && matches!(it.message, Message::RequestVote(request)
+        let is_request = |event: &MessageEvent| {
+            event.is_delivered(candidate, voter)
+                && matches!(event.message, Message::RequestVote(request)
                     if request.pre_vote == pre_vote)
         };
-        let request = self.message_before(seq, asked);
-        let last = match request.map(|it| it.what.message) {
+        let request = self.message_before(seq, is_request);
+        let candidate_log_end = match request.map(|it| it.what.message) {
             Some(Message::RequestVote(request)) => Some(request.last_log),
             _ => None,
         };
-        // The candidate may have started another election after it sent the refused request.
+        // The candidate may have started another election while the request was in flight. So look
+        // for its candidacy before the request was sent, rather than before the refusal.
         let sent = request.and_then(|request| self.sending(request));
 
+        // A voter gives the reason `JustStarted` in two cases: just after its start, and while more
+        // than one leader may rely on it not to vote. The second case applies if the voter has
+        // heard from a leader since it started, and only then is `leader_message` set.
         let started = self.event_before(seq, |event| *event == Event::Started(voter));
-        // `JustStarted` is also the reason given while more than one leader may rely on the voter.
-        // That case applies if the voter has heard from a leader since it started.
-        let heard = self.last_heard(voter, None, seq).filter(|heard| {
-            reason == VoteRefusal::JustStarted && started.is_none_or(|it| it.seq < heard.seq)
+        let leader_message = self.last_heard(voter, None, seq).filter(|message| {
+            reason == VoteRefusal::JustStarted
+                && started.is_none_or(|start| start.seq < message.seq)
         });
 
         // Add the refusal, and the candidacy that led to it.
-        let why = refusal(reason, voter, candidate, term, last, heard.is_some());
+        let why = describe_refusal(
+            reason,
+            voter,
+            candidate,
+            term,
+            candidate_log_end,
+            leader_message.is_some(),
+        );
         let text = format!("{voter} refused {candidate} its {kind}: {why}");
         self.add(Rank::End, seq, at, text);
         let roles = [RoleKind::PreCandidate, RoleKind::Candidate];
@@ -381,20 +413,20 @@ impl<'a> ChainBuilder<'a> {
         // Add the event on the voter's side that explains its reason.
         match reason {
             VoteRefusal::LeaderAlive(leader) if leader != voter => {
-                self.heard_leader(voter, leader, seq);
+                self.add_last_leader_message(voter, leader, seq);
             }
             VoteRefusal::AlreadyVoted(other) if other == voter => {
                 self.explain_last_candidacy(seq, voter, &[RoleKind::Candidate]);
             }
-            VoteRefusal::AlreadyVoted(other) => self.gave_vote(voter, other, term, seq),
+            VoteRefusal::AlreadyVoted(other) => self.add_granted_vote(voter, other, term, seq),
             VoteRefusal::LogBehind => {
                 let seq = request.map_or(seq, |request| request.seq);
                 self.explain_missing_entry(candidate, voter, seq);
             }
             VoteRefusal::Recovering | VoteRefusal::JustStarted => {
-                if let Some(heard) = heard {
-                    let text = format!("{voter} heard from {}", heard.what.from);
-                    self.add(Rank::Near, heard.seq, heard.at, text);
+                if let Some(message) = leader_message {
+                    let text = format!("{voter} heard from {}", message.what.from);
+                    self.add(Rank::Near, message.seq, message.at, text);
                 } else if let Some(event) = started {
                     let disk = match reason {
                         VoteRefusal::Recovering => ", with an empty disk",
@@ -407,48 +439,52 @@ impl<'a> ChainBuilder<'a> {
         }
     }
 
-    /// Adds that a server had heard from the leader before this sequence number.
-    fn heard_leader(&mut self, server: ServerId, leader: ServerId, seq: u64) {
+    /// Adds a link for the last message that `server` accepted from `leader` before `seq`.
+    fn add_last_leader_message(&mut self, server: ServerId, leader: ServerId, seq: u64) {
         let Some(heard) = self.last_heard(server, Some(leader), seq) else { return };
         let text = format!("{server} heard from {leader}, which leads");
         self.add(Rank::Near, heard.seq, heard.at, text);
     }
 
-    /// Adds that a server had voted for another one before this sequence number.
-    fn gave_vote(&mut self, voter: ServerId, candidate: ServerId, term: Term, seq: u64) {
-        let gave = |it: &MessageEvent| {
-            it.is_sent(voter, candidate)
-                && matches!(it.message, Message::RequestVoteReply(reply)
+    /// Adds a link for the vote that `voter` granted to `candidate` in `term`, before `seq`.
+    fn add_granted_vote(&mut self, voter: ServerId, candidate: ServerId, term: Term, seq: u64) {
+        let grants_vote = |event: &MessageEvent| {
+            event.is_sent(voter, candidate)
+                && matches!(event.message, Message::RequestVoteReply(reply)
                     if reply.vote.is_ok() && !reply.pre_vote && reply.term == term)
         };
-        let Some(vote) = self.message_before(seq, gave) else { return };
+        let Some(vote) = self.message_before(seq, grants_vote) else { return };
         let text = format!("{voter} gave {candidate} its vote in term {term}");
         self.add(Rank::Near, vote.seq, vote.at, text);
     }
 
-    /// Adds the last entry that `other` is known to have, and what kept that entry from `server`.
+    /// Explains why the log of `server` was behind the log of `other` at `seq`. Adds the last entry
+    /// that `other` is known to have, and what kept that entry from `server`.
     fn explain_missing_entry(&mut self, server: ServerId, other: ServerId, seq: u64) {
-        let carries_entries = |it: &MessageEvent| {
-            matches!(it.message, Message::AppendEntries(append)
+        let carries_entries = |event: &MessageEvent| {
+            matches!(event.message, Message::AppendEntries(append)
                 if append.last > append.prev_log.index)
         };
         // `other` has an entry if it has received or sent it.
-        let shows_entry_of_other = |it: &MessageEvent| {
-            let is_received = it.to == other && it.status == MessageStatus::Delivered;
-            let is_sent = it.from == other && it.status == MessageStatus::Sent;
-            carries_entries(it) && (is_received || is_sent)
+        let shows_entry_of_other = |event: &MessageEvent| {
+            let is_received = event.to == other && event.status == MessageStatus::Delivered;
+            let is_sent = event.from == other && event.status == MessageStatus::Sent;
+            carries_entries(event) && (is_received || is_sent)
         };
-        let Some(news) = self.message_before(seq, shows_entry_of_other) else { return };
-        let Message::AppendEntries(append) = news.what.message else { return };
-        let leader = news.what.from;
+        let Some(record) = self.message_before(seq, shows_entry_of_other) else { return };
+        let Message::AppendEntries(append) = record.what.message else { return };
+
+        let leader = record.what.from;
         let term = append.term;
         let text = if leader == other {
             format!("{other} sent entry {}, as the leader of term {term}", append.last)
         } else {
             format!("{other} got entry {} from {leader}", append.last)
         };
-        self.add(Rank::Near, news.seq, news.at, text);
-        // Once a later message has arrived, what was lost before it does not matter any more.
+        self.add(Rank::Near, record.seq, record.at, text);
+
+        // Report only the losses since the last message that `server` accepted from the leader.
+        // Earlier losses no longer matter, because that message got through after them.
         let heard = self.last_heard(server, Some(leader), seq);
         let after = heard.and_then(|heard| self.sending(heard)).map_or(0, |sent| sent.seq);
         self.explain_lost_messages(&[(leader, server)], after, seq);
@@ -456,14 +492,15 @@ impl<'a> ChainBuilder<'a> {
 }
 
 /// Describes why a voter refuses a candidate its vote. `last` is where the candidate's log ends, if
-/// that is known. `heard` says whether the voter has heard from a leader since it started.
-fn refusal(
+/// that is known. `has_heard_leader` says whether the voter has heard from a leader since it
+/// started.
+fn describe_refusal(
     reason: VoteRefusal,
     voter: ServerId,
     candidate: ServerId,
     term: Term,
     last: Option<Position>,
-    heard: bool,
+    has_heard_leader: bool,
 ) -> String {
     match reason {
         VoteRefusal::LeaderAlive(leader) if leader == voter => {
@@ -494,7 +531,7 @@ fn refusal(
         VoteRefusal::Recovering => {
             "it lost its disk, and does not vote before a quorum has recovered it".to_owned()
         }
-        VoteRefusal::JustStarted if heard => {
+        VoteRefusal::JustStarted if has_heard_leader => {
             "more than one leader may rely on it, so it voted for nobody for a while".to_owned()
         }
         VoteRefusal::JustStarted => {
@@ -503,8 +540,9 @@ fn refusal(
     }
 }
 
-/// Describes what a stalled leader failed to do, which distinguishes it from one that was cut off.
-fn stalled(reason: HandoverReason, timing: Timing) -> String {
+/// Describes what a stalled leader failed to do: finish a disk write, or apply an entry. This tells
+/// the reader that the leader was not simply cut off from the network.
+fn describe_stall(reason: HandoverReason, timing: Timing) -> String {
     let timeout = jangada_script::internal::Time(timing.election_timeout_max);
     match reason {
         HandoverReason::DiskStalled => format!("its disk had finished no write for {timeout}"),

@@ -1,6 +1,9 @@
 //! The part of the chain builder that explains why a log entry was overwritten: how far the entry
 //! had been replicated, and which leader was elected without it. The *chain* is the list of events
-//! in an answer to `why`.
+//! in an answer to `why`, and each event is a *link*.
+//!
+//! A `seq` is a sequence number in the run log, the record of a run's events and messages. An
+//! *order* is a console command such as `heal`. Section numbers refer to the Raft paper.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +25,9 @@ impl ChainBuilder<'_> {
 
         // Add how far the entry was replicated, and how a leader was elected without it.
         let holders = self.explain_spread(entry, seq);
-        let heard = self.last_heard(server, None, seq);
-        if let Some(heard) = heard {
-            self.elected_without(entry, heard.what.from, heard.what.message.term());
+        let leader_message = self.last_heard(server, None, seq);
+        if let Some(record) = leader_message {
+            self.explain_election_without(entry, record.what.from, record.what.message.term());
         }
 
         // Say whether Raft was allowed to discard the entry.
@@ -42,7 +45,8 @@ impl ChainBuilder<'_> {
         self.add(Rank::End, seq, at, text);
 
         // End with the overwrite itself.
-        let leader = heard.map_or("its leader".to_owned(), |heard| heard.what.from.to_string());
+        let leader =
+            leader_message.map_or("its leader".to_owned(), |record| record.what.from.to_string());
         let what =
             by.map_or(format!("deleted {entry}"), |by| format!("replaced {entry} with {by}"));
         let text = format!(
@@ -52,35 +56,39 @@ impl ChainBuilder<'_> {
         self.add(Rank::End, seq, at, text);
     }
 
-    /// Adds who appended the entry, what kept it from the other servers, and the last order that
-    /// repaired a fault before the sequence number `until`. Returns the servers that got the entry.
+    /// Explains how far `entry` was replicated before the sequence number `until`, and returns the
+    /// servers that stored it. Adds links for the leader that appended the entry, for what kept it
+    /// from the other servers, and for the last order that repaired a fault.
     fn explain_spread(&mut self, entry: Position, until: u64) -> Vec<ServerId> {
         let run_log = self.run_log();
         let copies = || run_log.copies(entry).take_while(|(_, event)| event.seq < until);
         let holders: BTreeSet<ServerId> = copies().map(|(server, _)| server).collect();
         let Some((author, first)) = copies().next() else { return Vec::new() };
 
-        // The first server that is seen with the entry need not be its author, because the author's
-        // recording may begin later, or be missing.
+        // The first server that is seen with the entry is its author only if it led the entry's
+        // term. It may be a follower instead, if the leader's recording begins later or is missing.
         if run_log.elected().get(&entry.term) == Some(&author) {
             let text = format!("{author} appended {entry}, as the leader of term {}", entry.term);
             self.add(Rank::End, first.seq, first.at, text);
+
             // The author could replicate the entry only until its role changed.
-            let ends =
+            let ends_leadership =
                 |it: &&Record<Event>| it.seq > first.seq && it.what.changes() == Some(author);
-            let end = run_log.events().find(ends).map_or(until, |it| until.min(it.seq + 1));
+            let end =
+                run_log.events().find(ends_leadership).map_or(until, |it| until.min(it.seq + 1));
             let lacking = self.others(author).into_iter().filter(|id| !holders.contains(id));
             let links: Vec<_> = lacking.map(|id| (author, id)).collect();
             self.explain_lost_messages(&links, first.seq, end);
         }
 
-        let repairs = |event: &Event| {
+        // Add the last repair, such as `heal`, since the entry was first stored.
+        let is_repair = |event: &Event| {
             use Order::{Heal, HealLinks, Recover, Resume, Start};
             let Event::Ordered { order, refused: false } = event else { return false };
             matches!(order, Heal | HealLinks { .. } | Recover(_) | Resume(_) | Start(_))
         };
         if let Some(Record { at, seq, what: Event::Ordered { order, .. } }) =
-            self.event_before(until, repairs).filter(|it| it.seq > first.seq)
+            self.event_before(until, is_repair).filter(|it| it.seq > first.seq)
         {
             let text = phrase::describe(std::slice::from_ref(order), &run_log.started(*seq));
             self.add(Rank::Far, *seq, *at, text);
@@ -88,29 +96,31 @@ impl ChainBuilder<'_> {
         holders.into_iter().collect()
     }
 
-    /// Adds who voted for the leader of this term, which lacks the entry.
-    fn elected_without(&mut self, entry: Position, leader: ServerId, term: Term) {
-        let won = |event: &Event| {
-            matches!(event, Event::Became { server, role: RoleKind::Leader, term: of, .. }
-                if (*server, *of) == (leader, term))
+    /// Adds a link that says who elected `leader` in `term`, although its log lacked `entry`.
+    fn explain_election_without(&mut self, entry: Position, leader: ServerId, term: Term) {
+        let is_election = |event: &Event| {
+            matches!(event, Event::Became { server, role: RoleKind::Leader, term: won, .. }
+                if *server == leader && *won == term)
         };
-        let Some(won) = self.event_before(u64::MAX, won) else { return };
+        let Some(election) = self.event_before(u64::MAX, is_election) else { return };
 
-        // Collect the votes that the leader received, and the end of its log according to its
-        // request.
+        // Collect the votes that the leader received. Its `RequestVote` also reveals `last`, the
+        // last entry of its log at that time.
         let mut voters = BTreeSet::new();
         let mut last = None;
-        let earlier = self.run_log().messages().take_while(|it| it.seq < won.seq);
-        for it in earlier.map(|it| &it.what).filter(|it| it.message.term() == term) {
-            match it.message {
-                Message::RequestVote(request) if it.from == leader => last = Some(request.last_log),
+        let earlier = self.run_log().messages().take_while(|it| it.seq < election.seq);
+        for event in earlier.map(|it| &it.what).filter(|it| it.message.term() == term) {
+            match event.message {
+                Message::RequestVote(request) if event.from == leader => {
+                    last = Some(request.last_log);
+                }
                 Message::RequestVoteReply(reply)
-                    if it.to == leader
-                        && it.status == MessageStatus::Delivered
+                    if event.to == leader
+                        && event.status == MessageStatus::Delivered
                         && reply.vote.is_ok()
                         && !reply.pre_vote =>
                 {
-                    voters.insert(it.from);
+                    voters.insert(event.from);
                 }
                 _ => {}
             }
@@ -125,6 +135,6 @@ impl ChainBuilder<'_> {
                 ": its log, up to {last}, was up-to-date enough for {voters} (section 5.4.1)"
             ));
         }
-        self.add(Rank::End, won.seq, won.at, text);
+        self.add(Rank::End, election.seq, election.at, text);
     }
 }

@@ -17,15 +17,15 @@ use super::Event;
 pub(super) struct EntryWatch {
     index: Index,
     /// For each running server that has an entry at the index, the term of that entry.
-    held: BTreeMap<ServerId, Term>,
-    /// The term of the committed entry at the index, once it is known. A snapshot that covers the
-    /// index implies this entry.
+    terms: BTreeMap<ServerId, Term>,
+    /// The term of the committed entry at the index, once it is known. Snapshots contain only
+    /// committed entries, so a server whose snapshot covers the index counts as having this entry.
     committed: Option<Term>,
 }
 
 impl EntryWatch {
     pub(super) fn new(index: Index) -> Self {
-        Self { index, held: BTreeMap::new(), committed: None }
+        Self { index, terms: BTreeMap::new(), committed: None }
     }
 
     /// Processes a fact from a sandbox's server, and returns the resulting events.
@@ -41,7 +41,7 @@ impl EntryWatch {
                 self.set(server, self.term_among(last_included.index.next(), &[]))
             }
             Fact::Committed { server, index } if index >= self.index => {
-                self.committed = self.committed.or(self.held.get(&server).copied());
+                self.committed = self.committed.or(self.terms.get(&server).copied());
                 Vec::new()
             }
             _ => Vec::new(),
@@ -53,9 +53,10 @@ impl EntryWatch {
         let mut term = node.term_at(self.index);
         if node.commit_index() >= self.index {
             self.committed = self.committed.or(term);
-            // A snapshot may have replaced the entry. If the committed term is unknown too, assume
-            // that the server's entry has not changed.
-            term = term.or(self.committed).or(self.held.get(&node.id()).copied());
+            // `term` is `None` if the entry has been compacted into a snapshot. Then use the term
+            // of the committed entry. If that is unknown too, assume that the entry has not
+            // changed.
+            term = term.or(self.committed).or(self.terms.get(&node.id()).copied());
         }
         self.set(node.id(), term)
     }
@@ -63,22 +64,23 @@ impl EntryWatch {
     /// Forgets the entry of a server that has ended. An entry that is lost in a crash does not
     /// count as overwritten.
     pub(super) fn forget(&mut self, server: ServerId) {
-        self.held.remove(&server);
+        self.terms.remove(&server);
     }
 
     /// Returns the term at the watched index, in a log whose `entries` begin at the index `first`.
-    /// A snapshot covers all earlier indexes.
+    /// An index before `first` is covered by a snapshot, and so has the committed entry's term.
+    /// Returns `None` if the log ends before the watched index, or if the term is unknown.
     fn term_among(&self, first: Index, entries: &[EntryDigest]) -> Option<Term> {
-        let Some(place) = self.index.0.checked_sub(first.0) else { return self.committed };
-        entries.get(usize::try_from(place).ok()?).map(|entry| entry.term)
+        let Some(offset) = self.index.0.checked_sub(first.0) else { return self.committed };
+        entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term)
     }
 
     /// Records that `server` now has an entry of `term` at the index, or none. Returns the events
     /// for that change.
     fn set(&mut self, server: ServerId, term: Option<Term>) -> Vec<Event> {
         let old = match term {
-            Some(term) => self.held.insert(server, term),
-            None => self.held.remove(&server),
+            Some(term) => self.terms.insert(server, term),
+            None => self.terms.remove(&server),
         };
         if old == term {
             return Vec::new();

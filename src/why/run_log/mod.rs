@@ -34,14 +34,15 @@ pub enum TraceItem<'a> {
 /// kept; the oldest are dropped.
 #[derive(Default)]
 pub struct RunLog {
-    /// Everything but messages.
+    /// The events that are not about messages, oldest first.
     events: VecDeque<Record<Event>>,
-    /// What happened to messages.
+    /// The sendings, deliveries and losses of messages, oldest first.
     messages: VecDeque<Record<MessageEvent>>,
-    /// The messages that were sent, by their numbers.
+    /// The messages that were sent, by their numbers. The record of a delivery or a loss gets its
+    /// message from here.
     sent: BTreeMap<u64, Message>,
     /// Whether to keep all messages, or only those about votes.
-    thorough: bool,
+    keeps_all_messages: bool,
     /// The sequence number of the last record.
     last_seq: u64,
     /// The highest index that a server has known to be committed.
@@ -71,7 +72,8 @@ pub(super) struct Record<T> {
 pub(super) enum Event {
     /// A step of the timeline begins.
     Step(usize),
-    /// An order was given. `leader` and `followers` are replaced with the servers that were meant.
+    /// An order was given. If it names the `leader` or the `followers`, those words are replaced
+    /// with the servers that had these roles at the time.
     Ordered {
         order: Order,
         refused: bool,
@@ -173,9 +175,10 @@ impl RunLog {
     /// The most events that are kept, and the most messages.
     pub(super) const MAX: usize = 1 << 20;
 
-    /// Creates an empty log, for all messages or only for those about votes.
-    pub fn new(thorough: bool) -> Self {
-        Self { thorough, ..Self::default() }
+    /// Creates an empty log. Unless `keeps_all_messages` is set, the only messages that it records
+    /// are requests for votes and their replies.
+    pub fn new(keeps_all_messages: bool) -> Self {
+        Self { keeps_all_messages, ..Self::default() }
     }
 
     /// Makes the log also record which entry each server has at this index. The entries must be
@@ -185,24 +188,28 @@ impl RunLog {
         Self { watch: index.map(EntryWatch::new), ..self }
     }
 
-    /// Records what a fact from a sandbox's server says about the watched index.
+    /// Records any change of the entry at the watched index that `fact` reveals. A fact is what a
+    /// sandbox's server reports to the invariant monitor, such as a write to its log.
     pub fn record_fact(&mut self, at: Time, fact: &Fact<'_>) {
-        let events = self.watch.as_mut().map(|watch| watch.see_fact(fact));
-        for event in events.into_iter().flatten() {
+        let Some(watch) = &mut self.watch else { return };
+        let events = watch.see_fact(fact);
+        for event in events {
             self.add_event(at, event);
         }
     }
 
-    /// Records the commit index of a replayed core, and its entry at the watched index.
+    /// Records the commit index of a Raft core that is being replayed, and its entry at the watched
+    /// index.
     pub fn record_core(&mut self, at: Time, node: &Node) {
         self.committed = self.committed.max(node.commit_index());
-        let events = self.watch.as_mut().map(|watch| watch.see_core(node));
-        for event in events.into_iter().flatten() {
+        let Some(watch) = &mut self.watch else { return };
+        let events = watch.see_core(node);
+        for event in events {
             self.add_event(at, event);
         }
     }
 
-    /// Records these lines of a trace, up to this moment.
+    /// Creates a log from the lines of a trace, up to the time `until`.
     pub fn of(lines: &[TraceEvent], until: Time) -> Self {
         let mut run_log = Self::new(true);
         for line in lines.iter().filter(|line| line.at <= until) {
@@ -228,9 +235,12 @@ impl RunLog {
     }
 
     /// Returns the servers that stored this entry, each with its event, oldest first.
-    pub(super) fn copies(&self, of: Position) -> impl Iterator<Item = (ServerId, &Record<Event>)> {
+    pub(super) fn copies(
+        &self,
+        position: Position,
+    ) -> impl Iterator<Item = (ServerId, &Record<Event>)> {
         self.events().filter_map(move |event| match event.what {
-            Event::Stored { server, entry } if entry == of => Some((server, event)),
+            Event::Stored { server, entry } if entry == position => Some((server, event)),
             _ => None,
         })
     }
@@ -264,12 +274,12 @@ impl RunLog {
         self.committed
     }
 
-    /// Whether no event was dropped.
+    /// Returns whether the log still has all events, because their number has not exceeded `MAX`.
     pub fn has_all_events(&self) -> bool {
         !self.has_dropped_events
     }
 
-    /// Whether neither an event nor a message was dropped.
+    /// Returns whether the log has dropped neither an event nor a message because of `MAX`.
     pub(super) fn is_whole(&self) -> bool {
         !self.has_dropped_events && !self.has_dropped_messages
     }
@@ -298,7 +308,7 @@ impl RunLog {
         elected.collect()
     }
 
-    /// Returns when this server was last elected, up to this moment.
+    /// Returns when `leader` was last elected, at or before the time `until`.
     pub fn last_elected(&self, leader: ServerId, until: Time) -> Option<Time> {
         let mut earlier = self.events().rev().skip_while(|event| event.at > until);
         let elected = earlier.find(|event| {
@@ -308,7 +318,8 @@ impl RunLog {
         elected.map(|event| event.at)
     }
 
-    /// Returns the server that all events are about, if there is only one.
+    /// Returns the server that all events are about, if there is only one. That is the case when a
+    /// server process has recorded its own events.
     pub(super) fn sole_observer(&self) -> Option<ServerId> {
         let mut servers = self.events().filter_map(|event| match event.what {
             Event::Started(server) | Event::Became { server, .. } => Some(server),
@@ -337,12 +348,14 @@ impl RunLog {
         event.max(self.messages.back().map(|message| message.at))
     }
 
+    /// Records one line of the trace as an event or a message event. Ignores the kinds of line that
+    /// no explanation needs.
     fn record_line(&mut self, &TraceEvent { at, ref kind, .. }: &TraceEvent) {
         let event = match *kind {
             TraceKind::Sent { from, to, number, message, .. } => {
                 let is_vote =
                     matches!(message, Message::RequestVote(_) | Message::RequestVoteReply(_));
-                if self.thorough || is_vote {
+                if self.keeps_all_messages || is_vote {
                     self.sent.insert(number, message);
                     if self.sent.len() > Self::MAX {
                         self.sent.pop_first();
@@ -397,6 +410,7 @@ impl RunLog {
         self.add_event(at, event);
     }
 
+    /// Records what happened to the message `number`. Does nothing if its sending was not recorded.
     fn add_message(
         &mut self,
         at: Time,
@@ -433,8 +447,10 @@ impl RunLog {
             }
             _ => return,
         };
-        // Do not resolve the servers of a disk fault: there, a group means only those whose disks
-        // can have the fault.
+
+        // Replace `leader` and `followers` with server IDs, except in a disk fault. Such an order
+        // affects only those servers of a group whose disks can have the fault, so a list of the
+        // whole group would be wrong.
         if !matches!(order, Order::DiskFault { .. }) {
             for servers in order.servers_mut() {
                 self.resolve(servers);

@@ -14,9 +14,11 @@ use crate::cluster::waiting::eventually;
 use crate::random::Rng;
 use crate::violation::Check;
 
-/// How long the leader waits for a silent client, and one more round of its checks.
+/// How long to wait for the leader to discard the upload of a crashed client. This covers the
+/// leader's timeout for an idle upload, plus one interval of its periodic check for such uploads.
 const IDLE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
+/// Uploads data without committing it, and checks that the store discards the upload.
 pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> Check {
     // Check only clusters of one server without corruption. Such a cluster is much cheaper to
     // simulate while idle, and its server stays the leader.
@@ -25,6 +27,8 @@ pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> 
     if !is_one_sound_server || !rng.chance(0.1) {
         return Ok(());
     }
+
+    // Abandon an upload. Its random size identifies it in the list of uploads.
     let observer = connect(cluster, rng).await;
     let program = connect(cluster, rng).await;
     let size = CHUNK_BYTES as u64 + rng.range(1..CHUNK_BYTES as u64);
@@ -33,13 +37,16 @@ pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> 
     };
     cluster.count("uploads abandoned");
     drop(staged);
+
     if rng.chance(0.5) {
+        // The client crashes, so the leader has to discard the upload.
         drop(program);
         sleep(IDLE_UPLOAD_TIMEOUT).await;
     } else {
         // A client discards its abandoned uploads when it makes its next change.
         _ = program.delete("no such file").await;
     }
+
     eventually("space_returns", async || {
         match observer.query(Query::Uploads).await.map(|it| it.answer) {
             Ok(Answer::Uploads(all)) if all.iter().all(|it| it.bytes != size) => Ok(()),

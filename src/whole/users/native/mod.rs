@@ -1,6 +1,12 @@
 //! Simulates a program that uses the file store through the native port. The program makes random
 //! calls, and checks each against the *history*, the sequence of states that the committed log has
 //! produced.
+//!
+//! A *transition* is the step from one state to the next. The checks are methods of `Call`:
+//!
+//! - `saw` checks that some state during the call explains a read or a refusal.
+//! - `changed` checks that some transition during the call made an acknowledged change.
+//! - `may_change` permits one transition for a change whose outcome is unknown.
 
 mod abandoned;
 mod locks;
@@ -28,6 +34,7 @@ use crate::violation::{Check, Violation};
 pub(crate) use abandoned::check_abandoned_upload;
 pub(crate) use locks::rival;
 
+/// The kinds of call that the program makes. `join` is a multipart upload.
 const VERBS: [&str; 11] = [
     "load",
     "put",
@@ -42,17 +49,18 @@ const VERBS: [&str; 11] = [
     "list",
 ];
 /// How long the program keeps starting new calls.
-const STAY: Duration = Duration::from_secs(8);
+const RUN_TIME: Duration = Duration::from_secs(8);
 
+/// Connects a client, and makes random calls with it for up to `RUN_TIME`.
 pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = connect(cluster, rng).await;
-    let leaves_at = cluster.now() + STAY;
-    let known = cluster.machines().len();
-    while cluster.now() < leaves_at && rng.chance(0.95) {
+    let end = cluster.now() + RUN_TIME;
+    let known_servers = cluster.machines().len();
+    while cluster.now() < end && rng.chance(0.95) {
         sleep(rng.millis(0..300)).await;
         // After the faults have ended, an outage is suspicious. The exception is a change of
         // members, because the client cannot reach a leader whose address it was not given.
-        let was_healed = cluster.is_healed() && cluster.machines().len() == known;
+        let was_healed = cluster.is_healed() && cluster.machines().len() == known_servers;
         if let Some(error) = make_call(cluster, &client, rng).await?
             && was_healed
         {
@@ -77,8 +85,11 @@ async fn make_call(
     cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
     cluster.count("native calls");
 
+    // `to` is the destination of a copy or a rename. It always differs from the source.
     let to = if name == "top" { "shared/a" } else { "top" };
-    let written = if matches!(verb, "copy" | "rename") { to } else { &name };
+    let written_name = if matches!(verb, "copy" | "rename") { to } else { &name };
+
+    // Make the call. `checked` is the call's error, or else the result of checking its response.
     let checked = match verb {
         "load" | "put" | "join" => {
             let content = names::content(rng);
@@ -101,12 +112,12 @@ async fn make_call(
                 "copy" => client.copy(&name, to, None).await.map(drop),
                 _ => client.rename_over(&name, to).await,
             };
-            account(&call, &name, done, move |it, from| {
-                it.before.file(from).is_some_and(|old| match verb {
-                    "copy" => it.writes(to, &old.content).is_some(),
+            account(&call, &name, done, move |transition, from| {
+                transition.before.file(from).is_some_and(|old| match verb {
+                    "copy" => transition.writes(to, &old.content).is_some(),
                     _ => {
-                        it.changes_exactly([from, to])
-                            && it.after.file(to).is_some_and(|new| new.uuid == old.uuid)
+                        transition.changes_exactly([from, to])
+                            && transition.after.file(to).is_some_and(|new| new.uuid == old.uuid)
                     }
                 })
             })
@@ -117,24 +128,28 @@ async fn make_call(
             let mut read = Vec::new();
             let range = start as u64..(start + length) as u64;
             let done = client.read_range(&file, range, None, |it| read.write_all(it)).await;
-            let has_it = |file: &File| file.content.iter().skip(start).take(length).eq(&read);
-            done.map(|_| call.saw(&read, |it| it.file(&name).is_some_and(has_it)))
+            let has_range = |file: &File| file.content.iter().skip(start).take(length).eq(&read);
+            done.map(|_| call.saw(&read, |state| state.file(&name).is_some_and(has_range)))
         }
         "read-at" => {
-            let then = call.states()[0].clone();
+            // Read at the index at which the call began. Only that state can explain the bytes.
+            let first_state = call.states()[0].clone();
             let mut read = Vec::new();
             let done = client.read_at(&file, Index(call.began), |it| read.write_all(it)).await;
-            done.map(|_| call.saw(&read, |_| then.file(&name).is_some_and(|it| it.content == read)))
+            done.map(|_| {
+                call.saw(&read, |_| first_state.file(&name).is_some_and(|it| it.content == read))
+            })
         }
         "delete" => {
             account(&call, &name, client.delete(&name).await, |it, name| it.deletes(name).is_some())
         }
-        "read" => client
-            .read_bytes(&file)
-            .await
-            .map(|read| call.saw(&read, |it| it.file(&name).is_some_and(|it| it.content == read))),
-        _ => client.list().await.map(|all| {
-            call.saw(&all, |it| it.files.keys().eq(all.iter().map(|it| it.name.as_str())))
+        "read" => client.read_bytes(&file).await.map(|read| {
+            call.saw(&read, |state| state.file(&name).is_some_and(|it| it.content == read))
+        }),
+        _ => client.list().await.map(|listed| {
+            call.saw(&listed, |state| {
+                state.files.keys().eq(listed.iter().map(|it| it.name.as_str()))
+            })
         }),
     };
 
@@ -142,7 +157,7 @@ async fn make_call(
     match checked {
         Ok(check) => check.map(|()| None),
         Err(ClientError::Refused(refusal)) => {
-            explain(cluster, &call, [&name, written], &refusal).map(|()| None)
+            check_refusal(cluster, &call, [&name, written_name], &refusal).map(|()| None)
         }
         Err(error @ (ClientError::NotDone(_) | ClientError::Unknown)) => Ok(Some(error)),
         Err(error) => {
@@ -160,8 +175,9 @@ async fn put_in_parts(
     let upload = client.begin_upload(name, Attributes::default()).await?;
     let half = content.len() / 2;
     let mut parts = Vec::new();
-    for (number, at, mut bytes) in [(2, half, content.split_off(half)), (1, 0, content)] {
-        let staged = client.upload_part(at as u64, None, &mut bytes).await?;
+    let second_half = content.split_off(half);
+    for (number, offset, mut bytes) in [(2, half, second_half), (1, 0, content)] {
+        let staged = client.upload_part(offset as u64, None, &mut bytes).await?;
         client.put_part(&upload, PartLabel::new(number, "native"), staged).await?;
         parts.insert(0, (number, "native".to_owned()));
     }
@@ -172,6 +188,7 @@ async fn connect(cluster: &Cluster, rng: &mut Rng) -> Client {
     connect_as(cluster, TOKEN, rng).await
 }
 
+/// Opens a client that authenticates with `token`, and knows the addresses of the current servers.
 pub(super) async fn connect_as(cluster: &Cluster, token: &str, rng: &mut Rng) -> Client {
     let role = Role::Client("program".to_owned());
     let mut config = PeersConfig::new(cluster.setup.uuid, role, Security::Insecure);
@@ -187,12 +204,15 @@ pub(super) async fn connect_as(cluster: &Cluster, token: &str, rng: &mut Rng) ->
 fn appended<'a>(transition: &'a Transition, name: &str) -> Option<&'a [u8]> {
     let old = transition.before.file(name)?;
     let new = transition.after.file(name)?;
-    let is_alone = old.uuid == new.uuid && transition.changes_exactly([name]);
-    if is_alone { new.content.strip_prefix(&old.content[..]) } else { None }
+    let is_only_change = old.uuid == new.uuid && transition.changes_exactly([name]);
+    if is_only_change { new.content.strip_prefix(&old.content[..]) } else { None }
 }
 
 /// Checks a successful change against the history, or registers a change whose outcome is unknown.
-/// `is_meant` recognizes the change's transition. Any error of the call is passed on to the caller.
+/// `is_meant` gets a transition and `name`, and returns whether that is the requested change.
+///
+/// Returns `Err` with the call's own error if the call has failed, and otherwise `Ok` with the
+/// result of the check.
 fn account(
     call: &Call<'_>,
     name: &str,
@@ -207,29 +227,30 @@ fn account(
     done.map(|response| call.changed(response, |it| is_meant(it, name)))
 }
 
-/// Checks that a state justifies a refusal. `written` is the destination of a copy or a rename, and
-/// otherwise the `name`.
-fn explain(
+/// Checks that some state during the call justifies a refusal. `written_name` is the destination of
+/// a copy or a rename, and equals `name` for any other call.
+fn check_refusal(
     cluster: &Cluster,
     call: &Call<'_>,
-    [name, written]: [&str; 2],
+    [name, written_name]: [&str; 2],
     refusal: &Refusal,
 ) -> Check {
-    let first = call.states()[0].file(name).map(|it| it.uuid);
+    let initial_uuid = call.states()[0].file(name).map(|it| it.uuid);
     call.saw(refusal, |state| match refusal {
         // The client resolves the name to a UUID first, so the call also fails if the file is
         // replaced meanwhile.
         Refusal::NoSuchFile { .. } | Refusal::Gone { .. } => {
-            state.file(name).is_none_or(|it| Some(it.uuid) != first)
+            state.file(name).is_none_or(|it| Some(it.uuid) != initial_uuid)
         }
         Refusal::NameExists { .. } => state.file(name).is_some(),
         Refusal::BadName { .. } => FileName::new(name).is_err(),
         Refusal::FileTooLarge { .. } | Refusal::StoreFull { .. } | Refusal::TooManyFiles { .. } => {
             cluster.has_happened("lower-limits")
         }
-        Refusal::QuotaExceeded { bytes, .. } => state.exceeds_quota(written, *bytes),
+        Refusal::QuotaExceeded { bytes, .. } => state.exceeds_quota(written_name, *bytes),
         Refusal::NeedsLevel { needed, .. } => state.level < *needed,
-        // Other users abort the uploads that they find, and a server may have restarted.
+        // These two are always possible. Other users abort the multipart uploads that they find,
+        // and a server that has restarted may lack the past state that `read-at` asks for.
         Refusal::NoSuchMultipart { .. } | Refusal::HistoryGone { .. } => true,
         _ => false,
     })

@@ -1,6 +1,9 @@
 //! The simulation's model of the S3 requests that browsers make: anonymous reads, form uploads and
 //! CORS preflights. Each function returns an `Operation`: a request, together with the responses
 //! that are correct for it.
+//!
+//! `refuses` gives the error that a state of the store requires, `answers` the reply of a read, and
+//! `makes` the change and the reply of a write. `now` is always the latest state of the store.
 
 use std::time::Duration;
 
@@ -17,7 +20,7 @@ use crate::history::State;
 use crate::random::Rng;
 use crate::users::names;
 
-/// An unsigned `GetObject`, which must not reveal whether a private object exists.
+/// Generates an unsigned `GetObject`, which must not reveal whether a private object exists.
 pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     let mut get = Operation::anonymous(Method::GET, &object.name);
@@ -35,7 +38,8 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     })
 }
 
-/// `PostObject`, with a file that just fits its policy, or is one byte too large.
+/// Generates a `PostObject`, the upload of an HTML form. The file either has exactly the maximum
+/// size that the form's policy allows, or is one byte too large.
 pub(super) fn post(rng: &mut Rng) -> Operation {
     let object = Object::random(rng);
     let content = names::content(rng);
@@ -44,34 +48,43 @@ pub(super) fn post(rng: &mut Rng) -> Operation {
     let mut post = Operation::within(object.bucket, Method::POST, object.bucket);
     post.request.sender = Sender::Form { key: object.key().to_owned(), most_bytes };
     post.request.body = content.clone();
+
     post.refuses_if((400, "EntityTooLarge"), move |_| size > most_bytes);
     post.needs_size(move |_| Some(size as u64));
+
     let mut attributes = Attributes::default();
     attributes.etag = Some(plain_etag(&content));
-    post.makes(move |it| {
-        let file = it.writes(&object.name, &content)?;
+    post.makes(move |transition| {
+        let file = transition.writes(&object.name, &content)?;
         has_attributes(file, attributes.clone())
             .then(|| Expected::status(204).with("etag", etag(file)))
     })
 }
 
-/// A CORS preflight. A server that cannot reach its leader within `TIMEOUT` uses its local CORS
-/// rules, which may be stale.
+/// Generates a CORS preflight. A server that cannot reach its leader within `TIMEOUT` uses its
+/// local CORS rules, which may be stale.
 pub(super) fn preflight(rng: &mut Rng, now: &State) -> Operation {
     const TIMEOUT: Duration = Duration::from_secs(1);
+
+    // Usually ask for an origin that the bucket's rules list.
     let bucket = random_bucket(rng);
     let origins =
         move |state: &State| state.settings(bucket).cors.into_iter().flat_map(|it| it.origins);
     let origin =
         origins(now).find(|_| rng.chance(0.8)).unwrap_or("https://other.example.org".to_owned());
-    let mut ask = Operation::anonymous(Method::OPTIONS, bucket);
+    let mut preflight = Operation::anonymous(Method::OPTIONS, bucket);
     let method = *rng.pick(&["GET", "GET", "PUT"]);
-    ask.request.header("origin", &origin).header("access-control-request-method", method);
+    preflight.request.header("origin", &origin).header("access-control-request-method", method);
+
+    // The simulated users' CORS rules allow only `GET`.
     let allowed = Expected::status(200).with("access-control-allow-origin", &origin);
     let is_allowed = method == "GET" && origins(now).any(|it| it == origin);
+
+    // Even an allowed request may be refused: if it took so long that the server may have used
+    // stale rules, or if the origin was removed from the rules meanwhile.
     let began = Instant::now();
-    ask.may_refuse_if((403, "AccessForbidden"), move |state| {
+    preflight.may_refuse_if((403, "AccessForbidden"), move |state| {
         !is_allowed || began.elapsed() >= TIMEOUT || origins(state).all(|it| it != origin)
     });
-    ask.answers(move |_| is_allowed.then(|| allowed.clone()))
+    preflight.answers(move |_| is_allowed.then(|| allowed.clone()))
 }

@@ -24,6 +24,7 @@ pub(super) struct Algorithm {
 #[derive(Clone)]
 pub(super) struct Checksum {
     pub(super) algorithm: Algorithm,
+    /// The digest in Base64. A composite checksum ends with `-` and the number of parts.
     pub(super) value: String,
 }
 
@@ -33,10 +34,12 @@ impl Algorithm {
         rng.chance(0.5).then(|| *rng.pick(&ALGORITHMS))
     }
 
+    /// Returns the name of the HTTP header that carries a checksum of this algorithm.
     pub(super) fn header(self) -> String {
         format!("x-amz-checksum-{}", self.name.to_lowercase())
     }
 
+    /// Returns the name of the XML element that carries a checksum of this algorithm.
     pub(super) fn element(self) -> String {
         format!("Checksum{}", self.name)
     }
@@ -75,8 +78,9 @@ impl Expected {
         checksum: Option<&Checksum>,
     ) -> Self {
         ALGORITHMS.into_iter().fold(self, |expected, algorithm| {
-            let own = checksum.filter(|it| it.algorithm.name == algorithm.name);
-            expected.with_all(&field(algorithm), own.map(|it| &it.value))
+            // For any other algorithm, `matching` is `None`, so its field must be absent.
+            let matching = checksum.filter(|it| it.algorithm.name == algorithm.name);
+            expected.with_all(&field(algorithm), matching.map(|it| &it.value))
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::random::Rng;
 
 pub(super) const PRECONDITION_FAILED: Refusal = (412, "PreconditionFailed");
 
-/// The latest time that a condition names, in seconds since 1970.
+/// The upper limit for the date in a generated condition, in seconds since 1970.
 const LATEST: u64 = 1 << 32;
 
 /// The preconditions of a request.
@@ -34,28 +34,33 @@ pub(super) enum Version {
 }
 
 impl Conditions {
-    /// Draws preconditions, usually none, and adds their headers to the request `to`. `now` is the
+    /// Draws preconditions, usually none, and adds their headers to `request`. `current` is the
     /// object's current file. `prefix` goes before each header name, for conditions on the source
     /// of a copy.
     pub(super) fn random(
         rng: &mut Rng,
-        now: Option<&File>,
+        current: Option<&File>,
         prefix: &str,
-        to: &mut Request,
+        request: &mut Request,
     ) -> Self {
-        let mut generate = |chance, by_etag, by_time| {
-            let version = rng.chance(chance).then(|| Version::random(rng, now))?;
+        let mut maybe_add = |chance, etag_header, date_header| {
+            if !rng.chance(chance) {
+                return None;
+            }
+            let version = Version::random(rng, current);
             let (name, value) = match &version {
-                Version::Any => (by_etag, "*".to_owned()),
-                Version::Etag(etag) if rng.chance(0.2) => (by_etag, format!("\"0\", {etag}")),
-                Version::Etag(etag) => (by_etag, etag.clone()),
-                Version::Until(time) => (by_time, http_date(*time)),
+                Version::Any => (etag_header, "*".to_owned()),
+                // Sometimes send a list of ETags, of which the first matches nothing.
+                Version::Etag(etag) if rng.chance(0.2) => (etag_header, format!("\"0\", {etag}")),
+                Version::Etag(etag) => (etag_header, etag.clone()),
+                Version::Until(time) => (date_header, http_date(*time)),
             };
-            to.header(&format!("{prefix}{name}"), value);
+            request.header(&format!("{prefix}{name}"), value);
             Some(version)
         };
-        let is = generate(0.2, "if-match", "if-unmodified-since");
-        Self { is, is_not: generate(0.1, "if-none-match", "if-modified-since") }
+        let is = maybe_add(0.2, "if-match", "if-unmodified-since");
+        let is_not = maybe_add(0.1, "if-none-match", "if-modified-since");
+        Self { is, is_not }
     }
 
     /// Returns the error with which these preconditions make a write fail, if any. `file` is the
@@ -65,10 +70,12 @@ impl Conditions {
             let needs_file = self.is.is_some() || matches!(self.is_not, Some(Version::Until(_)));
             return needs_file.then_some(NO_SUCH_KEY);
         };
-        // A file from a low feature level has no modification time, and passes every date
-        // condition.
-        let applies =
-            |it: &&Version| file.attributes.modified.is_some() || !matches!(it, Version::Until(_));
+
+        // A file that was written at a low feature level has no modification time, and passes every
+        // date condition. Its time counts as 0, which satisfies `If-Unmodified-Since`, so only
+        // `If-Modified-Since` has to be skipped.
+        let has_time = file.attributes.modified.is_some();
+        let applies = |version: &&Version| has_time || !matches!(version, Version::Until(_));
         let holds = self.is.iter().all(|it| it.includes(file))
             && !self.is_not.iter().filter(applies).any(|it| it.includes(file));
         (!holds).then_some(PRECONDITION_FAILED)
@@ -76,11 +83,12 @@ impl Conditions {
 }
 
 impl Version {
-    fn random(rng: &mut Rng, now: Option<&File>) -> Self {
+    fn random(rng: &mut Rng, current: Option<&File>) -> Self {
         match rng.below(4) {
             0 => Self::Any,
-            1 => Self::Until(now.map_or(1, modified).clamp(1, LATEST) - rng.below(2)),
-            _ => Self::Etag(random_etag(rng, now)),
+            // The second in which the file was written, or the second before.
+            1 => Self::Until(current.map_or(1, modified).clamp(1, LATEST) - rng.below(2)),
+            _ => Self::Etag(random_etag(rng, current)),
         }
     }
 
@@ -93,24 +101,25 @@ impl Version {
     }
 }
 
-/// Draws an ETag, which is usually that of the current file `now`.
-pub(super) fn random_etag(rng: &mut Rng, now: Option<&File>) -> String {
-    match now {
+/// Draws an ETag: usually the ETag of the object's `current` file, and otherwise a wrong one.
+pub(super) fn random_etag(rng: &mut Rng, current: Option<&File>) -> String {
+    match current {
         Some(file) if rng.chance(0.8) => etag(file),
         _ => quoted("outdated"),
     }
 }
 
 impl Operation {
-    /// Sometimes makes a write depend on the version of an object.
+    /// Sometimes adds preconditions on `object` to a write, and requires a refusal if they fail.
+    /// `now` is the latest state of the store, and `prefix` goes before each header name.
     pub(super) fn random_conditions(
         &mut self,
         rng: &mut Rng,
         now: &State,
         prefix: &str,
-        on: &Object,
+        object: &Object,
     ) {
-        let name = on.name.clone();
+        let name = object.name.clone();
         let conditions = Conditions::random(rng, now.file(&name), prefix, &mut self.request);
         self.refuses(move |state| conditions.refusal(state.file(&name)));
     }

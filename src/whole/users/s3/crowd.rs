@@ -1,5 +1,8 @@
 //! Simulates *crowds*: many clients that upload slowly, all with the same access key or token.
 //!
+//! A server limits the memory that the requests of one credential may hold, which is called the
+//! credential's *share*. This module checks that limit.
+//!
 //! A *bystander* is one more client that starts an upload meanwhile. A crowd must not block
 //! bystanders that have another credential. A small crowd must not even block those with its own
 //! credential.
@@ -35,7 +38,8 @@ const LARGE_FILE: usize = 5 << 20;
 const SMALL_FILE: usize = 250 << 10;
 /// What a slow client sends each second, which is enough for the server's minimum rate.
 const BYTES_PER_SECOND: usize = 2048;
-/// How long a bystander waits for a refusal. A request waits for memory for 5 s.
+/// How long a bystander waits to see whether it is refused. This must exceed the 5 s for which a
+/// server lets a request wait for memory before it refuses the request.
 const BYSTANDER_SECONDS: usize = 7;
 /// The longest time that a crowd keeps sending, which outlasts all bystanders.
 const CROWD_SECONDS: usize = 12;
@@ -86,8 +90,8 @@ pub(crate) async fn slow_uploads(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     sleep(rng.millis(500..2500)).await;
 
-    // A large crowd uses up the share of its own credential, so only the credential without a crowd
-    // is sure to be admitted then.
+    // Start the bystanders. Beside small crowds, every credential must be admitted. A large crowd
+    // uses up its own credential's share, which leaves only the first credential, without a crowd.
     let bystanders = if crowd_size == SMALL_CROWD { &credentials[..] } else { &credentials[..1] };
     let mut responses = JoinSet::new();
     for credential in bystanders {
@@ -99,7 +103,8 @@ pub(crate) async fn slow_uploads(cluster: &Cluster, rng: &mut Rng) -> Check {
         ));
     }
 
-    // A fault may explain any outcome other than a lack of memory.
+    // No bystander may be refused for lack of memory. Any other failure is tolerated, because an
+    // injected fault may have caused it.
     for response in responses.join_all().await.into_iter().flatten() {
         ensure!(
             !response.contains(NO_MEMORY),
@@ -113,7 +118,8 @@ pub(crate) async fn slow_uploads(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Creates a token, or an access key and the bucket. Returns `None` if the cluster cannot.
+/// Creates either an API token or an S3 access key. With a key, also creates the bucket to upload
+/// to. Returns `None` if the cluster fails to create the credential.
 async fn create_credential(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Credential>> {
     let admin = admin_client(cluster, rng);
     let name = format!("crowd-{}", rng.uuid());
@@ -154,7 +160,8 @@ impl RawUpload {
         }
         request.body = content;
 
-        // With an invocation ID, the store would record that the upload was admitted.
+        // Send no `amz-sdk-invocation-id`. With that header, the store would record that the upload
+        // was admitted, and these uploads must not change the store.
         let invocation = Invocation::new(rng, &request, key).without_id();
         let signed = invocation.sign(&request, "localhost", cluster.wall_clock().as_secs());
         let (parts, body) = signed.into_parts();
@@ -182,12 +189,14 @@ impl RawUpload {
         let mut socket = interface.dial(machine.address(self.port)).await.ok()?;
         socket.write_all(format!("{}\r\n", self.head).as_bytes()).await.ok()?;
 
+        // Each second, send one piece, and spend the rest of the second reading any response.
         let mut response = Vec::new();
         for piece in self.body.chunks(BYTES_PER_SECOND).take(seconds) {
             let next_second = Instant::now() + Duration::from_secs(1);
             timeout_at(next_second, socket.write_all(piece)).await.ok()?.ok()?;
             while let Ok(read) = timeout_at(next_second, socket.read_buf(&mut response)).await {
-                if matches!(read, Ok(0) | Err(_)) {
+                let is_closed = matches!(read, Ok(0) | Err(_));
+                if is_closed {
                     return (!response.is_empty()).then(|| text_of(&response));
                 }
             }

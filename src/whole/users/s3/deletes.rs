@@ -29,6 +29,8 @@ struct Deletion {
 }
 
 impl Deletion {
+    /// Creates a deletion that sometimes also has a size precondition. That size is either the
+    /// object's size in `now`, the latest state, or one byte more.
     fn random(rng: &mut Rng, now: &State, object: Object, conditions: Conditions) -> Self {
         let size = now.file(&object.name).map_or(0, File::size) + rng.below(2);
         Self { object, conditions, size: rng.chance(0.1).then_some(size) }
@@ -63,30 +65,32 @@ impl Deletion {
 }
 
 impl User<'_> {
-    /// Deletes objects, and checks that their bucket outlasts them, even if the bucket was created
-    /// through another API.
+    /// Deletes one or several objects, and checks that their bucket has a record, which keeps it in
+    /// existence. A bucket that was created through another API has no record at first.
     pub(super) async fn delete(&mut self) -> Check {
         let history = &self.cluster.history;
         let bucket = random_bucket(self.rng);
         let now = history.latest();
-        let generate = if self.rng.chance(0.7) { one } else { many };
+        let generate = if self.rng.chance(0.7) { delete_object } else { delete_objects };
         let operation = generate(self.rng, &now, bucket);
-        if self.call(operation).await?.is_none() || self.cluster.has_happened("fill-disk") {
+        let has_succeeded = self.call(operation).await?.is_some();
+        if !has_succeeded || self.cluster.has_happened("fill-disk") {
             return Ok(());
         }
 
         // The bucket must have a record by now, unless the store had no room for another file, or
         // the bucket only appeared during the call.
         let has_room = |state: &Rc<State>| state.usage.files < state.usage.capacity.files;
-        let window = history.states_since(now.index);
-        let appears = window
+        let states_during_call = history.states_since(now.index);
+        let bucket_appeared = states_during_call
             .windows(2)
             .any(|pair| !has_bucket(&pair[0], bucket) && has_bucket(&pair[1], bucket));
-        // A server that is behind may rely on a record that somebody has deleted since.
+        // Accept a record at any time in the past. A server that is behind may still see a record
+        // that somebody has deleted since, and then creates none.
         let had_record =
             history.states_since(0).iter().any(|it| it.file(&record(bucket)).is_some());
         ensure!(
-            had_record || appears || !window.iter().all(has_room),
+            had_record || bucket_appeared || !states_during_call.iter().all(has_room),
             "bucket_outlasts_its_objects",
             "S3 has deleted from `{bucket}`, which has no record, and so ends with its last object"
         );
@@ -94,8 +98,8 @@ impl User<'_> {
     }
 }
 
-/// `DeleteObject`.
-fn one(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
+/// Generates a `DeleteObject`. `now` is the latest state of the store.
+fn delete_object(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     let object = Object::random_in(rng, bucket);
     let mut delete = Operation::on(Method::DELETE, &object);
     let conditions = Conditions::random(rng, now.file(&object.name), "", &mut delete.request);
@@ -105,11 +109,11 @@ fn one(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     }
     let deletions = vec![deletion.clone()];
     delete.refuses(move |state| deletion.refusal(state));
-    deleting(delete, deletions, |_, _| Expected::status(204))
+    with_deletions(delete, deletions, |_, _| Expected::status(204))
 }
 
-/// `DeleteObjects`.
-fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
+/// Generates a `DeleteObjects` for up to five objects. `now` is the latest state of the store.
+fn delete_objects(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     let is_quiet = rng.chance(0.3);
     let mut by_name = BTreeMap::new();
     for _ in 0..rng.range(1..6) {
@@ -118,11 +122,14 @@ fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
         let conditions = Conditions { is, is_not: None };
         by_name.insert(object.name.clone(), Deletion::random(rng, now, object, conditions));
     }
+
     let objects: String = by_name.values().map(Deletion::to_xml).collect();
     let document = format!("<Delete><Quiet>{is_quiet}</Quiet>{objects}</Delete>");
     let mut delete = Operation::within(bucket, Method::POST, bucket);
     delete.request.parameter("delete", "").content(rng, document.into(), None);
-    deleting(delete, by_name.into_values().collect(), move |deletions, state| {
+
+    // The reply lists the outcome for each key. In quiet mode, it lists only the errors.
+    with_deletions(delete, by_name.into_values().collect(), move |deletions, state| {
         let outcomes = || deletions.iter().map(|it| (it.object.key(), it.refusal(state)));
         let deleted = outcomes().filter(|(_, refusal)| refusal.is_none() && !is_quiet);
         let failed = || outcomes().filter_map(|(key, refusal)| Some((key, refusal?.1)));
@@ -133,9 +140,10 @@ fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     })
 }
 
-/// Adds the expected effect to `operation`: all `deletions` happen in one transition, unless none
-/// has an effect. `reply` computes the response from the state before.
-fn deleting(
+/// Adds the expected effect to `operation`: a single log entry makes all `deletions` that have an
+/// effect. If none has, the store does not change. `reply` computes the expected response from the
+/// state before the deletions.
+fn with_deletions(
     mut operation: Operation,
     deletions: Vec<Deletion>,
     reply: impl Fn(&[Deletion], &State) -> Expected + Copy + 'static,
@@ -146,11 +154,11 @@ fn deleting(
     let reply_without_effect = move |state: &State| {
         (!all.iter().any(|it| it.has_effect(state))).then(|| reply(&all, state))
     };
-    operation.answers(reply_without_effect).makes(move |it| {
-        let effective = deletions.iter().filter(|deletion| deletion.has_effect(&it.before));
-        let is_meant = !it.names.is_empty()
-            && it.changes_exactly(effective.map(|it| &it.object.name))
-            && it.names.iter().all(|name| it.after.file(name).is_none());
-        is_meant.then(|| reply(&deletions, &it.before))
+    operation.answers(reply_without_effect).makes(move |transition| {
+        let effective = deletions.iter().filter(|deletion| deletion.has_effect(&transition.before));
+        let is_requested_change = !transition.names.is_empty()
+            && transition.changes_exactly(effective.map(|deletion| &deletion.object.name))
+            && transition.names.iter().all(|name| transition.after.file(name).is_none());
+        is_requested_change.then(|| reply(&deletions, &transition.before))
     })
 }

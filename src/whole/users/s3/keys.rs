@@ -14,8 +14,8 @@ use crate::random::Rng;
 use crate::users::names::BUCKET;
 use crate::violation::{Check, ensure};
 
-/// All keys that were created in this run. Some are revoked by now, or belong to a cluster from
-/// before a disaster.
+/// All keys that were created in this run. Some are no longer valid: they were revoked, or belong
+/// to an earlier cluster that a simulated disaster has destroyed.
 #[derive(Default)]
 struct Issued(RefCell<Vec<AccessKey>>);
 
@@ -26,6 +26,8 @@ pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Acc
     if has_keys && !issued.0.borrow().is_empty() && rng.chance(0.3) {
         return Ok(Some(rng.pick(&issued.0.borrow()).clone()));
     }
+
+    // Most keys have admin rights everywhere. The others are limited, to provoke `AccessDenied`.
     let mut wanted = KeyRequest::new(format!("user-{}", rng.uuid()));
     match rng.below(10) {
         0 => {
@@ -38,16 +40,20 @@ pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Acc
     let created = cluster.client(rng).create_key(&wanted).await;
     cluster.note(format_args!("creating a key: {created:?}"));
 
-    // A success must have created exactly one key, and a definite failure none.
+    // A success must have created exactly one key, and a definite failure none. If the outcome is
+    // unknown, both are correct.
     let now = cluster.history.latest();
     let made: Vec<_> = now.access_keys.iter().filter(|it| it.label == wanted.name).collect();
     let is_right = match (&created, &made[..]) {
-        (Ok(key), [made]) => made.id == key.id && made.grants == wanted.grants(),
+        (Ok(key), [stored]) => stored.id == key.id && stored.grants == wanted.grants(),
         (Err(Error::Unknown(_)), [_]) | (Err(_), []) => true,
         _ => false,
     };
     ensure!(is_right, "key_is_made_once", "the answer is {created:?}, and the store has {made:?}");
-    issued.0.borrow_mut().extend(created.iter().cloned());
+
+    if let Ok(key) = &created {
+        issued.0.borrow_mut().push(key.clone());
+    }
     Ok(created.ok())
 }
 
@@ -65,6 +71,7 @@ pub(super) async fn revoke(cluster: &Cluster, rng: &mut Rng, key: &AccessKey) ->
         }
         Err(_) => return Ok(()),
     }
+
     let call = cluster.history.begin("listing the keys");
     let Ok(keys) = client.keys().await else { return Ok(()) };
     let listed: BTreeSet<_> = keys.iter().map(|it| &it.id).collect();

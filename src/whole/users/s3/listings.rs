@@ -17,6 +17,7 @@ use crate::users::names;
 use crate::violation::Check;
 
 const MAX_PAGES: usize = 5;
+/// The reply field that lists the common prefixes, which S3 shows in place of folders.
 const FOLDERS: &str = "CommonPrefixes/Prefix";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,12 +45,13 @@ struct Page {
     /// The position after which the page begins: the last listed key, and its upload ID. An item
     /// that is not an upload has the ID `Uuid::max()`.
     after: (String, Uuid),
-    /// The query parameters that tell the server that position, with the values from its last
-    /// reply.
+    /// The names and values of the query parameters that convey `after` to the server. From the
+    /// second page on, the values come from the server's previous reply.
     markers: Vec<(&'static str, String)>,
 }
 
 impl User<'_> {
+    /// Requests up to `MAX_PAGES` pages of a random listing, and checks each page.
     pub(super) async fn list(&mut self) -> Check {
         let rng = &mut *self.rng;
         let kind = *rng.pick(&[Kind::Version1, Kind::Version2, Kind::Versions, Kind::Uploads]);
@@ -86,7 +88,7 @@ impl Kind {
         }
     }
 
-    /// Returns the path of a field of the listed items.
+    /// Returns the XML path of the field `name` of the listed items, such as `Contents/Key`.
     fn field(self, name: &str) -> String {
         match self {
             Self::Version1 | Self::Version2 => format!("Contents/{name}"),
@@ -97,6 +99,7 @@ impl Kind {
 }
 
 impl Page {
+    /// Returns the request for this page, together with its expected reply.
     fn operation(self) -> Operation {
         let mut list = Operation::within(self.bucket, Method::GET, self.bucket);
         let request = list.request.parameter("prefix", self.prefix);
@@ -125,6 +128,10 @@ impl Page {
             }
             _ => state.files.keys().map(|name| (name, Uuid::max())).collect(),
         };
+
+        // Keep the keys that have the prefix. If the delimiter follows the prefix, cut the key
+        // after it: with the delimiter `/`, both `dir/a` and `dir/b` become the common prefix
+        // `dir/`.
         let listed = all.into_iter().filter_map(|(name, id)| {
             let key = name.strip_prefix(&record(self.bucket))?;
             Some(match key.strip_prefix(self.prefix)?.split_once(self.delimiter) {
@@ -134,19 +141,21 @@ impl Page {
                 _ => ((key, id), Some(name.as_str())),
             })
         });
-        listed.filter(|(place, _)| *place > (&self.after.0, self.after.1)).collect()
+        listed.filter(|(position, _)| *position > (&self.after.0, self.after.1)).collect()
     }
 
+    /// Returns the reply that a server must send for this page in `state`.
     fn expected(&self, state: &State) -> Expected {
         let remaining = self.remaining(state);
         let (items, folders): (Vec<_>, Vec<_>) =
             remaining.iter().take(self.limit).partition(|(_, name)| name.is_some());
-        let spell = |key: &str| if self.is_encoded { encode(key) } else { key.to_owned() };
+        let key_in_reply = |key: &str| if self.is_encoded { encode(key) } else { key.to_owned() };
         let field = |name| self.kind.field(name);
         let expected = Expected::status(200)
             .with("IsTruncated", remaining.len() > self.limit)
-            .with_all(FOLDERS, folders.iter().map(|((key, _), _)| spell(key)))
-            .with_all(&field("Key"), items.iter().map(|((key, _), _)| spell(key)));
+            .with_all(FOLDERS, folders.iter().map(|((key, _), _)| key_in_reply(key)))
+            .with_all(&field("Key"), items.iter().map(|((key, _), _)| key_in_reply(key)));
+
         if self.kind == Kind::Uploads {
             let ids = items.iter().map(|((_, id), _)| id.simple());
             return expected.with_all(&field("UploadId"), ids);
@@ -167,8 +176,13 @@ impl Page {
                 reply.last(field).to_owned()
             }
         };
+
+        // The page ends with its last item or its last common prefix, whichever sorts later.
         let id = reply.last("Upload/UploadId").parse().unwrap_or(Uuid::max());
-        self.after = (decoded(&self.kind.field("Key")), id).max((decoded(FOLDERS), Uuid::max()));
+        let last_item = (decoded(&self.kind.field("Key")), id);
+        let last_folder = (decoded(FOLDERS), Uuid::max());
+        self.after = last_item.max(last_folder);
+
         let markers = [
             self.kind.marker(),
             ("upload-id-marker", "NextUploadIdMarker"),

@@ -36,6 +36,7 @@ use crate::history::Call;
 use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
+/// One simulated application, which signs its requests with one access key.
 struct User<'a> {
     cluster: &'a Cluster,
     rng: &'a mut Rng,
@@ -79,6 +80,8 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
     if user.rng.chance(0.7) {
         quotas::lift(cluster, user.rng).await?;
     }
+
+    // Sometimes revoke the key, and then try to use it once more.
     if user.rng.chance(0.2) {
         keys::revoke(cluster, user.rng, &user.key).await?;
         user.act().await?;
@@ -98,6 +101,9 @@ impl User<'_> {
         // nearly right.
         let rng = &mut *self.rng;
         let state = &*self.cluster.history.latest();
+
+        // The width of a range is the weight of its operation. While the bucket is missing, the
+        // first arm takes over the low numbers, so that the bucket is soon created.
         let mut operation = match rng.below(132) {
             0..50 if !has_bucket(state, names::BUCKET) => buckets::create(names::BUCKET, &self.key),
             0..16 => writes::put(rng, state),
@@ -139,7 +145,8 @@ impl User<'_> {
 
         // Without a final reply, the request may still take effect at any time.
         let Some(reply) = reply else {
-            // Even a healthy cluster may fail a single attempt, because of a concurrent write.
+            // Once the cluster has healed from its faults, retries must succeed. A request that is
+            // sent only once may still fail, because of a concurrent write.
             ensure!(
                 !was_healed || invocation.attempts == 1,
                 "healed_cluster_answers",
@@ -174,13 +181,15 @@ impl User<'_> {
         if self.repeats.is_empty() {
             return Ok(());
         }
-        let place = self.rng.below(self.repeats.len() as u64) as usize;
-        let Repeat { call, operation, mut invocation, first } = self.repeats.swap_remove(place);
+
+        let chosen = self.rng.below(self.repeats.len() as u64) as usize;
+        let Repeat { call, operation, mut invocation, first } = self.repeats.swap_remove(chosen);
         let request = &operation.request;
-        let earlier = invocation.attempts;
+        let earlier_attempts = invocation.attempts;
         let reply = invocation.send(self.cluster, self.rng, request).await;
-        operation.allow_side_effects(&call, invocation.attempts - earlier);
+        operation.allow_side_effects(&call, invocation.attempts - earlier_attempts);
         let Some(reply) = reply else { return Ok(()) };
+
         self.cluster.count("S3 writes repeated");
         ensure!(
             reply.repeats(&first) || self.is_unverifiable(&reply),
@@ -190,9 +199,11 @@ impl User<'_> {
         operation.check_applied_once(&self.cluster.history.transitions_since(call.began), &first)
     }
 
-    /// Returns whether a retry was refused because no server can check its signature. After a
-    /// rotation, the previous S3 secret is valid only for the keys that it has created, and the
-    /// store no longer records that for a revoked key.
+    /// Returns whether a retry was refused because no server can check its signature.
+    ///
+    /// That happens if the user's key is revoked and the cluster's S3 secret has been rotated.
+    /// After a rotation, the previous secret is valid only for the keys that were created with it.
+    /// For a revoked key, the store no longer records which secret that was.
     fn is_unverifiable(&self, reply: &Reply) -> bool {
         let keys = &self.cluster.history.latest().access_keys;
         let is_revoked = keys.iter().all(|key| key.id != self.key.id);

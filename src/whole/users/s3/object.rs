@@ -46,9 +46,10 @@ impl Object {
         let prefix = format!("{}/", object.bucket);
         // An S3 key has 1 to 1024 bytes.
         let is_object = |name: &&str| (1..=1024).contains(&(name.len() - prefix.len()));
-        let all: Vec<_> = state.files_in(&prefix).map(|(name, _)| name).filter(is_object).collect();
-        if !all.is_empty() && rng.chance(0.7) {
-            object.name = names::one_of(rng, &all);
+        let existing: Vec<_> =
+            state.files_in(&prefix).map(|(name, _)| name).filter(is_object).collect();
+        if !existing.is_empty() && rng.chance(0.7) {
+            object.name = names::one_of(rng, &existing);
         }
         object
     }
@@ -62,11 +63,13 @@ pub(super) fn random_bucket(rng: &mut Rng) -> &'static str {
     if rng.chance(0.1) { SMALL_BUCKET } else { BUCKET }
 }
 
+/// Returns whether `bucket` exists in `state`, which it does if it has any file or any settings.
 pub(crate) fn has_bucket(state: &State, bucket: &str) -> bool {
     state.files_in(&record(bucket)).next().is_some() || state.buckets.contains_key(bucket)
 }
 
-/// Returns the name of the file that keeps a bucket in existence while it has no objects.
+/// Returns the name of a bucket's *record*, the empty file that keeps the bucket in existence while
+/// it has no objects. That name is also the prefix of all files in the bucket.
 pub(super) fn record(bucket: &str) -> String {
     format!("{bucket}/")
 }
@@ -110,7 +113,8 @@ pub(super) fn has_attributes(file: &File, mut attributes: Attributes) -> bool {
     file.attributes == attributes
 }
 
-/// Returns the ETag of a file, in quotes.
+/// Returns the ETag of a file, in quotes. A file that has no stored ETag gets one that consists of
+/// its UUID and its revision.
 pub(super) fn etag(file: &File) -> String {
     let of_version = || format!("{}-{}", file.uuid.simple(), file.revision);
     quoted(&file.attributes.etag.clone().unwrap_or_else(of_version))

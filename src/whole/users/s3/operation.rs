@@ -1,7 +1,9 @@
 //! An [`Operation`] is a simulated S3 request together with its specification, against which the
 //! server's reply is checked.
 //!
-//! The specification consists of closures over the states of the store:
+//! The *history* is the sequence of states that the committed log has produced, and a *transition*
+//! is the step from one state to the next. The specification consists of closures that take a state
+//! or a transition. These methods add them:
 //!
 //! - `refuses` and the `needs_` methods give the errors that a state requires. If several apply, a
 //!   server may send any of them.
@@ -30,6 +32,7 @@ pub(super) const NOT_IMPLEMENTED: Refusal = (501, "NotImplemented");
 
 /// Returns a result for a state or transition, or `None` if the rule does not apply to it.
 type Rule<From, To> = Rc<dyn Fn(&From) -> Option<To>>;
+/// Returns whether a transition is a permitted side effect of the request.
 type SideEffect = Rc<dyn Fn(&Transition) -> bool>;
 
 pub(super) struct Operation {
@@ -43,9 +46,10 @@ pub(super) struct Operation {
     effect: Option<Rule<Transition, Expected>>,
     /// Further transitions that each attempt may cause, at any time.
     side_effects: Vec<SideEffect>,
-    /// Whether the store remembers the outcome for a retry.
+    /// Whether the store remembers the outcome, so that a retry gets the same reply.
     pub(super) is_remembered: bool,
-    /// Whether no other call can have the same effect.
+    /// Whether no other call can have the same effect, so that every transition that `effect`
+    /// recognizes must come from this request.
     pub(super) is_unique: bool,
     /// The object that the request downloads. If the object is public, any valid key may read it.
     pub(super) downloads: Option<Object>,
@@ -55,7 +59,9 @@ pub(super) struct Operation {
 #[derive(Clone, Default)]
 struct Requirements {
     is_anonymous: bool,
+    /// The access that the key needs, for each bucket. The request's own bucket comes first.
     rights: Vec<(&'static str, Access)>,
+    /// The rules that return the error which a state requires.
     rules: Vec<Rule<State, Refusal>>,
 }
 
@@ -74,7 +80,8 @@ impl Operation {
         }
     }
 
-    /// Begins an operation on a bucket, or on a path in it, with the right that its method needs.
+    /// Creates an operation on a bucket, or on a path in it. The bucket must exist, and the key
+    /// needs read access for a safe method such as `GET`, and otherwise write access.
     pub(super) fn within(bucket: &'static str, method: Method, path: &str) -> Self {
         let access = if method.is_safe() { Access::Read } else { Access::Write };
         let mut operation = Self::new(method, path);
@@ -82,12 +89,12 @@ impl Operation {
         operation
     }
 
-    /// Begins an operation on an object, with the right that its method needs.
+    /// Creates an operation on an object, with the same requirements as `within`.
     pub(super) fn on(method: Method, object: &Object) -> Self {
         Self::within(object.bucket, method, &object.name)
     }
 
-    /// Begins an operation that is sent without a signature.
+    /// Creates an operation that is sent without a signature.
     pub(super) fn anonymous(method: Method, path: &str) -> Self {
         let mut operation = Self::new(method, path);
         operation.request.sender = Sender::Anybody;
@@ -109,14 +116,17 @@ impl Operation {
         self.refuses_if(NO_SUCH_KEY, move |state| state.file(&name).is_none());
     }
 
-    /// Requires that `size`, the size of the result, is within the limit for one file. A quota may
-    /// also refuse the request. The history checks separately that no quota is exceeded.
+    /// Adds the refusals for a write that is too large. `size` returns how many bytes the write
+    /// results in for a given state, or `None` if that state has nothing to write.
+    ///
+    /// A size above the limit for one file must be refused. A size that would exceed the bucket's
+    /// quota may be refused. The history checks separately that no quota is ever exceeded.
     pub(super) fn needs_size(&mut self, size: impl Fn(&State) -> Option<u64> + 'static) {
         let size = Rc::new(size);
         let (bucket, _) = self.requirements.rights[0];
-        let added = Rc::clone(&size);
+        let size_for_quota = Rc::clone(&size);
         self.may_refuse_if((403, "QuotaExceeded"), move |state| {
-            added(state).is_some_and(|added| state.exceeds_quota(bucket, added))
+            size_for_quota(state).is_some_and(|added| state.exceeds_quota(bucket, added))
         });
         let exceeds = move |state: &State| size(state) > Some(state.usage.capacity.file_bytes);
         self.refuses_if((400, "EntityTooLarge"), exceeds);
@@ -195,16 +205,18 @@ impl Operation {
         // A success without a change needs a state that explains it. The key is checked in the
         // call's first state, because a revocation affects only the reads that begin later.
         let states = call.states();
-        let refusal = requirements.refusal_of_key(&states[0], key);
+        let key_refusal = requirements.refusal_of_key(&states[0], key);
         let explains = |state: &State| {
             let is_public = self.downloads.as_ref().is_some_and(|it| it.is_public(state));
-            refusal.is_none_or(|it| it == ACCESS_DENIED && is_public)
+            let is_authorized = key_refusal.is_none_or(|it| it == ACCESS_DENIED && is_public);
+            is_authorized
                 && requirements.rules.iter().all(|rule| rule(state).is_none())
                 && (self.answer)(state).is_some_and(|it| reply.matches(&it))
         };
         let Some(effect) = &self.effect else { return call.saw(reply, explains) };
         if states.iter().any(|state| explains(state)) {
-            // The reply does not reveal whether the write has changed anything.
+            // This write may have succeeded without a change, but it may also have made one. The
+            // reply does not reveal which, so permit a change up to the call's last state.
             self.allow_effect(call, key, states[states.len() - 1].index);
             return Ok(());
         }
@@ -216,24 +228,32 @@ impl Operation {
         })
     }
 
-    /// Tells the history that the request may take effect, at an index up to `last`.
+    /// Tells the history that the request may take effect once, at a log index up to `last`. `key`
+    /// is the ID of the access key that signed the request.
     pub(super) fn allow_effect(&self, call: &Call<'_>, key: &str, last: u64) {
         let Some(effect) = self.effect.clone() else { return };
         let requirements = self.requirements.clone();
         let key = key.to_owned();
-        call.may_change(move |it| {
-            it.after.index <= last && effect(it).is_some() && requirements.are_met(&it.before, &key)
+        call.may_change(move |transition| {
+            transition.after.index <= last
+                && effect(transition).is_some()
+                && requirements.are_met(&transition.before, &key)
         });
     }
 
+    /// Tells the history that each side effect may happen once for each of the `attempts`.
     pub(super) fn allow_side_effects(&self, call: &Call<'_>, attempts: u32) {
         for effect in (0..attempts).flat_map(|_| self.side_effects.clone()) {
             call.may_change(move |it| effect(it));
         }
     }
 
-    /// Checks that a unique request has taken effect exactly once if it succeeded, and otherwise
-    /// never. The history does that only for changes of files.
+    /// Checks that the request has taken effect exactly once if it succeeded, and otherwise never.
+    /// `since` has the transitions since the call began. Only an `is_unique` request can be
+    /// checked.
+    ///
+    /// The history detects a duplicate by itself only if a file changes, which an uploaded part,
+    /// for example, does not cause.
     pub(super) fn check_applied_once(&self, since: &[Rc<Transition>], reply: &Reply) -> Check {
         if !self.is_unique {
             return Ok(());
@@ -255,6 +275,7 @@ impl Requirements {
         self.refusals(state, key).next().is_none()
     }
 
+    /// Returns every error that applies in `state` to a request with the access key ID `key`.
     fn refusals(&self, state: &State, key: &str) -> impl Iterator<Item = Refusal> {
         self.rules.iter().filter_map(move |rule| rule(state)).chain(self.refusal_of_key(state, key))
     }
@@ -268,7 +289,7 @@ impl Requirements {
             return Some((403, "InvalidAccessKeyId"));
         };
         let granted = |bucket: &str| key.grants.get(bucket).max(key.grants.get("*"));
-        let lacks = self.rights.iter().any(|(bucket, access)| granted(bucket) < Some(access));
-        lacks.then_some(ACCESS_DENIED)
+        let lacks_right = self.rights.iter().any(|(bucket, access)| granted(bucket) < Some(access));
+        lacks_right.then_some(ACCESS_DENIED)
     }
 }

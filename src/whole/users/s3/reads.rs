@@ -1,6 +1,6 @@
 //! The simulation's model of the S3 operations that read an object, a range or a part of it, or its
 //! attributes. Each operation is a random request, together with the responses that are correct for
-//! it.
+//! it. `now` is always the latest state of the store.
 
 use std::ops::Range;
 
@@ -33,6 +33,7 @@ enum Wanted {
 impl Wanted {
     /// Draws the bytes to read from an object of this size, and adds them to `request`.
     fn random(rng: &mut Rng, size: u64, request: &mut Request) -> Self {
+        // The offset and the length may reach beyond the end of the object.
         let first = rng.below(size + 2);
         let length = rng.below(size + 2);
         let (wanted, range) = match rng.below(8) {
@@ -50,6 +51,7 @@ impl Wanted {
         wanted
     }
 
+    /// Returns the offsets of the wanted bytes in `file`, or the error if the file lacks them.
     fn range(self, file: &File) -> Result<Range<u64>, Refusal> {
         let size = file.size();
         let range = match self {
@@ -93,11 +95,11 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     let has_range = matches!(wanted, Wanted::Between(..) | Wanted::Last(_));
     let if_range = (has_range && rng.chance(0.2)).then(|| random_etag(rng, file));
     let wants_checksum = rng.chance(0.5);
-    let as_type = rng.chance(0.1).then_some("text/csv");
+    let type_override = rng.chance(0.1).then_some("text/csv");
     if let Some(etag) = &if_range {
         request.header("if-range", etag);
     }
-    if let Some(content_type) = as_type {
+    if let Some(content_type) = type_override {
         request.parameter("response-content-type", content_type);
     }
     if wants_checksum {
@@ -110,14 +112,15 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
         get.refuses(move |state| wanted.range(state.file(&name)?).err());
     }
 
-    reading(get, rng, now, object, move |file| {
+    with_read_outcome(get, rng, now, object, move |file| {
         // If the ETag in `If-Range` is outdated, the whole object is sent.
         let has_changed = if_range.as_ref().is_some_and(|it| *it != etag(file));
         let wanted = if has_changed { Wanted::Whole } else { wanted };
         let Range { start, end } = wanted.range(file)?;
+
         let is_partial = !matches!(wanted, Wanted::Whole) && start < end;
         let range = is_partial.then(|| format!("bytes {start}-{}/{}", end - 1, file.size()));
-        let content_type = as_type.or(file.attributes.content_type.as_deref());
+        let content_type = type_override.or(file.attributes.content_type.as_deref());
         let checksum = if wants_checksum { wanted.checksum(file) } else { None };
         let sent = if is_head { 0..0 } else { start as usize..end as usize };
         Ok(with_headers(Expected::status(if is_partial { 206 } else { 200 }), file)
@@ -145,13 +148,13 @@ fn with_headers(mut expected: Expected, file: &File) -> Expected {
     expected.with("etag", etag(file)).with_all(METADATA, metadata)
 }
 
-/// `GetObjectAttributes`.
+/// Generates a `GetObjectAttributes` operation.
 pub(super) fn attributes(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     let mut get = Operation::on(Method::GET, &object);
     get.request.parameter("attributes", "");
     get.request.header("x-amz-object-attributes", "ETag,Checksum,ObjectParts,ObjectSize");
-    reading(get, rng, now, object, |file| {
+    with_read_outcome(get, rng, now, object, |file| {
         let checksum = Wanted::Whole.checksum(file);
         Ok(Expected::status(200)
             .with("ETag", etag(file).trim_matches('"'))
@@ -163,7 +166,7 @@ pub(super) fn attributes(rng: &mut Rng, now: &State) -> Operation {
 
 /// Adds random preconditions and the expected outcome to an operation that reads an object. `read`
 /// gives the reply if the preconditions hold.
-fn reading(
+fn with_read_outcome(
     mut operation: Operation,
     rng: &mut Rng,
     now: &State,
@@ -172,7 +175,10 @@ fn reading(
 ) -> Operation {
     let conditions = Conditions::random(rng, now.file(&object.name), "", &mut operation.request);
     operation.needs_object(&object);
-    let outcome = move |state: &State| {
+
+    // Compute the reply or the error for a state. The result is `None` if the object is missing,
+    // which `needs_object` covers.
+    let outcome_in = move |state: &State| {
         let file = state.file(&object.name)?;
         let outcome = if conditions.is.iter().any(|it| !it.includes(file)) {
             Err(PRECONDITION_FAILED)
@@ -183,7 +189,7 @@ fn reading(
         };
         Some(outcome.map(|it| it.with("last-modified", http_date(modified(file)))))
     };
-    let answer = outcome.clone();
-    operation.refuses(move |state| outcome(state)?.err());
+    let answer = outcome_in.clone();
+    operation.refuses(move |state| outcome_in(state)?.err());
     operation.answers(move |state| answer(state)?.ok())
 }

@@ -51,6 +51,8 @@ impl Reply {
     pub(super) fn new(response: &http::Response<Bytes>, is_to_retry: bool) -> Self {
         let mut fields = Fields::new();
         let body = response.body().clone();
+
+        // Sort the headers by name, so that the entries of `METADATA` have a predictable order.
         let headers = response.headers().iter().map(|(name, value)| (name.as_str(), value));
         for (name, value) in BTreeMap::from_iter(headers) {
             let value = String::from_utf8_lossy(value.as_bytes());
@@ -60,6 +62,7 @@ impl Reply {
             };
             fields.entry(name.to_owned()).or_default().push(value);
         }
+
         if body.starts_with(b"<?xml") {
             read_elements(&String::from_utf8_lossy(&body), &mut fields);
         }
@@ -67,6 +70,7 @@ impl Reply {
         Self { status: response.status().as_u16(), fields, body, is_to_retry }
     }
 
+    /// Returns all values of a field, in the order in which they occur.
     pub(super) fn all(&self, field: &str) -> &[String] {
         self.fields.get(field).map_or(&[], Vec::as_slice)
     }
@@ -76,6 +80,7 @@ impl Reply {
         self.all(field).last().map_or("", String::as_str)
     }
 
+    /// Returns the status and the S3 error code, which is empty if there is none.
     pub(super) fn summary(&self) -> (u16, &str) {
         (self.status, self.last("Code"))
     }
@@ -84,8 +89,10 @@ impl Reply {
         self.status < 400
     }
 
-    /// Returns whether the reply states the request's outcome. Otherwise, an SDK tries again. For a
-    /// `HEAD`, a timeout is a 400 without a code.
+    /// Returns whether the reply states the request's outcome, so that an SDK does not retry.
+    ///
+    /// An SDK retries after a `RequestTimeout`, and after any 5xx except 501 (not implemented). The
+    /// reply to a `HEAD` has no body, so its `RequestTimeout` appears as a 400 without a code.
     pub(super) fn is_final(&self) -> bool {
         !matches!(self.summary(), (500 | 502.., _) | (400, "RequestTimeout" | ""))
     }
@@ -95,10 +102,12 @@ impl Reply {
         self.status == status && (self.body.is_empty() || self.last("Code") == code)
     }
 
+    /// Returns whether the reply has the expected status, fields and body.
     pub(super) fn matches(&self, expected: &Expected) -> bool {
-        let has = |(name, values): (&String, &Vec<_>)| self.all(name) == values || self.omits(name);
+        let has_field =
+            |(name, values): (&String, &Vec<_>)| self.all(name) == values || self.omits(name);
         self.status == expected.status
-            && expected.fields.iter().all(has)
+            && expected.fields.iter().all(has_field)
             && expected.body.as_ref().is_none_or(|body| *body == self.body)
     }
 
@@ -110,9 +119,10 @@ impl Reply {
         self.status == first.status && names.all(|it| it == "content-length" || is_alike(it))
     }
 
-    /// Returns whether `field` is a checksum that this reply lacks, and may lack. The store does
-    /// not remember the checksum of a copied or multipart object, so a retry gets it only while the
-    /// object still exists.
+    /// Returns whether `field` is a checksum that is missing from the reply to a retry, which is
+    /// allowed. The outcome that the store keeps for retries does not include the checksum of a
+    /// copied or multipart object, so a retry gets that checksum only while the object still
+    /// exists.
     fn omits(&self, field: &str) -> bool {
         self.is_to_retry && field.starts_with("Checksum") && self.all(field).is_empty()
     }
@@ -147,12 +157,17 @@ impl Expected {
 /// Adds the text of each XML element that has no children to `fields`, under the element's path.
 fn read_elements(document: &str, fields: &mut Fields) {
     let mut path = Vec::new();
+    // The text after the latest opening tag. If a closing tag comes next, the element has no
+    // children, and this text is its value.
     let mut leaf = None::<&str>;
     let tags = document.split('<').filter_map(|it| it.split_once('>'));
     // The first two tags are the declaration and the root.
     for (tag, text) in tags.skip(2) {
         if !tag.starts_with('/') {
-            path.extend(tag.split(' ').next());
+            // An opening tag. The element's name ends where its attributes begin.
+            if let Some(name) = tag.split(' ').next() {
+                path.push(name);
+            }
             leaf = Some(text);
             continue;
         }

@@ -27,6 +27,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 #[derive(Default)]
 pub(super) struct Request {
     pub(super) method: Method,
+    /// The percent-encoded path and query.
     target: String,
     headers: BTreeMap<String, String>,
     pub(super) body: Bytes,
@@ -37,6 +38,7 @@ pub(super) struct Request {
     pub(super) sender: Sender,
 }
 
+/// The kind of client that sends a request.
 #[derive(Default, PartialEq)]
 pub(super) enum Sender {
     #[default]
@@ -54,12 +56,13 @@ pub(super) struct Invocation {
     id: Option<Uuid>,
     key: AccessKey,
     signing: Signing,
-    /// Whether the bucket is named by the host, and not by the path.
+    /// Whether the bucket goes into the host name (virtual-hosted style) instead of the path.
     is_host_style: bool,
     /// How many attempts may have reached a server.
     pub(super) attempts: u32,
 }
 
+/// How a request is signed. All methods use Signature Version 4, unless their name says version 2.
 #[derive(Clone, Copy, Debug)]
 enum Signing {
     Header,
@@ -74,7 +77,7 @@ enum Signing {
 }
 
 impl Request {
-    /// `path` is empty, a bucket, or a bucket and a key.
+    /// Creates a request for `path`, which is empty, `BUCKET` or `BUCKET/KEY`.
     pub(super) fn new(method: Method, path: &str) -> Self {
         Self { method, target: format!("/{}", encode(path)), ..Self::default() }
     }
@@ -114,6 +117,7 @@ impl fmt::Display for Request {
 impl Invocation {
     /// Prepares a call, with a random signing method that suits the request.
     pub(super) fn new(rng: &mut Rng, request: &Request, key: &AccessKey) -> Self {
+        // Use Signature Version 2 only for a request on an object, without headers or a query.
         let is_bare = request.headers.is_empty() && !request.target.contains('?');
         let fits_version_2 = is_bare && request.target.matches('/').count() > 1;
         let signing = match rng.below(12) {
@@ -126,9 +130,11 @@ impl Invocation {
             7..10 if request.checksum.is_some() => Signing::UnsignedChunks,
             _ => Signing::Header,
         };
-        let is_url =
+
+        // A presigned URL or a browser's request is not sent by an SDK, so it has no invocation ID.
+        let is_without_sdk =
             matches!(signing, Signing::Presigned | Signing::PresignedVersion2 | Signing::Browser);
-        let id = if is_url { None } else { Some(rng.uuid()) };
+        let id = if is_without_sdk { None } else { Some(rng.uuid()) };
         let is_host_style = !is_bare && rng.chance(0.2);
         Self { id, key: key.clone(), signing, is_host_style, attempts: 0 }
     }
@@ -157,12 +163,16 @@ impl Invocation {
             let summary = outcome.as_ref().map(Reply::summary);
             let signing = self.signing;
             cluster.note(format_args!("{request} ({signing:?} #{}): {summary:?}", self.attempts));
+
             if !matches!(outcome, Err(NoAnswer::NotSent)) {
                 self.attempts += 1;
             }
             if let Some(reply) = outcome.ok().filter(Reply::is_final) {
                 return Some(reply);
             }
+
+            // Retry only if the request cannot take effect twice: the servers can deduplicate it by
+            // its ID, it only reads, or no attempt has reached a server yet.
             let may_retry = self.has_id() || request.method.is_safe() || self.attempts == 0;
             if !may_retry || cluster.now() > deadline {
                 break;
@@ -181,53 +191,57 @@ impl Invocation {
             }
             _ => (host.to_owned(), request.target.clone()),
         };
-        let mut it = signer::Request::with_key(request.method.as_str(), &target, key, time);
-        it = it.header("host", host).body(&request.body);
-        it = request.headers.iter().fold(it, |it, (name, value)| it.header(name, value));
+        let mut builder = signer::Request::with_key(request.method.as_str(), &target, key, time);
+        builder = builder.header("host", host).body(&request.body);
+        for (name, value) in &request.headers {
+            builder = builder.header(name, value);
+        }
 
         // The SDKs send these headers, by which a server recognizes a retry.
         if let Some(id) = self.id {
             let attempt = format!("attempt={}; max={MAX_ATTEMPTS}", self.attempts + 1);
-            it = it.header("amz-sdk-invocation-id", id.to_string());
-            it = it.header("amz-sdk-request", attempt);
+            builder = builder.header("amz-sdk-invocation-id", id.to_string());
+            builder = builder.header("amz-sdk-request", attempt);
         }
 
         // A chunked body has its checksum in a trailer, and any other body in a header.
         let checksum = request.checksum.as_ref().map(|it| (it.algorithm.header(), &it.value));
         if matches!(self.signing, Signing::SignedChunks | Signing::UnsignedChunks) {
-            it = it.header("content-encoding", "aws-chunked");
+            builder = builder.header("content-encoding", "aws-chunked");
         } else if let Some((name, value)) = &checksum {
-            it = it.header(name, value);
+            builder = builder.header(name, value);
         }
         let trailer = checksum.map(|(name, value)| format!("{name}:{value}"));
-        let chunk = (request.body.len() / 3).clamp(16, 64 << 10);
+        let chunk_size = (request.body.len() / 3).clamp(16, 64 << 10);
 
+        // Presigned URLs and forms are valid for 600 seconds.
         let signed = match self.signing {
-            Signing::Header => it,
-            Signing::UnsignedPayload => it.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
-            Signing::Presigned => it.presigned(600),
-            Signing::SignedChunks => it.in_signed_chunks(chunk, trailer.as_deref()),
-            Signing::UnsignedChunks => it.in_chunks(chunk, &trailer.unwrap_or_default()),
-            Signing::Version2 => it.signed_v2(),
-            Signing::PresignedVersion2 => it.presigned_v2(600),
+            Signing::Header => builder,
+            Signing::UnsignedPayload => builder.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
+            Signing::Presigned => builder.presigned(600),
+            Signing::SignedChunks => builder.in_signed_chunks(chunk_size, trailer.as_deref()),
+            Signing::UnsignedChunks => builder.in_chunks(chunk_size, &trailer.unwrap_or_default()),
+            Signing::Version2 => builder.signed_v2(),
+            Signing::PresignedVersion2 => builder.presigned_v2(600),
             Signing::Browser => match &request.sender {
                 Sender::Form { key, most_bytes } => {
                     let any = r#"["starts-with","$bucket",""],["starts-with","$key",""]"#;
                     let policy = format!(r#"{any},["content-length-range",0,{most_bytes}]"#);
-                    it.in_form(&[("key", key)], &policy, 600)
+                    builder.in_form(&[("key", key)], &policy, 600)
                 }
-                Sender::Sdk | Sender::Anybody => it.anonymous(),
+                Sender::Sdk | Sender::Anybody => builder.anonymous(),
             },
         };
 
         const VALID: &str = "invariant: the target and the headers are encoded";
-        // The simulated clients have a newer version of `http` than the server.
+        // Copy the signed request into another `http::Request`. The signer uses the server's
+        // version of the `http` crate, and the simulated clients use a newer one.
         let (head, body) = signed.finish().expect(VALID).into_parts();
-        let request = http::Request::builder().method(&request.method).uri(head.uri.to_string());
-        let request = head
-            .headers
-            .iter()
-            .fold(request, |it, (name, value)| it.header(name.as_str(), value.as_bytes()));
-        request.body(body.into()).expect(VALID)
+        let mut converted =
+            http::Request::builder().method(&request.method).uri(head.uri.to_string());
+        for (name, value) in &head.headers {
+            converted = converted.header(name.as_str(), value.as_bytes());
+        }
+        converted.body(body.into()).expect(VALID)
     }
 }

@@ -21,10 +21,12 @@ use crate::random::Rng;
 
 const DAY: u64 = 24 * 60 * 60;
 
-/// A subresource, the document to put there, and the change that this makes to the settings.
-/// Without a document, the setting is deleted.
+/// A change of one setting. The fields are the subresource (such as `cors` in `?cors`), the
+/// document to put there or `None` to delete the setting, and a function that makes the same change
+/// to the model's settings.
 type Setting = (&'static str, Option<String>, Rc<dyn Fn(&mut BucketSettings)>);
 
+/// Draws an operation on the settings of a bucket. `now` is the latest state of the store.
 pub(super) fn any(rng: &mut Rng, now: &State, key: &AccessKey) -> Operation {
     let bucket = random_bucket(rng);
     let setting: Setting = match rng.below(20) {
@@ -40,28 +42,33 @@ pub(super) fn any(rng: &mut Rng, now: &State, key: &AccessKey) -> Operation {
     set(now, bucket, covers(&key.admin, bucket), setting)
 }
 
-/// Puts or deletes a setting. A request that changes nothing succeeds even without admin rights, or
-/// at a feature level without bucket settings.
+/// Generates the operation that puts or deletes a setting. A request that changes nothing succeeds
+/// even without admin rights, or at a feature level without bucket settings.
 fn set(now: &State, bucket: &'static str, is_admin: bool, setting: Setting) -> Operation {
     let (subresource, document, change) = setting;
     let method = if document.is_some() { Method::PUT } else { Method::DELETE };
     let status = if document.is_some() && subresource != "policy" { 200 } else { 204 };
     let mut set = Operation::within(bucket, method, bucket);
-    let meant = Rc::clone(&change);
     set.request.parameter(subresource, "").body = document.unwrap_or_default().into();
+
+    let expected_change = Rc::clone(&change);
     let changes_nothing = move |state: &State| {
         let mut settings = state.settings(bucket);
         change(&mut settings);
         settings == state.settings(bucket)
     };
-    let is_answered = changes_nothing.clone();
+    let is_already_set = changes_nothing.clone();
+
     set.may_refuse_if(NOT_IMPLEMENTED, |state| !state.has_settings());
     set.refuses_if(ACCESS_DENIED, move |state| !is_admin && !changes_nothing(state));
-    set = set.makes(move |it| it.configures(bucket, &*meant).then(|| Expected::status(status)));
+    set = set.makes(move |it| {
+        it.configures(bucket, &*expected_change).then(|| Expected::status(status))
+    });
     set.is_remembered = is_admin && now.has_settings();
-    set.answers(move |state| is_answered(state).then(|| Expected::status(status)))
+    set.answers(move |state| is_already_set(state).then(|| Expected::status(status)))
 }
 
+/// Draws a policy that lets anybody read the objects under some prefix.
 fn policy(rng: &mut Rng, bucket: &str) -> Setting {
     let prefix = *rng.pick(&["", "a", "dir/"]);
     let document = json!({"Version": "2012-10-17", "Statement": {
@@ -77,10 +84,10 @@ fn policy(rng: &mut Rng, bucket: &str) -> Setting {
 fn lifecycle(rng: &mut Rng) -> Setting {
     let date = (EPOCH.as_secs() / DAY + u64::from(rng.chance(0.2))) * DAY;
     let prefix = *rng.pick(&["", "", "a"]);
-    let (tags, tag) = random_tag(rng);
+    let (tags, tag_xml) = random_tag(rng);
     let document = format!(
         "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabled</Status>\
-         <Filter><And><Prefix>{prefix}</Prefix>{tag}</And></Filter>\
+         <Filter><And><Prefix>{prefix}</Prefix>{tag_xml}</And></Filter>\
          <Expiration><Date>{}</Date></Expiration></Rule></LifecycleConfiguration>",
         xml_date(date)
     );
@@ -92,6 +99,7 @@ fn lifecycle(rng: &mut Rng) -> Setting {
     ("lifecycle", Some(document), Rc::new(move |it| it.expiry = vec![rule.clone()]))
 }
 
+/// Draws a CORS rule that allows `GET` from one origin.
 fn cors(rng: &mut Rng) -> Setting {
     let origin = format!("https://{}.example.org", rng.below(100));
     let document = format!(
@@ -104,6 +112,7 @@ fn cors(rng: &mut Rng) -> Setting {
     ("cors", Some(document), Rc::new(move |it| it.cors = vec![rule.clone()]))
 }
 
+/// Returns the object ownership setting, which is how S3 enables or disables ACLs in a bucket.
 fn ownership(allows_acls: bool) -> Setting {
     let owner = if allows_acls { "ObjectWriter" } else { "BucketOwnerEnforced" };
     let rule = format!("<Rule><ObjectOwnership>{owner}</ObjectOwnership></Rule>");

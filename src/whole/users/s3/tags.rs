@@ -10,6 +10,7 @@ use super::reply::Expected;
 use crate::history::State;
 use crate::random::Rng;
 
+/// Draws an operation on the tags or the ACL of an object. `now` is the latest state of the store.
 pub(super) fn any(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     match rng.below(10) {
@@ -18,14 +19,14 @@ pub(super) fn any(rng: &mut Rng, now: &State) -> Operation {
         5 => {
             let mut delete = Operation::on(Method::DELETE, &object);
             delete.request.parameter("tagging", "");
-            amending(delete, now, object, 204, |it| set_tags(it, &Tags::new()))
+            with_attribute_change(delete, now, object, 204, |it| set_tags(it, &Tags::new()))
         }
         _ => {
             let mut put = Operation::on(Method::PUT, &object);
-            let (tags, tag) = random_tag(rng);
-            let document = format!("<Tagging><TagSet>{tag}</TagSet></Tagging>");
+            let (tags, tag_xml) = random_tag(rng);
+            let document = format!("<Tagging><TagSet>{tag_xml}</TagSet></Tagging>");
             put.request.parameter("tagging", "").body = document.into();
-            amending(put, now, object, 200, move |it| set_tags(it, &tags))
+            with_attribute_change(put, now, object, 200, move |it| set_tags(it, &tags))
         }
     }
 }
@@ -60,35 +61,44 @@ fn set_acl(now: &State, object: Object, is_public: bool) -> Operation {
     put.may_refuse_if((400, "AccessControlListNotSupported"), move |state| {
         is_public && !state.settings(bucket).public_acls
     });
-    amending(put, now, object, 200, move |it| it.set_public_acl(is_public))
+    with_attribute_change(put, now, object, 200, move |it| it.set_public_acl(is_public))
 }
 
 /// Adds the expected effect to an operation that applies `change` to an object's attributes. The
-/// modification time and the ETag must stay the same. At a feature level without tags and ACLs, a
-/// request for the default values succeeds without a change.
-fn amending(
+/// modification time and the ETag must stay the same. `status` is the status of a successful reply.
+///
+/// At a feature level without tags and ACLs, a request for the default values (no tags, or a
+/// private ACL) succeeds without a change, and any other request is refused.
+fn with_attribute_change(
     mut operation: Operation,
     now: &State,
     object: Object,
     status: u16,
     change: impl Fn(&mut Attributes) + 'static,
 ) -> Operation {
+    let supports_tags_and_acls = now.has_settings();
     let mut wanted = Attributes::default();
-    let has_level = now.has_settings();
     change(&mut wanted);
     let is_default = wanted == Attributes::default();
+
     operation.needs_object(&object);
     operation.refuses_if(NOT_IMPLEMENTED, move |state| !is_default && !state.has_settings());
-    operation = operation.makes(move |it| {
-        let old = it.before.file(&object.name)?;
-        let new = it.after.file(&object.name)?;
+    operation = operation.makes(move |transition| {
+        let old = transition.before.file(&object.name)?;
+        let new = transition.after.file(&object.name)?;
+
+        // The old ETag must be stored explicitly. A file without a stored ETag derives one from its
+        // revision, which this change increases.
         let mut attributes = old.attributes.clone();
         attributes.etag = Some(etag(old).trim_matches('"').to_owned());
         change(&mut attributes);
-        let is_meant = it.changes_exactly([&object.name])
+
+        let is_requested_change = transition.changes_exactly([&object.name])
             && (new.uuid, &new.content, &new.attributes) == (old.uuid, &old.content, &attributes);
-        is_meant.then(|| Expected::status(status))
+        is_requested_change.then(|| Expected::status(status))
     });
-    operation.is_remembered = has_level;
-    operation.answers(move |_| (is_default && !has_level).then(|| Expected::status(status)))
+    operation.is_remembered = supports_tags_and_acls;
+
+    let succeeds_without_change = is_default && !supports_tags_and_acls;
+    operation.answers(move |_| succeeds_without_change.then(|| Expected::status(status)))
 }

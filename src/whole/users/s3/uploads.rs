@@ -1,6 +1,10 @@
 //! The simulation's model of S3's multipart uploads. A simulated user sends, copies, replaces and
 //! lists parts, and then completes, aborts or abandons the upload. Each request is an `Operation`,
 //! which also specifies the correct responses.
+//!
+//! `refuses` gives the error that a state of the store requires, and `answers` the reply of a
+//! request that changes nothing. `makes` recognizes the *transition*, the step from one state to
+//! the next, that a request must cause.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -30,12 +34,14 @@ const MIN_PART: usize = 5 << 20;
 const UNIQUE_BYTES: usize = 16;
 const NO_SUCH_UPLOAD: Refusal = (404, "NoSuchUpload");
 
+/// A multipart upload that the user has begun.
 struct Upload {
     id: Uuid,
     object: Object,
     attributes: Attributes,
     algorithm: Option<Algorithm>,
-    /// Whether the checksum of the object is computed from those of its parts.
+    /// Whether the object's checksum is computed from the checksums of its parts, rather than from
+    /// its whole content.
     is_composite: bool,
     has_tried_to_complete: Cell<bool>,
 }
@@ -48,9 +54,11 @@ struct Source {
 }
 
 impl User<'_> {
+    /// Begins an upload, stores a few parts, and then lists, completes, aborts or abandons it.
     pub(super) async fn upload_in_parts(&mut self) -> Check {
         let Some(upload) = self.begin_upload().await? else { return Ok(()) };
         let history = &self.cluster.history;
+        // The content of each stored part, by part number.
         let mut parts = BTreeMap::new();
 
         // Parts before the last must have the minimum size, which is expensive. So only a few
@@ -64,9 +72,11 @@ impl User<'_> {
             }
         }
 
+        // Send or copy a few more parts. They may replace each other, but not the large first part.
         for _ in 0..self.rng.range(1..4) {
             let number = *self.rng.pick(&[1, 1, 2, 9999]) + u32::from(is_large);
-            // A snapshot keeps only larger parts on the disk, where they can be corrupted.
+            // Sometimes add 16 KiB. A snapshot keeps only larger parts on the disk, where the
+            // simulation can corrupt them.
             let size = names::size(self.rng) + *self.rng.pick(&[0, 0, 0, 16 << 10]);
             let content = self.rng.bytes(size);
             let stored = if self.rng.chance(0.6) {
@@ -99,6 +109,8 @@ impl User<'_> {
         Ok(())
     }
 
+    /// Sends a `CreateMultipartUpload`. Returns the upload, or `None` if the request did not
+    /// succeed.
     async fn begin_upload(&mut self) -> Check<Option<Rc<Upload>>> {
         let object = Object::random(self.rng);
         let algorithm = Algorithm::random(self.rng);
@@ -119,9 +131,9 @@ impl User<'_> {
 
         // The reply must name the upload that the request has created.
         let name = object.name.clone();
-        let begin = begin.makes(move |it| {
-            let mut uploads = it.after.uploads.values().map(|it| &it.upload.upload);
-            let new = uploads.find(|new| !it.before.uploads.contains_key(&new.id))?;
+        let begin = begin.makes(move |transition| {
+            let mut uploads = transition.after.uploads.values().map(|it| &it.upload.upload);
+            let new = uploads.find(|upload| !transition.before.uploads.contains_key(&upload.id))?;
             (new.name == name).then(|| Expected::status(200).with("UploadId", new.id.simple()))
         });
 
@@ -150,8 +162,9 @@ impl User<'_> {
         let algorithm = upload.algorithm.filter(|_| self.rng.chance(0.8));
         put.request.content(self.rng, content.clone(), algorithm);
         put.is_unique = content.len() >= UNIQUE_BYTES;
-        let put =
-            upload.storing(put, number, ("etag", Algorithm::header), move |_| Some(sent.clone()));
+        let put = upload.with_stored_part(put, number, ("etag", Algorithm::header), move |_| {
+            Some(sent.clone())
+        });
         Ok(self.call(put).await?.map(|_| content))
     }
 
@@ -160,17 +173,22 @@ impl User<'_> {
         let mut copy = upload.operation(Method::PUT);
         let now = self.cluster.history.latest();
         let mut source = Source { name: copy.random_source(self.rng, &now).name, range: None };
+
+        // Often copy only a range, which may end one byte beyond the source.
         if self.rng.chance(0.6) {
             let last = self.rng.below(now.file(&source.name).map_or(0, File::size) + 1);
             let first = self.rng.below(last + 1);
             copy.request.header("x-amz-copy-source-range", format!("bytes={first}-{last}"));
             source.range = Some(first as usize..last as usize + 1);
             let name = source.name.clone();
-            let is_short = move |it: &State| it.file(&name).is_some_and(|it| it.size() <= last);
-            copy.refuses_if((400, "InvalidRange"), is_short);
+            let is_too_short =
+                move |state: &State| state.file(&name).is_some_and(|file| file.size() <= last);
+            copy.refuses_if((400, "InvalidRange"), is_too_short);
         }
+
         let read = move |state: &State| source.read(state);
-        let copy = upload.storing(copy, number, ("ETag", Algorithm::element), read.clone());
+        let copy =
+            upload.with_stored_part(copy, number, ("ETag", Algorithm::element), read.clone());
         let Some(reply) = self.call(copy).await? else { return Ok(None) };
 
         // The source may have changed during the call. The ETag reveals which version was copied.
@@ -181,6 +199,7 @@ impl User<'_> {
 }
 
 impl Source {
+    /// Returns the bytes to copy, or `None` if the source is missing or too short in `state`.
     fn read(&self, state: &State) -> Option<Bytes> {
         let content = &state.file(&self.name)?.content;
         let range = self.range.clone().unwrap_or(0..content.len());
@@ -193,7 +212,7 @@ impl Upload {
         state.uploads.get(&self.id)?.parts.iter().find(|it| it.label.number == number)
     }
 
-    /// Begins an operation that needs the upload to be open.
+    /// Creates an operation on this upload, which must be refused once the upload has ended.
     fn operation(&self, method: Method) -> Operation {
         let mut operation = Operation::on(method, &self.object);
         let id = self.id;
@@ -202,10 +221,11 @@ impl Upload {
         operation
     }
 
-    /// Adds the expected effect to an operation that stores `content` as the part `number`.
+    /// Adds the part number and the expected effect to an operation that stores the part `number`.
+    /// `content` returns the part's bytes, which for a copy depend on the state of the store.
     /// `etag_field` and `checksum_field` name the fields of the reply that have the ETag and the
     /// checksum.
-    fn storing(
+    fn with_stored_part(
         self: &Rc<Self>,
         mut operation: Operation,
         number: u32,
@@ -214,17 +234,18 @@ impl Upload {
     ) -> Operation {
         let id = self.id;
         let this = Rc::clone(self);
-        let new = content.clone();
+        let new_content = content.clone();
         operation.request.parameter("partNumber", number);
 
         // The size limit applies to all parts together, without the part that this one replaces.
         operation.needs_size(move |state| {
             let parts = state.uploads.get(&id).into_iter().flat_map(|it| &it.parts);
             let others: u64 = parts.filter(|it| it.label.number != number).map(|it| it.size).sum();
-            Some(others + new(state)?.len() as u64)
+            Some(others + new_content(state)?.len() as u64)
         });
 
-        let stored = move |state: &State| {
+        // The expected reply for a state in which the part has the requested content.
+        let reply_if_stored = move |state: &State| {
             let part = this.part(state, number)?;
             let content = content(state)?;
             let etag = plain_etag(&content);
@@ -237,9 +258,10 @@ impl Upload {
         // Replacing a part with an equal one at the same instant leaves the state unchanged, so the
         // request may also succeed without a transition.
         let this = Rc::clone(self);
-        operation.answers(stored.clone()).makes(move |it| {
-            let is_new = this.part(&it.before, number) != this.part(&it.after, number);
-            if is_new { stored(&it.after) } else { None }
+        operation.answers(reply_if_stored.clone()).makes(move |transition| {
+            let is_new =
+                this.part(&transition.before, number) != this.part(&transition.after, number);
+            if is_new { reply_if_stored(&transition.after) } else { None }
         })
     }
 
@@ -262,8 +284,10 @@ impl Upload {
 
     fn abort(&self) -> Operation {
         let id = self.id;
-        self.operation(Method::DELETE).makes(move |it| {
-            let is_aborted = !it.after.uploads.contains_key(&id) && it.names.is_empty();
+        self.operation(Method::DELETE).makes(move |transition| {
+            // Unlike a completion, an abort ends the upload without changing any file.
+            let is_aborted =
+                !transition.after.uploads.contains_key(&id) && transition.names.is_empty();
             is_aborted.then(|| Expected::status(204))
         })
     }
@@ -283,6 +307,7 @@ impl Upload {
             if self.is_composite { it.composite(&contents) } else { it.checksum(&whole) }
         });
 
+        // Build the request, sometimes with the checksum and the size that the object must have.
         let mut complete = Operation::on(Method::POST, &self.object);
         let request = complete.request.parameter("uploadId", self.id.simple());
         let listed: String = parts.iter().map(|(number, it)| self.to_xml(*number, it)).collect();
@@ -301,15 +326,17 @@ impl Upload {
         let mut attributes = self.attributes.clone();
         attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
         let reply = Expected::status(200).with("ETag", quoted(attributes.etag.insert(etag)));
-        if self.has_tried_to_complete.replace(true) {
+        let is_repeated = self.has_tried_to_complete.replace(true);
+        if is_repeated {
             let this = Rc::clone(self);
             let reply = reply.clone();
             complete = complete.answers(move |it| this.is_completed(it).then(|| reply.clone()));
         }
         let reply = reply.with_checksum(Algorithm::element, checksum.as_ref());
         let name = self.object.name.clone();
-        complete.makes(move |it| {
-            has_attributes(it.writes(&name, &whole)?, attributes.clone()).then(|| reply.clone())
+        complete.makes(move |transition| {
+            let file = transition.writes(&name, &whole)?;
+            has_attributes(file, attributes.clone()).then(|| reply.clone())
         })
     }
 
@@ -320,11 +347,15 @@ impl Upload {
         parts: &BTreeMap<u32, Bytes>,
         conditions: Conditions,
     ) {
+        // Only the last part may be smaller than the minimum.
         let has_small_part = parts.values().rev().skip(1).any(|it| it.len() < MIN_PART);
         complete.refuses_if((400, "EntityTooSmall"), move |_| has_small_part);
+
         let id = self.id;
         let size = parts.values().map(|it| it.len() as u64).sum();
         complete.needs_size(move |state| state.uploads.get(&id).map(|_| size));
+
+        // The preconditions must hold, unless this upload has already been completed.
         let this = Rc::clone(self);
         complete.refuses(move |state| {
             if this.is_completed(state) {
@@ -332,6 +363,8 @@ impl Upload {
             }
             conditions.refusal(state.file(&this.object.name))
         });
+
+        // Each listed part must be stored with its ETag, unless the upload has been completed.
         for (&number, content) in parts {
             let this = Rc::clone(self);
             let etag = plain_etag(content);
@@ -347,6 +380,7 @@ impl Upload {
         state.file(&self.object.name).is_some_and(|it| it.uuid == self.id && !it.parts.is_empty())
     }
 
+    /// Returns the element that lists a part in the body of `CompleteMultipartUpload`.
     fn to_xml(&self, number: u32, content: &[u8]) -> String {
         let checksum = self.algorithm.map_or_else(String::new, |it| {
             format!("<{0}>{1}</{0}>", it.element(), it.checksum(content).value)

@@ -1,6 +1,9 @@
 //! The simulation's model of the S3 operations that put, append to, copy and rename an object. Each
 //! operation is a random request, together with the responses that are correct for it. `now` is
 //! always the latest state of the store.
+//!
+//! A *transition* is the change that one log entry makes. The closure that is passed to `makes`
+//! returns the expected reply if a transition is the requested change, and otherwise `None`.
 
 use http::Method;
 use jangada_files::Access;
@@ -14,6 +17,7 @@ use crate::history::{File, State};
 use crate::random::Rng;
 use crate::users::names;
 
+/// Generates a `PutObject` that creates or replaces an object.
 pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
     let object = if rng.chance(0.5) { Object::random_from(rng, now) } else { Object::random(rng) };
     let mut put = with_content(rng, now, &object, 0);
@@ -22,14 +26,14 @@ pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
     let mut attributes = random_attributes(rng, &mut put.request);
     attributes.etag = Some(plain_etag(&content));
     attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
-    put.makes(move |it| {
-        let file = it.writes(&object.name, &content)?;
-        has_attributes(file, attributes.clone()).then(|| stored(file, checksum.as_ref()))
+    put.makes(move |transition| {
+        let file = transition.writes(&object.name, &content)?;
+        has_attributes(file, attributes.clone()).then(|| write_reply(file, checksum.as_ref()))
     })
 }
 
-/// Appends at an offset, which must be the size of the object. An append at offset 0 may also
-/// create the object.
+/// Generates a `PutObject` that appends at an offset. The offset must equal the size of the object,
+/// and is sometimes wrong on purpose. An append at offset 0 may also create the object.
 pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     let offset = now.file(&object.name).map_or(0, File::size) + u64::from(rng.chance(0.1));
@@ -38,18 +42,20 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
     let content = append.request.body.clone();
     let checksum = append.request.checksum.clone();
     let name = object.name.clone();
+
     append.refuses(move |state| match state.file(&name) {
         Some(file) => (file.size() != offset).then_some((400, "InvalidWriteOffset")),
         None => (offset > 0).then_some(NO_SUCH_KEY),
     });
-    append.makes(move |it| {
-        let new = it.after.file(&object.name)?;
-        if !it.changes_exactly([&object.name]) {
+    append.makes(move |transition| {
+        let new = transition.after.file(&object.name)?;
+        if !transition.changes_exactly([&object.name]) {
             return None;
         }
-        let is_meant = match it.before.file(&object.name) {
+        let is_appended = match transition.before.file(&object.name) {
             None => new.content == content && new.attributes.etag == Some(plain_etag(&content)),
             Some(old) => {
+                // The file keeps its attributes, except those that describe the old content.
                 let mut kept = old.attributes.clone();
                 kept.etag = None;
                 kept.checksum = None;
@@ -58,11 +64,13 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
                     && has_attributes(new, kept)
             }
         };
-        is_meant.then(|| stored(new, checksum.as_ref()).with("x-amz-object-size", new.size()))
+        is_appended
+            .then(|| write_reply(new, checksum.as_ref()).with("x-amz-object-size", new.size()))
     })
 }
 
-/// Begins a `PutObject` with a random content, which is to be written at `offset`.
+/// Creates a `PutObject` with a random content, which is to be written at `offset`. The caller adds
+/// the expected effect.
 fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Operation {
     // Often write the same content again, as a job does that is run twice.
     let content = match now.file(&object.name) {
@@ -79,10 +87,11 @@ fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Ope
 }
 
 /// Returns the expected reply to a write that has produced `file`.
-fn stored(file: &File, checksum: Option<&Checksum>) -> Expected {
+fn write_reply(file: &File, checksum: Option<&Checksum>) -> Expected {
     Expected::status(200).with("etag", etag(file)).with_checksum(Algorithm::header, checksum)
 }
 
+/// Generates a `CopyObject`, which sometimes replaces the attributes or asks for a new checksum.
 pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
     let target = Object::random(rng);
     let algorithm = Algorithm::random(rng);
@@ -102,9 +111,9 @@ pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
 
     let name = source.name.clone();
     copy.needs_size(move |state| state.file(&name).map(File::size));
-    copy.makes(move |it| {
-        let old = it.before.file(&source.name)?;
-        let new = it.writes(&target.name, &old.content)?;
+    copy.makes(move |transition| {
+        let old = transition.before.file(&source.name)?;
+        let new = transition.writes(&target.name, &old.content)?;
         let checksum = algorithm.map(|it| it.checksum(&old.content));
 
         // The copy keeps the source's ETag and checksum, unless the request names an algorithm.
@@ -114,7 +123,7 @@ pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
             None => (old.attributes.etag.clone(), old.attributes.checksum.clone()),
         };
         // The tags come from the source even if the metadata is replaced. The ACL is not copied.
-        if it.before.has_settings() {
+        if transition.before.has_settings() {
             attributes.set_tags(&old.attributes.tags()).ok()?;
             attributes.set_public_acl(false);
         }
@@ -127,10 +136,13 @@ pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
     })
 }
 
+/// Generates a `RenameObject` within one bucket.
 pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
     let source = Object::random_from(rng, now);
     let target = Object::random_in(rng, source.bucket);
     let mut rename = Operation::on(Method::PUT, &target);
+
+    // Clients name the source as `KEY`, `/KEY` or `/BUCKET/KEY`.
     let key = source.key();
     let spelling = names::one_of(rng, &[key, &format!("/{key}"), &format!("/{}", source.name)]);
     rename.request.parameter("renameObject", "");
@@ -144,11 +156,11 @@ pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
 
     // Renaming an object to its own name succeeds without a change.
     let is_same_name = source.name == target.name;
-    rename.answers(move |_| is_same_name.then(|| Expected::status(200))).makes(move |it| {
-        let old = it.before.file(&source.name)?;
-        let new = it.after.file(&target.name)?;
-        let is_moved = it.changes_exactly([&source.name, &target.name])
-            && it.after.file(&source.name).is_none()
+    rename.answers(move |_| is_same_name.then(|| Expected::status(200))).makes(move |transition| {
+        let old = transition.before.file(&source.name)?;
+        let new = transition.after.file(&target.name)?;
+        let is_moved = transition.changes_exactly([&source.name, &target.name])
+            && transition.after.file(&source.name).is_none()
             && (new.uuid, &new.content, &new.attributes)
                 == (old.uuid, &old.content, &old.attributes);
         is_moved.then(|| Expected::status(200))
@@ -156,7 +168,8 @@ pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
 }
 
 impl Operation {
-    /// Draws the object that a request copies from, and sometimes conditions on it.
+    /// Draws and returns the object that this request copies from. Adds the source's header and its
+    /// requirements to the operation, sometimes with preconditions on the source.
     pub(super) fn random_source(&mut self, rng: &mut Rng, now: &State) -> Object {
         let source = Object::random_from(rng, now);
         let (start, end) = *rng.pick(&[("", ""), ("/", ""), ("", "?versionId=null")]);

@@ -19,6 +19,7 @@ use crate::violation::{Check, ensure};
 /// Compares what a watch reports with the history.
 struct Audit<'a> {
     cluster: &'a Cluster,
+    /// The watch covers the names that begin with this prefix.
     prefix: String,
     /// The indexes after which the watch may have begun, in ascending order. A watch "from now" has
     /// several candidates, and each reported change rules some of them out.
@@ -40,7 +41,8 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// Returns the next change of a watch that began after `start`, if that has happened yet.
+    /// Returns the change that the watch must report next, assuming that it began after the index
+    /// `start`. Returns `None` if no such change is committed yet.
     fn due_after(&self, start: u64) -> Option<Change> {
         let transitions = self.cluster.history.transitions_since(start);
         let changes = transitions.iter().flat_map(|it| &it.after.changes).map(Change::from);
@@ -54,7 +56,7 @@ impl<'a> Audit<'a> {
         self.due_after(*self.starts.last()?)
     }
 
-    /// Whether the watch has reported all changes up to this index.
+    /// Returns whether the watch has reported all changes up to this index.
     fn has_reached(&self, index: u64) -> bool {
         self.due().is_none_or(|due| due.index > index)
     }
@@ -78,23 +80,29 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
-    /// Checks a server's claim that it no longer has the changes up to `first`, or with `None`, up
-    /// to some index after the start. A run has so few changes that a server can lack them only if
-    /// it has started from a snapshot.
+    /// Checks that a server had reason to respond that the changes to be watched are gone. `first`
+    /// is the index up to which the server says that it lacks them, or `None` if it gave no index.
+    ///
+    /// A run has too few changes for a server to discard old ones. So a server can lack a change
+    /// only if it has skipped that log entry by starting from a snapshot.
     fn check_gone(&self, first: Option<u64>) -> Check {
         let history = &self.cluster.history;
         let start = self.starts[0];
         self.cluster.count("watches whose changes were gone");
-        let mut later =
+
+        // The indexes after the watch's start that the response may refer to.
+        let mut candidates =
             (start + 1..=history.committed()).filter(|it| first.is_none_or(|first| first == *it));
         ensure!(
-            later.any(|index| history.was_skipped(index)),
+            candidates.any(|index| history.was_skipped(index)),
             "changes_are_kept",
             "the changes after {start} are said to be gone, but no server has skipped any"
         );
         Ok(())
     }
 
+    /// Checks the HTTP status with which a server refused the watch. Only an outage and 410 (Gone)
+    /// are acceptable.
     fn check_refusal(&self, status: u16) -> Check {
         if status == 410 {
             return self.check_gone(None);

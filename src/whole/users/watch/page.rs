@@ -1,9 +1,11 @@
 //! Simulates a web page that reads a watch as an `EventSource` does, and resumes it with
 //! `Last-Event-ID`.
 //!
-//! Unlike a program with the client, the page knows which server it listens to. When the stream is
-//! silent, the page *probes* that server with `GET /readyz`. So it can tell a slow network from a
-//! server that responds to other requests, but leaves the watch waiting.
+//! An `Audit` compares the reported changes with the committed log. In addition, the page checks
+//! that a server does not stall a watch. Unlike a program that uses the production client, the page
+//! knows which server it listens to. When no bytes arrive for a while, the page *probes* that
+//! server with `GET /readyz`. If the probes get no response, the network may just be slow. If they
+//! do while the watch stays behind, the server is at fault.
 
 use std::time::Duration;
 
@@ -22,15 +24,15 @@ use crate::setup::READ_TOKEN;
 use crate::users::names::escape;
 use crate::violation::{Check, Violation, ensure};
 
-/// A server is probed after each silence of this length.
-const SILENCE: Duration = Duration::from_millis(500);
+/// The page probes the server whenever the stream has delivered no bytes for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many probes in a row a server may answer before it has sent the first event ID of a watch.
 const PROBES_WITHOUT_ID: usize = 2;
-/// How many probes in a row a server may answer while a committed change is unreported. A server
-/// notices within 6 s that it receives no changes.
+/// How many probes in a row a server may answer while a committed change is unreported. That many
+/// probes take at least 10 s, and a server notices within 6 s that it receives no changes.
 const PROBES_BEHIND: usize = 20;
-/// For how long a server may be unready with a watch still open. It must end its watches within 2
-/// s.
+/// How long a server may be unready with a watch still open. An unready server must end its watches
+/// within two seconds, and the rest is a margin.
 const LONG_UNREADY: Duration = Duration::from_millis(2500);
 /// The interval between probes of an unready server, which is short enough not to miss a moment of
 /// readiness. It is also the timeout of a probe.
@@ -41,6 +43,7 @@ const TICK: Duration = Duration::from_millis(40);
 struct Probes {
     /// How many probes in a row the server has answered while an ID or a change was overdue.
     answered: usize,
+    /// Whether the server has stayed unready for longer than `LONG_UNREADY`.
     was_long_unready: bool,
 }
 
@@ -84,14 +87,21 @@ async fn tab(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 impl Page<'_> {
+    /// Opens the watch at `server`, and checks its events until the stream ends or the page closes.
     async fn connect(&mut self, server: &Machine, request: Request<Bytes>) -> Check {
         let cluster = self.cluster;
         let began = self.cluster.history.committed();
-        let opened = timeout(10 * SILENCE, cluster.open(server, Port::Api, |_| request)).await;
+        let opened = timeout(10 * IDLE_TIMEOUT, cluster.open(server, Port::Api, |_| request)).await;
         let Ok(Ok(response)) = opened else { return Ok(()) };
         let status = response.status().as_u16();
         let mut body = response.into_body();
-        let starts = self.position.map_or(began..=cluster.history.committed(), |it| it..=it);
+
+        // Without a known position, the watch may begin at any index that was current while it
+        // opened.
+        let starts = match self.position {
+            Some(position) => position..=position,
+            None => began..=cluster.history.committed(),
+        };
         cluster.note(format_args!("a page watches at {server} from {starts:?}: {status}"));
         let mut audit = Audit::new(cluster, &self.prefix, starts);
         match status {
@@ -100,6 +110,7 @@ impl Page<'_> {
         }
     }
 
+    /// Reads and checks the events of an open stream, and probes the server while none arrive.
     async fn listen(
         &mut self,
         server: &Machine,
@@ -109,12 +120,14 @@ impl Page<'_> {
         let mut buffer = BytesMut::new();
         let mut probes = Probes::default();
         while self.cluster.now() < self.end {
-            let Ok(next) = timeout(SILENCE, body.next()).await else {
-                self.check_silence(server, audit, &mut probes).await?;
+            let Ok(next) = timeout(IDLE_TIMEOUT, body.next()).await else {
+                self.check_idle_stream(server, audit, &mut probes).await?;
                 continue;
             };
             let Ok(Some(bytes)) = next else { break };
             probes = Probes::default();
+
+            // An empty line ends each event.
             buffer.extend_from_slice(&bytes);
             while let Some(end) = buffer.windows(2).position(|pair| pair == b"\n\n") {
                 self.receive(&String::from_utf8_lossy(&buffer.split_to(end + 2)), audit)?;
@@ -153,8 +166,9 @@ impl Page<'_> {
         Ok(())
     }
 
-    /// Checks that the server is still allowed to be silent, and probes it once more.
-    async fn check_silence(
+    /// Handles a stream that has delivered nothing for `IDLE_TIMEOUT`. Fails if the earlier probes
+    /// show that the server is stalling the watch, and otherwise probes the server again.
+    async fn check_idle_stream(
         &self,
         server: &Machine,
         audit: &Audit<'_>,
@@ -181,8 +195,9 @@ impl Page<'_> {
         // A probe counts against the server only if it responds while an ID or a change is overdue.
         let began = self.cluster.now();
         let mut is_ready = self.probe(server).await;
-        let counts = is_ready.is_some() && (due.is_some() || !has_id);
-        probes.answered = if counts { probes.answered + 1 } else { 0 };
+        let has_responded = is_ready.is_some();
+        let is_overdue = due.is_some() || !has_id;
+        probes.answered = if has_responded && is_overdue { probes.answered + 1 } else { 0 };
 
         // Keep probing a server that is not ready, to learn whether it stays so for too long.
         while is_ready == Some(false) && !probes.was_long_unready {

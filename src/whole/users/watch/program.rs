@@ -13,25 +13,28 @@ use crate::cluster::Cluster;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
-/// How long a watch may take to report a change or to fail. It outlasts the silence after which
-/// the client leaves a server, and then the client's timeout.
+/// How long a watch may take to report a change or to fail. This covers the time after which the
+/// client gives up on a server that sends nothing, plus `CLIENT_TIMEOUT` for trying other servers.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(45);
-const TIMEOUT: Duration = Duration::from_secs(8);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The bootstrap ID of the cluster that a program has last watched. `Cluster::shared` holds it for
-/// the current cluster only, and `Cluster::lasting` across disasters.
+/// The bootstrap ID of the cluster that a program has last watched.
+///
+/// A run has two of these values. When a simulated disaster replaces the cluster with a new one,
+/// the value in `Cluster::shared` is reset, and the value in `Cluster::lasting` is kept.
 #[derive(Default)]
 struct Watched(Cell<Option<Uuid>>);
 
-/// Watches for some seconds, perhaps slowly, and then catches up.
+/// Watches for some seconds, perhaps as a slow consumer. Then checks that the watch catches up with
+/// all committed changes.
 pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let history = &cluster.history;
-    let client = cluster.client(rng).with_timeout(TIMEOUT);
+    let client = cluster.client(rng).with_timeout(CLIENT_TIMEOUT);
 
     // A position from the cluster before a disaster, or one beyond the log, must be refused.
-    let ever = cluster.lasting::<Watched>();
-    let in_era = cluster.shared::<Watched>();
-    if let (Some(old), None) = (ever.0.get(), in_era.0.get()) {
+    let watched_in_run = cluster.lasting::<Watched>();
+    let watched_in_cluster = cluster.shared::<Watched>();
+    if let (Some(old), None) = (watched_in_run.0.get(), watched_in_cluster.0.get()) {
         check_position_is_refused(cluster, &client.of_founding(old), history.committed()).await?;
     } else if rng.chance(0.1) {
         check_position_is_refused(cluster, &client, history.committed() + 1_000_000).await?;
@@ -40,31 +43,35 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let prefix = random_prefix(rng);
     let from = random_start(cluster, rng);
     let began = history.committed();
-    let opening = Audit::new(cluster, &prefix, [from.unwrap_or(began)]);
+    let audit_of_opening = Audit::new(cluster, &prefix, [from.unwrap_or(began)]);
     let mut watch = match client.watch(from, &prefix).await {
         Ok(watch) => watch,
-        Err(error) => return explain(error, &opening),
+        Err(error) => return check_failure(error, &audit_of_opening),
     };
+
     // Without a given position, the watch may begin at any index that was current while it opened.
-    let starts = from.map_or(began..=history.committed(), |from| from..=from);
+    let starts = match from {
+        Some(from) => from..=from,
+        None => began..=history.committed(),
+    };
     cluster.note(format_args!("a program watches `{prefix}` from {starts:?}"));
     let mut audit = Audit::new(cluster, &prefix, starts);
 
     let end = cluster.now() + rng.millis(2000..12_000);
-    let slowness = *rng.pick(&[1, 1, 100, 3000]);
+    let longest_pause = *rng.pick(&[1, 1, 100, 3000]);
     while cluster.now() < end {
         // Cancelling a wait must not lose a change.
         let waited = timeout(rng.millis(1..3000), advance(&mut watch, &mut audit)).await;
         if let Some(founding) = watch.founding() {
-            ever.0.set(Some(founding));
-            in_era.0.set(Some(founding));
+            watched_in_run.0.set(Some(founding));
+            watched_in_cluster.0.set(Some(founding));
         }
         // A wait that has timed out leaves the watch open.
         let goes_on = waited.unwrap_or(Ok(true))?;
         if !goes_on {
             return Ok(());
         }
-        sleep(rng.millis(0..slowness)).await;
+        sleep(rng.millis(0..longest_pause)).await;
     }
 
     // In the end, the watch must report every change that is committed by now, or fail.
@@ -86,12 +93,12 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
 async fn advance(watch: &mut Watch<'_>, audit: &mut Audit<'_>) -> Check<bool> {
     match watch.next().await {
         Ok(change) => audit.report(&change).map(|()| true),
-        Err(error) => explain(error, audit).map(|()| false),
+        Err(error) => check_failure(error, audit).map(|()| false),
     }
 }
 
 /// Checks that a watch has reason to fail with this error.
-fn explain(error: Error, audit: &Audit<'_>) -> Check {
+fn check_failure(error: Error, audit: &Audit<'_>) -> Check {
     audit.cluster.note(format_args!("a watch of `{}` ends: {error}", audit.prefix));
     match error {
         Error::Gone { first } => audit.check_gone(Some(first))?,
