@@ -71,6 +71,27 @@ impl End {
     }
 }
 
+/// Returns the callback that publishes the server's result through `end_sender`. An error counts as
+/// a failure to start unless `has_started` is set by then.
+fn end_callback(
+    proof: Arc<Proof>,
+    has_started: Arc<AtomicBool>,
+    end_sender: ordered::Sender<Option<Result<(), NodeError>>>,
+) -> impl FnOnce(Result<(), ServerError>) {
+    move |result: Result<(), ServerError>| {
+        // If the state differs from that of other nodes, discard the state hashes that this run
+        // has recorded. They would make the replay check refuse the correct binary later.
+        if let Err(ServerError::Storage { error, .. }) = &result
+            && (matches!(**error, StorageError::Diverged(_)) || proof.is_refuted())
+        {
+            proof.discard();
+        }
+        let to_node_error =
+            if has_started.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
+        end_sender.send_replace(Some(result.map_err(to_node_error)));
+    }
+}
+
 impl<M: AnyMachine> Node<M> {
     /// Starts the server and its replay check, and waits until the data directory has been read.
     ///
@@ -115,19 +136,7 @@ impl<M: AnyMachine> Node<M> {
             }
         };
 
-        let proof_at_end = proof.clone();
-        let on_end = move |result: Result<(), ServerError>| {
-            // If the state differs from that of other nodes, discard the state hashes that this run
-            // has recorded. They would make the replay check refuse the correct binary later.
-            if let Err(ServerError::Storage { error, .. }) = &result
-                && (matches!(**error, StorageError::Diverged(_)) || proof_at_end.is_refuted())
-            {
-                proof_at_end.discard();
-            }
-            let to_node_error =
-                if has_started.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
-            end_sender.send_replace(Some(result.map_err(to_node_error)));
-        };
+        let on_end = end_callback(proof.clone(), has_started, end_sender);
 
         // Run the server on its own thread, or as a local task if the environment has no threads.
         let stop = if environment.threads.spawner().is_some() {

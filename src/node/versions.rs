@@ -196,21 +196,26 @@ pub(crate) async fn raise(
             (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
                 continue;
             }
-            (Ok(done), _) => Missed::Refused(match wire::refusal_of(&done.answer) {
-                Some(reason) => format!(
-                    "{reason}. The cluster keeps serving at version {} of `{machine}`: fix the \
-                     data or the migration, and raise the version again",
-                    next - 1
-                ),
-                None => {
-                    format!("the leader's binary does not support version {next}: upgrade it first")
-                }
-            }),
+            (Ok(done), _) => Missed::Refused(explain_refusal(&done.answer, machine, next)),
             (Err(why), maybe_applied) => missed_because(why.to_string(), maybe_applied),
         };
         return Some(Err(missed));
     }
     Some(Ok(()))
+}
+
+/// Returns why the raise to version `next` was refused, given the `answer` to its log entry.
+fn explain_refusal(answer: &[u8], machine: &str, next: u32) -> String {
+    match wire::refusal_of(answer) {
+        Some(reason) => format!(
+            "{reason}. The cluster keeps serving at version {} of `{machine}`: fix the \
+             data or the migration, and raise the version again",
+            next - 1
+        ),
+        None => {
+            format!("the leader's binary does not support version {next}: upgrade it first")
+        }
+    }
 }
 
 /// Activates the newest edition that all members support, unless it is active already.

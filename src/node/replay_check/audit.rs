@@ -207,27 +207,8 @@ fn compare(
     let other_hashes: BTreeMap<_, _> =
         other_scans.into_iter().filter_map(|(id, scan)| Some((id, scan.hash?))).collect();
 
-    // Sets the warning, and logs it only if it has changed.
-    let warn = |warning: String| {
-        let previous = lock(&audit.warning).replace(warning.clone());
-        if previous.as_ref() != Some(&warning) {
-            // Finding: not_ready
-            log::error!(server = handle.id().0; "{warning}");
-        }
-    };
-
-    // If this node's scan has failed while others have succeeded, suspect its database.
     let Some(own_hash) = own_hash else {
-        let error = lock(&audit.scan_error).clone();
-        if let Some(error) = error
-            && !other_hashes.is_empty()
-        {
-            warn(format!(
-                "{error}. Other nodes can read all their records, so this database may be \
-                 corrupted. Stop the node, move `machine/` out of its data directory, and restart \
-                 it, so that it builds another"
-            ));
-        }
+        warn_of_failed_scan(audit, handle, &other_hashes);
         return;
     };
 
@@ -253,17 +234,10 @@ fn compare(
         ),
         Verdict::Disputed(ids) if leader.is_some_and(|it| ids.contains(&it)) => {
             let are_voters_missing = other_hashes.len() + 1 < voters;
-            let advice = if are_voters_missing {
-                "Do not remove any data. Start the voters that are down, so that a majority \
-                    can decide which node is right"
-            } else {
-                "`apply` or `migrate` may use a clock or a random number, or the records \
-                    may need `DiskMachine::normalize`. Fix that, transfer the leadership to the \
-                    node whose data you trust, and run `jangada snapshot`. Then start each follower \
-                    in turn with an empty data directory, so that it copies the leader's state. \
-                    Keep the old directories until you have checked the result"
-            };
-            warn(format!("{}, and no majority agrees. {advice}", describe_difference(&ids)));
+            let advice = advice_for_dispute(are_voters_missing);
+            let warning =
+                format!("{}, and no majority agrees. {advice}", describe_difference(&ids));
+            set_warning(audit, handle, &warning);
             return;
         }
         Verdict::Agrees | Verdict::Disputed(_) => {
@@ -275,6 +249,49 @@ fn compare(
     // The state machine's thread finds the failure in `check_state`, and stops the node.
     audit.failure.get_or_init(|| failure);
     handle.request_state_check();
+}
+
+/// Handles a failure of this node's scan. If other nodes' scans have succeeded, it warns that this
+/// node's database may be corrupted.
+fn warn_of_failed_scan(
+    audit: &Audit,
+    handle: &ReplicaHandle,
+    other_hashes: &BTreeMap<ServerId, u64>,
+) {
+    let error = lock(&audit.scan_error).clone();
+    if let Some(error) = error
+        && !other_hashes.is_empty()
+    {
+        let warning = format!(
+            "{error}. Other nodes can read all their records, so this database may be \
+             corrupted. Stop the node, move `machine/` out of its data directory, and restart \
+             it, so that it builds another"
+        );
+        set_warning(audit, handle, &warning);
+    }
+}
+
+/// Sets the warning that makes this node unready, and logs it only if it has changed.
+fn set_warning(audit: &Audit, handle: &ReplicaHandle, warning: &str) {
+    let previous = lock(&audit.warning).replace(warning.to_owned());
+    if previous.as_deref() != Some(warning) {
+        // Finding: not_ready
+        log::error!(server = handle.id().0; "{warning}");
+    }
+}
+
+/// Returns what the operator should do if the records differ and no majority agrees.
+fn advice_for_dispute(are_voters_missing: bool) -> &'static str {
+    if are_voters_missing {
+        "Do not remove any data. Start the voters that are down, so that a majority \
+         can decide which node is right"
+    } else {
+        "`apply` or `migrate` may use a clock or a random number, or the records \
+         may need `DiskMachine::normalize`. Fix that, transfer the leadership to the \
+         node whose data you trust, and run `jangada snapshot`. Then start each follower \
+         in turn with an empty data directory, so that it copies the leader's state. \
+         Keep the old directories until you have checked the result"
+    }
 }
 
 #[cfg(test)]

@@ -123,16 +123,7 @@ impl<M: AnyMachine> Records<M> {
 
         // Tell the server's thread which program this is. `rollout` tracks the programs of the
         // other voters, and `inquiry` collects their evidence.
-        let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
-        proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
-        let first_edition = match &program {
-            Some(program) => program.first_edition.unwrap_or(1),
-            None => M::EDITION,
-        };
-        proof.rollout.first_edition.get_or_init(|| first_edition);
-        // Until the other voters have responded, assume that they still run the first program that
-        // served here, and support only its edition.
-        controls.set_editions_of_voters([first_edition].into_iter());
+        Self::announce_program(controls, proof, program.as_ref(), fingerprint);
         if !is_same_program {
             proof.rollout.begin();
         }
@@ -164,6 +155,27 @@ impl<M: AnyMachine> Records<M> {
             records.adopt(types, is_same_program);
         }
         Ok(records)
+    }
+
+    /// Records this program's `fingerprint`, its predecessor and the first edition that served
+    /// here. `program` is the one that last served here, if any.
+    fn announce_program(
+        controls: &Controls,
+        proof: &Proof,
+        program: Option<&Program>,
+        fingerprint: Option<String>,
+    ) {
+        let predecessor = program.and_then(|it| it.predecessor_of(fingerprint.as_ref()));
+        proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
+
+        let first_edition = match program {
+            Some(program) => program.first_edition.unwrap_or(1),
+            None => M::EDITION,
+        };
+        proof.rollout.first_edition.get_or_init(|| first_edition);
+        // Until the other voters have responded, assume that they still run the first program that
+        // served here, and support only its edition.
+        controls.set_editions_of_voters([first_edition].into_iter());
     }
 
     /// Takes the new evidence from other nodes. Returns whether the evidence is complete.

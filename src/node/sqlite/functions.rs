@@ -88,16 +88,7 @@ pub(super) fn install(
     let sources = Arc::new(Mutex::new(Sources { source, has_used_entry: false, originals }));
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
 
-    // Replace the random functions. Like the built-in `random()`, the replacement never returns
-    // `i64::MIN`, so that `abs(random())` cannot overflow.
-    let shared = sources.clone();
-    db.create_scalar_function("random", 0, flags, move |_| {
-        Ok(lock(&shared).next_random().cast_signed().max(-i64::MAX))
-    })?;
-    let shared = sources.clone();
-    db.create_scalar_function("randomblob", 1, flags, move |call| {
-        lock(&shared).random_blob(call.get::<f64>(0)? as i64)
-    })?;
+    replace_random_functions(db, &sources, flags)?;
 
     // Replace the functions whose results may differ between nodes. The authorizer cannot reject
     // them all, because it does not see a column's `DEFAULT`.
@@ -120,28 +111,66 @@ pub(super) fn install(
     }
 
     if !has_strict_printf() {
-        // In this version of SQLite, `printf` returns `NULL` instead of failing if its result
-        // exceeds the connection's size limit for values. So call it on the second connection,
-        // whose limit is not lowered. `db` then receives the whole result, and applies its limit to
-        // it.
-        for name in ["printf", "format"] {
-            let shared = sources.clone();
-            let flags = flags | FunctionFlags::SQLITE_DETERMINISTIC;
-            db.create_scalar_function(name, ANY_ARITY, flags, move |call| {
-                lock(&shared).call_original(name, arguments_of(call))
-            })?;
-        }
+        replace_printf(db, &sources, flags)?;
     }
 
     let date_flags =
         if dates_are_deterministic { flags | FunctionFlags::SQLITE_DETERMINISTIC } else { flags };
+    replace_date_functions(db, &sources, date_flags)?;
+    Ok(sources)
+}
+
+/// Replaces `random` and `randomblob`. Like the built-in `random()`, the replacement never returns
+/// `i64::MIN`, so that `abs(random())` cannot overflow.
+fn replace_random_functions(
+    db: &Connection,
+    sources: &Arc<Mutex<Sources>>,
+    flags: FunctionFlags,
+) -> Result<()> {
+    let shared = sources.clone();
+    db.create_scalar_function("random", 0, flags, move |_| {
+        Ok(lock(&shared).next_random().cast_signed().max(-i64::MAX))
+    })?;
+    let shared = sources.clone();
+    db.create_scalar_function("randomblob", 1, flags, move |call| {
+        lock(&shared).random_blob(call.get::<f64>(0)? as i64)
+    })?;
+    Ok(())
+}
+
+/// Replaces `printf` and `format`, for a version of SQLite in which they return `NULL` instead of
+/// failing if the result exceeds the connection's size limit for values.
+///
+/// The replacements call them on the second connection, whose limit is not lowered. `db` then
+/// receives the whole result, and applies its limit to it.
+fn replace_printf(
+    db: &Connection,
+    sources: &Arc<Mutex<Sources>>,
+    flags: FunctionFlags,
+) -> Result<()> {
+    for name in ["printf", "format"] {
+        let shared = sources.clone();
+        let flags = flags | FunctionFlags::SQLITE_DETERMINISTIC;
+        db.create_scalar_function(name, ANY_ARITY, flags, move |call| {
+            lock(&shared).call_original(name, arguments_of(call))
+        })?;
+    }
+    Ok(())
+}
+
+/// Replaces the date functions by ones that take the current time from `sources`.
+fn replace_date_functions(
+    db: &Connection,
+    sources: &Arc<Mutex<Sources>>,
+    flags: FunctionFlags,
+) -> Result<()> {
     for (name, original, time_index) in DATE_FUNCTIONS {
         let shared = sources.clone();
-        db.create_scalar_function(name, ANY_ARITY, date_flags, move |call| {
+        db.create_scalar_function(name, ANY_ARITY, flags, move |call| {
             lock(&shared).call_date_function(original, time_index, call)
         })?;
     }
-    Ok(sources)
+    Ok(())
 }
 
 /// Returns the name and arity of each function that SQLite does not flag as deterministic, and that

@@ -162,32 +162,36 @@ impl Node {
                 }
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
-            Role::Leader(leader) => {
-                leader.heartbeat_due = now;
-                // The leader no longer knows how long ago a round began, so the rounds so far give
-                // it no lease (TRAPS 25).
-                leader.last_round_without_lease = leader.round;
-                leader.elected_at = now.min(leader.elected_at);
-                leader.priority_backoff_until = now.min(leader.priority_backoff_until);
-                leader.trial = None;
-                if let Some(commits_resume_at) = &mut leader.no_commit_before {
-                    *commits_resume_at = now + timing.election_timeout_max;
-                }
-                if let Some(handover) = &mut leader.handover {
-                    handover.until = now;
-                }
-
-                for peer in &mut leader.peers {
-                    peer.heard_at = peer.heard_at.map(|at| now.min(at));
-                    peer.removal_notice_until = peer.removal_notice_until.map(|_| now);
-                    peer.catching_up = peer.catching_up.map(|(goal, _)| (goal, now));
-                }
-                leader.confirmed.1 = now.min(leader.confirmed.1);
-                for (_, began) in &mut leader.rounds {
-                    *began = now.min(*began);
-                }
-            }
+            Role::Leader(leader) => clamp_leader_timers(leader, now, &timing),
         }
+    }
+}
+
+/// Restarts a leader's timers after the clock went backwards, and moves its timestamps that lie in
+/// the future back to `now`.
+fn clamp_leader_timers(leader: &mut Leader, now: Time, timing: &Timing) {
+    leader.heartbeat_due = now;
+    // The leader no longer knows how long ago a round began, so the rounds so far give
+    // it no lease (TRAPS 25).
+    leader.last_round_without_lease = leader.round;
+    leader.elected_at = now.min(leader.elected_at);
+    leader.priority_backoff_until = now.min(leader.priority_backoff_until);
+    leader.trial = None;
+    if let Some(commits_resume_at) = &mut leader.no_commit_before {
+        *commits_resume_at = now + timing.election_timeout_max;
+    }
+    if let Some(handover) = &mut leader.handover {
+        handover.until = now;
+    }
+
+    for peer in &mut leader.peers {
+        peer.heard_at = peer.heard_at.map(|at| now.min(at));
+        peer.removal_notice_until = peer.removal_notice_until.map(|_| now);
+        peer.catching_up = peer.catching_up.map(|(goal, _)| (goal, now));
+    }
+    leader.confirmed.1 = now.min(leader.confirmed.1);
+    for (_, began) in &mut leader.rounds {
+        *began = now.min(*began);
     }
 }
 

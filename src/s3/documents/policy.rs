@@ -59,28 +59,8 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
 impl Grants {
     /// Adds the prefixes that one statement makes public.
     fn add(&mut self, bucket: &str, statement: &Value) -> S3Result {
-        // Only a statement that allows something to everybody is supported.
-        let negations = ["NotPrincipal", "NotAction", "NotResource"];
-        if statement["Effect"] == "Deny"
-            || negations.iter().any(|name| statement.get(name).is_some())
-        {
-            return Err(unsupported("a denial or an exception"));
-        }
-        check_object(
-            statement,
-            &["Sid", "Effect", "Principal", "Action", "Resource", "Condition"],
-        )?;
-        let principal = &statement["Principal"];
+        check_allows_everybody(statement)?;
         let condition = &statement["Condition"];
-        if statement["Effect"] != "Allow" || principal.is_null() {
-            return Err(s3_error!(
-                MalformedPolicy,
-                "a statement needs a `Principal`, and the `Effect` `Allow`"
-            ));
-        }
-        if one_or_more(principal.get("AWS").unwrap_or(principal)) != ["*"] {
-            return Err(unsupported("a principal other than `*`"));
-        }
 
         // A resource is either the bucket itself or a pattern of its objects.
         let mut patterns = Vec::new();
@@ -193,6 +173,27 @@ fn generate(bucket: &str, settings: &BucketSettings) -> Value {
         statement
     });
     json!({ "Version": "2012-10-17", "Statement": reads.chain(lists).collect::<Vec<_>>() })
+}
+
+/// Checks that a statement allows something to everybody. No other statement is supported.
+fn check_allows_everybody(statement: &Value) -> S3Result {
+    let negations = ["NotPrincipal", "NotAction", "NotResource"];
+    if statement["Effect"] == "Deny" || negations.iter().any(|name| statement.get(name).is_some()) {
+        return Err(unsupported("a denial or an exception"));
+    }
+    check_object(statement, &["Sid", "Effect", "Principal", "Action", "Resource", "Condition"])?;
+
+    let principal = &statement["Principal"];
+    if statement["Effect"] != "Allow" || principal.is_null() {
+        return Err(s3_error!(
+            MalformedPolicy,
+            "a statement needs a `Principal`, and the `Effect` `Allow`"
+        ));
+    }
+    if one_or_more(principal.get("AWS").unwrap_or(principal)) != ["*"] {
+        return Err(unsupported("a principal other than `*`"));
+    }
+    Ok(())
 }
 
 /// Checks that a value is an object with no other fields than these.

@@ -64,21 +64,7 @@ impl Call<'_> {
             .with("etag", &quoted(&etag))
             .with("last-modified", &http_date(modified));
 
-        // A request for a range or a part gets the status 206, unless it selects no bytes.
-        let size = file.info.size;
-        let range = match wanted {
-            Wanted::Range(range) => range.within(size),
-            Wanted::Whole | Wanted::Part(_) => Some(span),
-        };
-        let range = range.ok_or_else(|| unsatisfiable(size))?;
-        if !matches!(wanted, Wanted::Whole) && !range.is_empty() {
-            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-            response
-                .set("content-range", &format!("bytes {}-{}/{size}", range.start, range.end - 1));
-        }
-        if matches!(wanted, Wanted::Part(_)) && file.parts > 0 {
-            response.set("x-amz-mp-parts-count", &file.parts.to_string());
-        }
+        let range = select_range(&mut response, &file, wanted, span)?;
 
         // Set the headers that describe the object.
         response.set("accept-ranges", "bytes");
@@ -238,6 +224,33 @@ impl Wanted {
 /// Returns the S3 checksum that is stored with a file, if it has one.
 pub(super) fn checksum_of(file: &FileDetails) -> Option<Checksum> {
     Checksum::from_stored(file.attributes.checksum.as_deref())
+}
+
+/// Returns the range of bytes to send, and sets the status and the headers that describe it. `span`
+/// is the span of the excerpt.
+///
+/// A request for a range or a part gets the status 206, unless it selects no bytes.
+fn select_range(
+    response: &mut Response,
+    file: &FileDetails,
+    wanted: Wanted,
+    span: Range<u64>,
+) -> S3Result<Range<u64>> {
+    let size = file.info.size;
+    let range = match wanted {
+        Wanted::Range(range) => range.within(size),
+        Wanted::Whole | Wanted::Part(_) => Some(span),
+    };
+    let range = range.ok_or_else(|| unsatisfiable(size))?;
+
+    if !matches!(wanted, Wanted::Whole) && !range.is_empty() {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        response.set("content-range", &format!("bytes {}-{}/{size}", range.start, range.end - 1));
+    }
+    if matches!(wanted, Wanted::Part(_)) && file.parts > 0 {
+        response.set("x-amz-mp-parts-count", &file.parts.to_string());
+    }
+    Ok(range)
 }
 
 /// Returns a 304 response, with the headers by which a cache renews its copy.

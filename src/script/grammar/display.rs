@@ -321,6 +321,23 @@ impl Display for Setting {
     }
 }
 
+/// Writes a `clients` statement.
+fn write_clients(f: &mut Formatter<'_>, clients: &Clients) -> fmt::Result {
+    let Clients { count, time, every, at, reading, workload } = clients;
+    write!(f, "clients {count} for {} every {}", Time(*time), Time(*every))?;
+    if let Some(server) = at {
+        write!(f, " at {server}")?;
+    }
+    if *reading != Consistency::Linearizable {
+        write!(f, " reading{}", Reading(*reading))?;
+    }
+    match workload {
+        Workload::Files => Ok(()),
+        Workload::Locks(ttl) => write!(f, " locking {}", Time(*ttl)),
+        Workload::All => f.write_str(" using all"),
+    }
+}
+
 impl Display for Statement {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
@@ -345,20 +362,7 @@ impl Display for Statement {
             Self::Messages(Some(number)) => write!(f, "messages {number}"),
             Self::TryFor { time, line } => write!(f, "try for {} {line}", Time(*time)),
             Self::AsTyped => f.write_str("as-typed"),
-            Self::Clients(Clients { count, time, every, at, reading, workload }) => {
-                write!(f, "clients {count} for {} every {}", Time(*time), Time(*every))?;
-                if let Some(server) = at {
-                    write!(f, " at {server}")?;
-                }
-                if *reading != Consistency::Linearizable {
-                    write!(f, " reading{}", Reading(*reading))?;
-                }
-                match workload {
-                    Workload::Files => Ok(()),
-                    Workload::Locks(ttl) => write!(f, " locking {}", Time(*ttl)),
-                    Workload::All => f.write_str(" using all"),
-                }
-            }
+            Self::Clients(clients) => write_clients(f, clients),
             Self::File { call, background: false } => call.fmt(f),
             Self::File { call, background: true } => write!(f, "& {call}"),
             Self::ExpectUnknownInBackground(call) => write!(f, "& expect unknown {call}"),

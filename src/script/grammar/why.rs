@@ -135,6 +135,19 @@ pub(super) fn why(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Why(AnyInquiry { question, at }))
 }
 
+/// Parses the subject of a question into the number of a server or an entry, and the entry's term
+/// if it is given.
+fn parse_subject(text: &str) -> Option<(u64, Option<Term>)> {
+    let parse_positive = |digits: &str| digits.parse::<u64>().ok().filter(|number| *number > 0);
+    match text.split_once('@') {
+        Some((index, term)) => match (parse_positive(index), parse_positive(term)) {
+            (Some(index), Some(term)) => Some((index, Some(Term(term)))),
+            _ => None,
+        },
+        None => parse_positive(text.trim_start_matches(['s', 'S'])).map(|number| (number, None)),
+    }
+}
+
 /// Parses a question, such as `no-leader`, `2 lost leadership` or `4 is not committed`.
 fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
     if c.eat_keyword("no-leader") {
@@ -152,17 +165,7 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
 
     // The subject is a server (`S2`), an index (`4`), or an index with its term (`4@1`).
     let token = c.next_word("`no-leader`, a server or an index")?;
-    let parse_positive = |digits: &str| digits.parse::<u64>().ok().filter(|number| *number > 0);
-    let subject = match token.text.split_once('@') {
-        Some((index, term)) => match (parse_positive(index), parse_positive(term)) {
-            (Some(index), Some(term)) => Some((index, Some(Term(term)))),
-            _ => None,
-        },
-        None => {
-            parse_positive(token.text.trim_start_matches(['s', 'S'])).map(|number| (number, None))
-        }
-    };
-    let Some((number, term)) = subject else {
+    let Some((number, term)) = parse_subject(&token.text) else {
         let found = quoted(&token.text);
         return Err(token.error(format!(
             "{found} is neither `no-leader` nor a server nor an entry, such as 4 or 4@1"

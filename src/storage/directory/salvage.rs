@@ -46,22 +46,7 @@ impl DataPath {
         let _lock = self.volume.lock_to_read(&self.path)?;
         let old = open_to_salvage(self, old_identity, tolerance)?;
 
-        let needs_its_own = |what: &str| {
-            let error = format!("the new cluster needs a {what} of its own");
-            Err(DataDirError::SalvageFailed { path: self.path.clone(), error })
-        };
-        // The new directory must differ from the old one. Without this check, locking the new
-        // directory would fail on this process's own read lock, and the error would blame another
-        // process.
-        if self.volume.is_same(&self.path, &new.path) {
-            return needs_its_own("directory");
-        }
-        // The new cluster must have a new UUID. With the old UUID, a majority of the old members
-        // could come back, elect a leader, and make this server delete what the new cluster has
-        // written.
-        if cluster == old_identity.cluster {
-            return needs_its_own("uuid");
-        }
+        self.check_salvage_target(new, old_identity.cluster, cluster)?;
 
         // The new directory has the same server as its only initial member.
         let identity = Identity { cluster, ..old_identity };
@@ -101,6 +86,34 @@ impl DataPath {
             result
         })?;
         Ok((salvage, former))
+    }
+
+    /// Checks that the new cluster shares neither its directory nor its UUID with the old one.
+    fn check_salvage_target(
+        &self,
+        new: &Self,
+        old_cluster: Uuid,
+        new_cluster: Uuid,
+    ) -> Result<(), DataDirError> {
+        let needs_its_own = |what: &str| {
+            let error = format!("the new cluster needs a {what} of its own");
+            Err(DataDirError::SalvageFailed { path: self.path.clone(), error })
+        };
+
+        // The new directory must differ from the old one. Without this check, locking the new
+        // directory would fail on this process's own read lock, and the error would blame another
+        // process.
+        if self.volume.is_same(&self.path, &new.path) {
+            return needs_its_own("directory");
+        }
+
+        // The new cluster must have a new UUID. With the old UUID, a majority of the old members
+        // could come back, elect a leader, and make this server delete what the new cluster has
+        // written.
+        if new_cluster == old_cluster {
+            return needs_its_own("uuid");
+        }
+        Ok(())
     }
 }
 

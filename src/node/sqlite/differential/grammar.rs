@@ -334,26 +334,8 @@ impl<'a> Grammar<'a> {
                 Vec::from_iter(columns.iter().map(|it| self.quote(it))).join(", ")
             }
             "row" => self.expand(&vec!["<value>"; self.current.columns.len()].join(", "), depth),
-            "new table" => {
-                let free = TABLE_NAMES
-                    .iter()
-                    .filter(|name| self.tables.iter().all(|table| table.name != **name));
-                let name = self.pick(&Vec::from_iter(free)).unwrap_or(&"a");
-                self.current = Table {
-                    name: (*name).to_owned(),
-                    columns: Vec::new(),
-                    kind: "table".to_owned(),
-                };
-                self.quote(name)
-            }
-            "new column" => {
-                let free = COLUMN_NAMES
-                    .iter()
-                    .filter(|name| !self.current.columns.iter().any(|column| column == *name));
-                let name = self.pick(&Vec::from_iter(free)).unwrap_or(&"k");
-                self.current.columns.push((*name).to_owned());
-                self.quote(name)
-            }
+            "new table" => self.new_table(),
+            "new column" => self.new_column(),
             "name" => format!("o{}", self.rng.random_range(0..30)),
             "?" => self.parameter(),
             // Leave out the SQL that triggers known bugs of edition 1.
@@ -367,6 +349,27 @@ impl<'a> Grammar<'a> {
                 self.expand(alternative, depth + 1)
             }
         }
+    }
+
+    /// Begins a table without columns, and returns its quoted name, which is unused if possible.
+    fn new_table(&mut self) -> String {
+        let free =
+            TABLE_NAMES.iter().filter(|name| self.tables.iter().all(|table| table.name != **name));
+        let name = self.pick(&Vec::from_iter(free)).unwrap_or(&"a");
+        self.current =
+            Table { name: (*name).to_owned(), columns: Vec::new(), kind: "table".to_owned() };
+        self.quote(name)
+    }
+
+    /// Adds a column to the current table, and returns its quoted name, which is unused if
+    /// possible.
+    fn new_column(&mut self) -> String {
+        let free = COLUMN_NAMES
+            .iter()
+            .filter(|name| !self.current.columns.iter().any(|column| column == *name));
+        let name = self.pick(&Vec::from_iter(free)).unwrap_or(&"k");
+        self.current.columns.push((*name).to_owned());
+        self.quote(name)
     }
 
     /// Returns a random one of the `choices`, or `None` if there are none.
