@@ -44,21 +44,7 @@ impl Client {
             answers.push((answer.endpoint.clone(), answer.json()?));
         }
 
-        // Sort the most reliable status first. The least reliable comes from a server that has
-        // started with an empty disk (`recovering`) and knows no leader, because such a server
-        // knows only the initial members.
-        answers.sort_by_key(|(_, status)| {
-            let knows_leader = status.leader.is_some();
-            let is_informed = knows_leader || !status.recovering;
-            let is_leader = status.leader == Some(status.id);
-            std::cmp::Reverse((
-                is_informed,
-                status.term,
-                knows_leader,
-                is_leader,
-                status.configuration_index,
-            ))
-        });
+        sort_by_reliability(&mut answers);
         let (source, status) = &answers[0];
         let status = &with_presumed_members(status, &answers);
 
@@ -83,16 +69,8 @@ impl Client {
             Some((member.id, source.sibling(address)?))
         };
 
-        let mut outsiders = Vec::new();
-        for (_, other) in &answers {
-            let is_member = status.members.iter().any(|member| member.id == other.id);
-            if other.cluster == status.cluster && !is_member {
-                outsiders.push(other.id);
-            }
-        }
-
         Ok(Roster {
-            outsiders,
+            outsiders: outsiders_among(&answers, status),
             endpoints: status.members.iter().filter_map(endpoint_of).collect(),
             status: status.clone(),
             silent,
@@ -105,6 +83,37 @@ impl Client {
             roster.endpoints.iter().map(|(_, endpoint)| endpoint.clone()),
         ))
     }
+}
+
+/// Sorts the most reliable status first. The least reliable comes from a server that has started
+/// with an empty disk (`recovering`) and knows no leader, because such a server knows only the
+/// initial members.
+fn sort_by_reliability(answers: &mut [(Endpoint, Status)]) {
+    answers.sort_by_key(|(_, status)| {
+        let knows_leader = status.leader.is_some();
+        let is_informed = knows_leader || !status.recovering;
+        let is_leader = status.leader == Some(status.id);
+        std::cmp::Reverse((
+            is_informed,
+            status.term,
+            knows_leader,
+            is_leader,
+            status.configuration_index,
+        ))
+    });
+}
+
+/// Returns the IDs of the servers that have answered and belong to the cluster of `status`, but are
+/// not among its members.
+fn outsiders_among(answers: &[(Endpoint, Status)], status: &Status) -> Vec<u64> {
+    let mut outsiders = Vec::new();
+    for (_, other) in answers {
+        let is_member = status.members.iter().any(|member| member.id == other.id);
+        if other.cluster == status.cluster && !is_member {
+            outsiders.push(other.id);
+        }
+    }
+    outsiders
 }
 
 /// Fills in the members if even the best status lists none. That happens if all servers that

@@ -107,28 +107,34 @@ impl Upgrade {
         };
         screen.print_table(&["NODE", "VERSION"], members.iter().map(row).collect())?;
 
-        // Say whether the version can be raised, and which members prevent that.
-        let obstacle = |MemberVersion { id, version, .. }: &MemberVersion| match version {
-            None => Some(format!("S{id} does not serve")),
-            Some(version) if *version < newest => Some(format!("S{id} runs version {version}")),
-            Some(_) => None,
-        };
-        let obstacles = members.iter().filter_map(obstacle).collect::<Vec<_>>().join(", ");
-        let outlook = if *active == newest {
-            ", the newest that a member is known to run".to_owned()
-        } else if obstacles.is_empty() {
-            format!("; `jangada upgrade --raise` takes it to {newest}")
-        } else {
-            format!(", and cannot rise to {newest} yet: {obstacles}")
-        };
-        screen.say(format!("version {active} of `{machine}` is active{outlook}"));
-        if let Some(edition) = versions.outdated_edition {
-            screen.say(format!(
-                "edition {edition} is active, which is not the newest: run `jangada upgrade \
-                 --raise` once all nodes have the new binary"
-            ));
-        }
+        explain_versions(screen, versions, newest);
         Ok(())
+    }
+}
+
+/// Says whether the active version can be raised to `newest`, and which members prevent that. Also
+/// points out an outdated edition.
+fn explain_versions(screen: &Screen, versions: &MachineVersions, newest: u32) {
+    let MachineVersions { machine, in_force: active, members, .. } = versions;
+    let obstacle = |MemberVersion { id, version, .. }: &MemberVersion| match version {
+        None => Some(format!("S{id} does not serve")),
+        Some(version) if *version < newest => Some(format!("S{id} runs version {version}")),
+        Some(_) => None,
+    };
+    let obstacles = members.iter().filter_map(obstacle).collect::<Vec<_>>().join(", ");
+    let outlook = if *active == newest {
+        ", the newest that a member is known to run".to_owned()
+    } else if obstacles.is_empty() {
+        format!("; `jangada upgrade --raise` takes it to {newest}")
+    } else {
+        format!(", and cannot rise to {newest} yet: {obstacles}")
+    };
+    screen.say(format!("version {active} of `{machine}` is active{outlook}"));
+    if let Some(edition) = versions.outdated_edition {
+        screen.say(format!(
+            "edition {edition} is active, which is not the newest: run `jangada upgrade \
+             --raise` once all nodes have the new binary"
+        ));
     }
 }
 

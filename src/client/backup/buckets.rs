@@ -69,6 +69,47 @@ impl BucketPlan {
         self.present.get(bucket).cloned().unwrap_or_default()
     }
 
+    /// Records the buckets whose public access an operator had restricted in the saved cluster, but
+    /// which this cluster's configuration declares public.
+    fn find_declared_public(&mut self, saved: &BTreeMap<String, BucketSettings>) {
+        for (name, present) in &self.present {
+            let was_limited = saved.get(name).is_some_and(|saved| {
+                (saved.was_made_private() || saved.was_declared_public())
+                    && present.grants_more_than(saved)
+            });
+            if was_limited && present.was_declared_public() && !self.replace {
+                self.declared_public.insert(name.clone());
+            }
+        }
+    }
+
+    /// Removes the private marks from the plan's copy of the current settings, so that comparisons
+    /// ignore the marks. Returns the buckets that had one.
+    fn take_private_marks(&mut self) -> BTreeSet<String> {
+        let mut made_private = BTreeSet::new();
+        for (name, settings) in &mut self.present {
+            let had_private_mark = settings.take_private_mark();
+            if had_private_mark {
+                made_private.insert(name.clone());
+            }
+        }
+        made_private
+    }
+
+    /// Drops the private mark from the `saved` settings of each bucket that already has settings
+    /// here, so that the mark never causes a conflict. If nothing else was saved, this removes the
+    /// bucket from `saved` to leave it alone, unless `replace` is set.
+    fn drop_saved_private_marks(&self, saved: &mut BTreeMap<String, BucketSettings>) {
+        saved.retain(|name, settings| {
+            if !self.present.contains_key(name) {
+                return true;
+            }
+            let had_private_mark = settings.take_private_mark();
+            let had_only_private_mark = had_private_mark && *settings == BucketSettings::default();
+            self.replace || !had_only_private_mark
+        });
+    }
+
     /// Returns the buckets whose settings are to change.
     pub(super) fn changed(&self) -> impl Iterator<Item = &str> {
         let changed = self.wanted.iter().filter(|(name, wanted)| self.present(name) != **wanted);
@@ -222,43 +263,16 @@ impl Client {
             configured.into_iter().map(|bucket| (bucket.name, bucket.settings)).collect();
         plan.replace = replace;
 
-        // Find the buckets whose public access an operator had restricted in the saved cluster, but
-        // which this cluster's configuration declares public.
-        for (name, present) in &plan.present {
-            let was_limited = saved.get(name).is_some_and(|saved| {
-                (saved.was_made_private() || saved.was_declared_public())
-                    && present.grants_more_than(saved)
-            });
-            if was_limited && present.was_declared_public() && !replace {
-                plan.declared_public.insert(name.clone());
-            }
-        }
+        plan.find_declared_public(&saved);
 
         // Find the buckets that were made private in this cluster. Only `replace` may publish them
-        // again. Also remove their private marks from the plan's copy of the settings, so that the
-        // comparisons below ignore the marks.
-        let mut made_private = BTreeSet::new();
-        for (name, settings) in &mut plan.present {
-            let had_private_mark = settings.take_private_mark();
-            if had_private_mark {
-                made_private.insert(name.clone());
-            }
-        }
+        // again.
+        let mut made_private = plan.take_private_marks();
         if manifest.has_public_bucket() {
             made_private.extend(self.revocations().await?.buckets);
         }
 
-        // If a bucket already has settings here, drop the private mark from its saved settings, so
-        // that the mark never causes a conflict. If nothing else was saved, leave the bucket alone,
-        // unless `replace` is set.
-        saved.retain(|name, settings| {
-            if !plan.present.contains_key(name) {
-                return true;
-            }
-            let had_private_mark = settings.take_private_mark();
-            let had_only_private_mark = had_private_mark && *settings == BucketSettings::default();
-            replace || !had_only_private_mark
-        });
+        plan.drop_saved_private_marks(&mut saved);
         if replace && manifest.has_all_settings() {
             // A bucket that had files and no settings in the backup must lose its present settings.
             for name in

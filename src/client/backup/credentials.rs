@@ -205,6 +205,19 @@ impl CredentialPlan {
     }
 }
 
+/// Returns whether the cluster's credentials show that the backup was taken from this cluster.
+///
+/// A restore gives each key and each valid token a new creation time. So if the cluster has one
+/// with the saved creation time, that is the original, and not a copy from an earlier restore.
+fn has_original_credential(present: &Credentials, saved: &Credentials) -> bool {
+    let has_original_key =
+        saved.keys.iter().any(|key| key.created.is_some() && present.keys.contains(key));
+    let has_original_token = saved.tokens.iter().any(|token| {
+        !token.is_revoked && token.created.is_some() && present.tokens.contains(token)
+    });
+    has_original_key || has_original_token
+}
+
 impl Client {
     /// Reads the credentials for a backup. Returns `None` if this client may not read them, the
     /// cluster is too old, or the reads are stale.
@@ -316,15 +329,7 @@ impl Client {
             }
         }
 
-        // Find out whether the backup was taken from this cluster. A restore gives each key and
-        // each valid token a new creation time. So if the cluster has one with the saved creation
-        // time, that is the original, and not a copy from an earlier restore.
-        let has_original_key =
-            saved.keys.iter().any(|key| key.created.is_some() && before.keys.contains(key));
-        let has_original_token = saved.tokens.iter().any(|token| {
-            !token.is_revoked && token.created.is_some() && before.tokens.contains(token)
-        });
-        let is_origin = has_original_key || has_original_token;
+        let is_origin = has_original_credential(&before, saved);
 
         let mut plan = CredentialPlan {
             cluster: self.capabilities(&before).await?,

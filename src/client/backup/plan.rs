@@ -29,7 +29,9 @@ use super::corrupted::{PresentFile, is_chosen};
 use super::credentials::CredentialPlan;
 use super::restore::{differences, with_name_and_advice};
 use super::source::Place;
-use super::{BackupEntry, BackupSource, FailedFile, RestoreReport, RestoredCredentials, one_piece};
+use super::{
+    BackupEntry, BackupSource, FailedFile, Manifest, RestoreReport, RestoredCredentials, one_piece,
+};
 use crate::api::PlanRequest;
 use crate::call::Client;
 use crate::corruption::ClientCorruptionExt;
@@ -438,13 +440,8 @@ impl Client {
                     continue;
                 }
 
-                // Compare the attributes, the layout (the parts of a multipart upload) and the
-                // content. An older backup has no layouts, and may have no attributes.
-                let saved = manifest.attributes(&entry.name);
-                let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, &attributes));
-                if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
-                    lacks.push("layout");
-                }
+                // Compare the attributes, the layout and the content.
+                let lacks = metadata_differences(manifest, entry, &attributes, parts);
                 let replaces_attributes = replace && !lacks.is_empty();
                 let must_overwrite = replaces_attributes || !self.has_content(&file, entry).await?;
 
@@ -457,12 +454,8 @@ impl Client {
                     Vec::new()
                 };
                 if is_undo && !changes.is_empty() {
-                    let what = changes.join(" and ").replace('_', " ");
-                    let why = format!(
-                        "the file has changed its {what} since the backup; use --replace to \
-                         overwrite it"
-                    );
-                    report.failed.push(FailedFile { name: file.name, error: Error::Conflict(why) });
+                    let error = changed_since_backup(&changes);
+                    report.failed.push(FailedFile { name: file.name, error });
                     continue;
                 }
 
@@ -478,26 +471,9 @@ impl Client {
             steps.extend(self.plan_repairs(present, report).await?);
         }
 
-        // A file that the archive has lost is no failure if the cluster still has that version.
-        report.failed.retain(|failed| !survivors.contains(&failed.name));
-        report.present += survivors.len();
-        if let Some(name) = survivors.first() {
-            report.doubts.push(format!(
-                "`{name}` cannot be read from the restore point, but the cluster still has the \
-                 file: run `jangada archive verify`"
-            ));
-        }
-
-        // Without `replace`, refuse the whole restore if it would have to overwrite any file.
-        let mut overwrites =
-            missing.values().filter(|(_, precondition)| *precondition != Precondition::Absent);
-        if !replace && let Some((first_entry, _)) = overwrites.next() {
-            let first = &first_entry.name;
-            let count = 1 + overwrites.count();
-            return Err(Error::Conflict(format!(
-                "{count} of the files exist with other contents, such as `{first}`; nothing was \
-                 restored. Use --replace to overwrite them"
-            )));
+        report_survivors(&survivors, report);
+        if !replace {
+            require_no_overwrites(&missing)?;
         }
 
         steps.extend(
@@ -530,6 +506,63 @@ impl Client {
         while download.next().await?.is_some() {}
         Ok(download.hash())
     }
+}
+
+/// Returns the names of the attributes in which a file of the cluster differs from the saved
+/// `entry`. They include `layout` if the file has another number of `parts` (of a multipart
+/// upload). An older backup has no layouts, and may have no attributes.
+fn metadata_differences(
+    manifest: &Manifest,
+    entry: &BackupEntry,
+    attributes: &Attributes,
+    parts: u32,
+) -> Vec<&'static str> {
+    let saved = manifest.attributes(&entry.name);
+    let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, attributes));
+    if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
+        lacks.push("layout");
+    }
+    lacks
+}
+
+/// Returns the error for a file that an undo leaves alone because of these `changes`.
+fn changed_since_backup(changes: &[&str]) -> Error {
+    let what = changes.join(" and ").replace('_', " ");
+    let why = format!(
+        "the file has changed its {what} since the backup; use --replace to \
+         overwrite it"
+    );
+    Error::Conflict(why)
+}
+
+/// Counts the `survivors` as present, and not as failed. They are the files that the archive has
+/// lost, but whose saved versions the cluster still has.
+fn report_survivors(survivors: &BTreeSet<String>, report: &mut RestoreReport) {
+    report.failed.retain(|failed| !survivors.contains(&failed.name));
+    report.present += survivors.len();
+    if let Some(name) = survivors.first() {
+        report.doubts.push(format!(
+            "`{name}` cannot be read from the restore point, but the cluster still has the \
+             file: run `jangada archive verify`"
+        ));
+    }
+}
+
+/// Refuses the whole restore if it would have to overwrite any file.
+fn require_no_overwrites(
+    missing: &BTreeMap<&str, (&BackupEntry, Precondition)>,
+) -> Result<(), Error> {
+    let mut overwrites =
+        missing.values().filter(|(_, precondition)| *precondition != Precondition::Absent);
+    if let Some((first_entry, _)) = overwrites.next() {
+        let first = &first_entry.name;
+        let count = 1 + overwrites.count();
+        return Err(Error::Conflict(format!(
+            "{count} of the files exist with other contents, such as `{first}`; nothing was \
+             restored. Use --replace to overwrite them"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the deepest folder that contains all of the `names`, with its trailing `/`. Returns an

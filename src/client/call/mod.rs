@@ -699,14 +699,13 @@ impl Client {
         }
     }
 
-    /// Builds the HTTP request for an attempt that begins now.
-    fn message(
+    /// Builds the method, the target and the headers for an attempt that begins now.
+    fn message_head(
         &self,
         endpoint: &Endpoint,
         request: &Request,
-        state: &Arc<AttemptState>,
         deadline: Instant,
-    ) -> http::Result<http::Request<RequestBody>> {
+    ) -> http::request::Builder {
         let mut head = http::Request::builder()
             .method(&request.method)
             .uri(format!("{}{}", endpoint.path(), request.current_target()))
@@ -741,8 +740,18 @@ impl Client {
             let wait = left.saturating_sub(REFUSAL_TIME).as_secs();
             head = head.header("prefer", format!("wait={wait}"));
         }
+        head
+    }
 
-        let mut message = head.body(())?;
+    /// Builds the HTTP request for an attempt that begins now.
+    fn message(
+        &self,
+        endpoint: &Endpoint,
+        request: &Request,
+        state: &Arc<AttemptState>,
+        deadline: Instant,
+    ) -> http::Result<http::Request<RequestBody>> {
+        let mut message = self.message_head(endpoint, request, deadline).body(())?;
         let body = match &request.body {
             Body::Nothing => RequestBody::Small(Bytes::new()),
             Body::Text(text) => RequestBody::Small(text.clone().into()),

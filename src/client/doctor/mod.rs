@@ -71,6 +71,35 @@ impl Finding {
     }
 }
 
+/// Splits the members' answers into a finding for each member that has sent no checkup, and the
+/// reports of the others. Fails if all members have refused the token.
+fn split_answers(
+    status: &Status,
+    mut answers: Vec<(u64, Result<Report, Error>)>,
+) -> Result<(Vec<Finding>, Vec<Report>), Error> {
+    let all_forbidden = answers
+        .iter()
+        .all(|(_, answer)| answer.as_ref().is_err_and(|error| error.code() == "forbidden"));
+    let mut findings = Vec::new();
+    let mut reports = Vec::new();
+    for member in &status.members {
+        match answers.extract_if(.., |(id, _)| *id == member.id).next() {
+            Some((_, Ok(report))) if report.checkup.status.id == member.id => {
+                reports.push(report);
+            }
+            // If all members refuse, the problem is the token, and not the cluster. It is
+            // limited to some name prefixes, or lacks the necessary role.
+            Some((_, Err(error))) if all_forbidden => return Err(error),
+            other => findings.push(rules::silence(
+                member,
+                other.and_then(|(_, answer)| answer.err()),
+                status.leader.is_some(),
+            )),
+        }
+    }
+    Ok((findings, reports))
+}
+
 impl Client {
     /// Examines all members, including those that are not among the client's endpoints. Returns the
     /// problems found, which is an empty list for a healthy cluster.
@@ -93,34 +122,14 @@ impl Client {
             Ok(Report { checkup, clock })
         };
         let answers = self.of_members(&roster).ask_all(examine).await;
-        let mut answers: Vec<_> = roster
+        let answers: Vec<_> = roster
             .endpoints
             .iter()
             .zip(answers)
             .map(|((id, _), (_, answer))| (*id, answer))
             .collect();
 
-        // A member that has sent no checkup is a finding in itself.
-        let all_forbidden = answers
-            .iter()
-            .all(|(_, answer)| answer.as_ref().is_err_and(|error| error.code() == "forbidden"));
-        let mut findings = Vec::new();
-        let mut reports = Vec::new();
-        for member in &roster.status.members {
-            match answers.extract_if(.., |(id, _)| *id == member.id).next() {
-                Some((_, Ok(report))) if report.checkup.status.id == member.id => {
-                    reports.push(report);
-                }
-                // If all members refuse, the problem is the token, and not the cluster. It is
-                // limited to some name prefixes, or lacks the necessary role.
-                Some((_, Err(error))) if all_forbidden => return Err(error),
-                other => findings.push(rules::silence(
-                    member,
-                    other.and_then(|(_, answer)| answer.err()),
-                    roster.status.leader.is_some(),
-                )),
-            }
-        }
+        let (mut findings, mut reports) = split_answers(&roster.status, answers)?;
 
         // Apply the rules to the checkups. Missing data is reported before everything else.
         let missing_data = missing_data::take_finding(&mut reports);

@@ -13,7 +13,7 @@ use actix_web::http::header::{
     RANGE, Range,
 };
 use actix_web::http::{Method, StatusCode};
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use jangada_client::internal::api::attributes::PARTS;
 use jangada_client::internal::api::blocks::{self, Blocks};
@@ -176,21 +176,11 @@ impl FileApi {
 
         // Add the headers that describe the range and the file.
         if partial.is_some() && blocks.is_none() {
-            let first = range.start;
-            let last = range.end - 1;
-            response.status(StatusCode::PARTIAL_CONTENT);
-            response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
+            mark_as_partial(&mut response, &range, size);
         }
         attributes::insert_headers(&mut response, request.headers(), &stat.attributes, date);
         response.insert_header((ACCEPT_RANGES, "bytes"));
-        if let Some(hash) = &hash {
-            response.insert_header((HASH, hash.as_str()));
-        }
-        // If the current version of a file has no hash, send `PARTS` even if it is 0. It shows the
-        // client that the hash is really unknown, and that no proxy has removed the header `HASH`.
-        if stat.parts > 0 || (hash.is_none() && at.is_none()) {
-            response.insert_header((PARTS, stat.parts));
-        }
+        insert_hash_headers(&mut response, hash.as_deref(), stat.parts, at.is_none());
 
         let length = range.end - range.start;
         if !with_body {
@@ -381,6 +371,33 @@ impl FileApi {
         let mut response = HttpResponse::Ok();
         response.insert_header((CONTENT_TYPE, "application/json"));
         self.shared.buffered_response(token, response, to_json(answer).into())
+    }
+}
+
+/// Sets the status and the `Content-Range` of a response that has a non-empty `range` of a file of
+/// this size.
+fn mark_as_partial(response: &mut HttpResponseBuilder, range: &std::ops::Range<u64>, size: u64) {
+    let first = range.start;
+    let last = range.end - 1;
+    response.status(StatusCode::PARTIAL_CONTENT);
+    response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
+}
+
+/// Adds the headers with a file's hash and its number of parts. `is_current` says whether the
+/// request is for the file's current version.
+fn insert_hash_headers(
+    response: &mut HttpResponseBuilder,
+    hash: Option<&str>,
+    parts: u32,
+    is_current: bool,
+) {
+    if let Some(hash) = hash {
+        response.insert_header((HASH, hash));
+    }
+    // If the current version of a file has no hash, send `PARTS` even if it is 0. It shows the
+    // client that the hash is really unknown, and that no proxy has removed the header `HASH`.
+    if parts > 0 || (hash.is_none() && is_current) {
+        response.insert_header((PARTS, parts));
     }
 }
 

@@ -244,6 +244,23 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
             .security(SecurityRequirement::new::<_, [&str; 0], _>("token", []));
     }
 
+    built = with_parameters(operation, built);
+
+    if let Some(media) = operation.body {
+        let content = ContentBuilder::new().schema(Some(body_schema(media))).build();
+        let required = if operation.is_body_optional { Required::False } else { Required::True };
+        let body = RequestBodyBuilder::new()
+            .content(media_type(media), content)
+            .required(Some(required))
+            .build();
+        built = built.request_body(Some(body));
+    }
+
+    with_responses(operation, built, is_head)
+}
+
+/// Adds the listed parameters of an operation.
+fn with_parameters(operation: &Operation, mut built: OperationBuilder) -> OperationBuilder {
     for parameter in operation.parameters.iter().filter(|parameter| parameter.is_listed) {
         let location = match parameter.location {
             Location::Path => ParameterIn::Path,
@@ -259,17 +276,15 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
             .schema(Some(value_schema(parameter.kind)));
         built = built.parameter(parameter);
     }
+    built
+}
 
-    if let Some(media) = operation.body {
-        let content = ContentBuilder::new().schema(Some(body_schema(media))).build();
-        let required = if operation.is_body_optional { Required::False } else { Required::True };
-        let body = RequestBodyBuilder::new()
-            .content(media_type(media), content)
-            .required(Some(required))
-            .build();
-        built = built.request_body(Some(body));
-    }
-
+/// Adds all responses of an operation, including its errors. Those have no body if `is_head`.
+fn with_responses(
+    operation: &Operation,
+    mut built: OperationBuilder,
+    is_head: bool,
+) -> OperationBuilder {
     // Add the responses that the route table lists.
     for (status, description, media) in operation.answers {
         let mut answer = ResponseBuilder::new().description(*description);

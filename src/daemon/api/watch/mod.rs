@@ -29,7 +29,7 @@ use std::task::{Context, Poll};
 use actix_web::body::{self, BodySize, MessageBody};
 use actix_web::http::header::{CACHE_CONTROL, CONTENT_TYPE, USER_AGENT};
 use actix_web::http::{ConnectionType, Method, Version};
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use feed::{ChangePage, Feed, Head, POLL_INTERVAL};
 use jangada_client::internal::api::AttributedChange;
@@ -132,19 +132,7 @@ impl FileApi {
         // A server that is current knows its bootstrap ID.
         let founding = self.shared.admin.founding();
         let start = start.index_in(founding)?;
-        let mut beyond_log = start.filter(|start| *start > last);
-        if is_on(Bug::WatchWaitsBeyondLog) {
-            beyond_log = None;
-        }
-        // Refuse a start beyond the log, because the client would miss all changes up to that
-        // index.
-        if let Some(start) = beyond_log {
-            let detail = format!(
-                "cannot watch from index {start}, because the log ends at index {last}: check \
-                 whether the index came from another cluster"
-            );
-            return Err(Problem::new(Code::NotYet, detail));
-        }
+        require_within_log(start, last)?;
 
         // Check that the server still has the changes after the start. If they are gone, fail now,
         // while the HTTP status can still report that.
@@ -160,11 +148,7 @@ impl FileApi {
             response => response?.index.0,
         };
 
-        let mut response = HttpResponse::Ok();
-        response.insert_header((CONTENT_TYPE, "text/event-stream"));
-        response.insert_header((CACHE_CONTROL, "no-store"));
-        // Otherwise nginx buffers events until it has a page of them.
-        response.insert_header(("x-accel-buffering", "no"));
+        let mut response = event_stream_response();
 
         if request.method() == Method::HEAD {
             if is_on(Bug::HeadOfWatchStays) {
@@ -193,20 +177,56 @@ impl FileApi {
             }
         }
 
-        // Mark the connection as a watch's, so that the watch ends when the client closes its side.
-        if let Some(tracker) = request.conn_data::<Rc<RequestTracker>>() {
-            tracker.watch();
-        }
-        let mut response = response.body(watch);
-        // Close the connection after the watch. It stays marked as a watch's connection, so a later
-        // request on it might not be read.
-        response.head_mut().set_connection_type(ConnectionType::Close);
-        if request.version() < Version::HTTP_11 {
-            // HTTP/1.0 has no chunked encoding: the response ends with the connection.
-            response.head_mut().no_chunking(true);
-        }
-        Ok(response)
+        Ok(respond_with_watch(request, &mut response, watch))
     }
+}
+
+/// Refuses a `start` beyond the `last` index of the log, because the client would miss all changes
+/// up to that start.
+fn require_within_log(start: Option<u64>, last: u64) -> Result<(), Problem> {
+    let mut beyond_log = start.filter(|start| *start > last);
+    if is_on(Bug::WatchWaitsBeyondLog) {
+        beyond_log = None;
+    }
+    if let Some(start) = beyond_log {
+        let detail = format!(
+            "cannot watch from index {start}, because the log ends at index {last}: check \
+             whether the index came from another cluster"
+        );
+        return Err(Problem::new(Code::NotYet, detail));
+    }
+    Ok(())
+}
+
+/// Begins a response with the headers of a stream of server-sent events.
+fn event_stream_response() -> HttpResponseBuilder {
+    let mut response = HttpResponse::Ok();
+    response.insert_header((CONTENT_TYPE, "text/event-stream"));
+    response.insert_header((CACHE_CONTROL, "no-store"));
+    // Otherwise nginx buffers events until it has a page of them.
+    response.insert_header(("x-accel-buffering", "no"));
+    response
+}
+
+/// Makes `watch` the body of the response, and dedicates the request's connection to it.
+fn respond_with_watch(
+    request: &HttpRequest,
+    response: &mut HttpResponseBuilder,
+    watch: Watch,
+) -> HttpResponse {
+    // Mark the connection as a watch's, so that the watch ends when the client closes its side.
+    if let Some(tracker) = request.conn_data::<Rc<RequestTracker>>() {
+        tracker.watch();
+    }
+    let mut response = response.body(watch);
+    // Close the connection after the watch. It stays marked as a watch's connection, so a later
+    // request on it might not be read.
+    response.head_mut().set_connection_type(ConnectionType::Close);
+    if request.version() < Version::HTTP_11 {
+        // HTTP/1.0 has no chunked encoding: the response ends with the connection.
+        response.head_mut().no_chunking(true);
+    }
+    response
 }
 
 impl Watch {
@@ -262,18 +282,9 @@ impl Watch {
                 return Step::Nothing;
             }
 
-            // Take the page from the shared feed if possible. A token's *scope* is the set of name
-            // prefixes that it may access. The feed's page is unusable if it has a rename into or
-            // out of that scope, because only the store can say how such a rename appears to the
-            // token.
+            // Take the page from the shared feed if possible.
             let scope = token.as_deref().and_then(Token::scope);
-            let crosses_scope = |change: &Change| {
-                change.index > position
-                    && scope.is_some_and(|prefixes| Scope::new(prefixes).is_crossed_by(change))
-            };
-            if let Some(page) = feed.page_after(position)
-                && (scope.is_none() || !page.changes.iter().any(crosses_scope))
-            {
+            if let Some(page) = usable_page(&feed, position, scope) {
                 return Step::Page(page);
             }
 
@@ -467,6 +478,20 @@ impl Drop for Watch {
     fn drop(&mut self) {
         self.api.shared.metrics.watches.dec();
     }
+}
+
+/// Returns the feed's page after `position`, if it has one that a token with this `scope` can use.
+///
+/// A token's *scope* is the set of name prefixes that it may access. The feed's page is unusable if
+/// it has a rename into or out of that scope, because only the store can say how such a rename
+/// appears to the token.
+fn usable_page(feed: &Feed, position: u64, scope: Option<&str>) -> Option<Rc<ChangePage>> {
+    let crosses_scope = |change: &Change| {
+        change.index > position
+            && scope.is_some_and(|prefixes| Scope::new(prefixes).is_crossed_by(change))
+    };
+    feed.page_after(position)
+        .filter(|page| scope.is_none() || !page.changes.iter().any(crosses_scope))
 }
 
 /// Returns whether the name of the changed file begins with `prefix`, or did before a rename.
