@@ -69,7 +69,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let inspection = inspection.map_err(invalid)?;
 
     // Describe the directory.
-    let Inspection { identity, summary, damage: corruption, in_use } = &inspection;
+    let Inspection { identity, summary, in_use, .. } = &inspection;
     let _ = writeln!(out, "directory   {}", directory.display());
     let _ = writeln!(out, "identity    {identity}");
     if let Some(machine) = DataDir::machine_of(directory).map_err(invalid)? {
@@ -80,37 +80,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         let _ = writeln!(out, "last entry  term {}, index {}", last.term, last.index);
     }
 
-    // Find out whether a server could start from this directory.
-    let can_start = match corruption {
-        None | Some(StorageError::ChunkLost { .. }) => true,
-        Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
-    };
-
-    // Files can be corrupted although all checksums are valid, if the corrupted block has been
-    // rewritten since. `verify` looks for such files in an intact directory that no server is
-    // using.
     let is_verify = matches!(arguments, Arguments::Verify { .. });
-    let earlier = if is_verify && corruption.is_none() && in_use.is_none() {
-        earlier_corruption(&DataPath::real(directory), &inspection)
-    } else {
-        None
-    };
-
-    // Print the verdict, and what the operator should do next.
-    let (verdict, next) =
-        verdict_and_next_step(directory, &inspection, can_start, earlier.is_some());
-    let _ = writeln!(out, "verdict     {verdict}");
-    if let Some(next) = next {
-        let _ = writeln!(out, "next        {next}");
-    }
-    if corruption.as_ref().is_some_and(StorageError::must_join_again) {
-        for line in advice_if_alone(directory, &inspection, can_start) {
-            let _ = writeln!(out, "{line}");
-        }
-    }
-    for line in earlier.iter().flat_map(corruption_report) {
-        let _ = writeln!(out, "{line}");
-    }
+    let is_sound = print_verdict(&mut out, directory, &inspection, is_verify);
     let _ = out.flush();
 
     if let Some(pid) = in_use {
@@ -120,8 +91,51 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
              corrupted"
         ));
     }
-    let is_sound = corruption.is_none() && earlier.is_none();
     Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints the verdict on an inspected directory, and the advice that follows from it. Returns
+/// whether the directory is free of corruption.
+fn print_verdict(
+    out: &mut impl Write,
+    directory: &Path,
+    inspection: &Inspection,
+    is_verify: bool,
+) -> bool {
+    let Inspection { identity, damage: corruption, in_use, .. } = inspection;
+
+    // Find out whether a server could start from this directory.
+    let can_start = match corruption {
+        None | Some(StorageError::ChunkLost { .. }) => true,
+        Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
+    };
+
+    // Files can be corrupted although all checksums are valid, if the corrupted block has been
+    // rewritten since. `verify` looks for such files in an intact directory that no server is
+    // using.
+    let earlier = if is_verify && corruption.is_none() && in_use.is_none() {
+        earlier_corruption(&DataPath::real(directory), inspection)
+    } else {
+        None
+    };
+
+    // Print the verdict, and what the operator should do next.
+    let (verdict, next) =
+        verdict_and_next_step(directory, inspection, can_start, earlier.is_some());
+    let _ = writeln!(out, "verdict     {verdict}");
+    if let Some(next) = next {
+        let _ = writeln!(out, "next        {next}");
+    }
+    if corruption.as_ref().is_some_and(StorageError::must_join_again) {
+        for line in advice_if_alone(directory, inspection, can_start) {
+            let _ = writeln!(out, "{line}");
+        }
+    }
+    for line in earlier.iter().flat_map(corruption_report) {
+        let _ = writeln!(out, "{line}");
+    }
+
+    corruption.is_none() && earlier.is_none()
 }
 
 /// Returns the texts of the report's lines `verdict` and `next`. The latter is `None` if there is

@@ -21,7 +21,9 @@ use jangada_client::internal::StoreSettings;
 use jangada_client::internal::api::{Credentials, Revocations};
 use jangada_files::internal::prelude::*;
 use jangada_files::internal::{ArchivedFile, Losses, files_with_tail};
-use jangada_files::{Answer, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection};
+use jangada_files::{
+    Answer, ChunkStore, ContentHash, FileStore, Query, Restore, RestoreError, Selection,
+};
 use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 use uuid::Uuid;
@@ -269,12 +271,7 @@ impl Point {
         let mut processed_bytes = 0;
         let mut lost = BTreeMap::new();
         let mut fault = None;
-        let invalid = |error: RestoreError| {
-            Error::Damaged(format!(
-                "the restore point {} cannot be opened: {error}",
-                self.summary.id
-            ))
-        };
+        let invalid = |error: RestoreError| self.cannot_open(&error);
 
         let mut guess = Guess::new(chunks.contents_among(leaves));
         for (position, &id) in leaves.iter().enumerate() {
@@ -335,9 +332,23 @@ impl Point {
             }
         }
 
+        self.finish_restore(restore, leaves, coverage, lost, fault)
+    }
+
+    /// Finishes a restore that has processed all `leaves`. `lost` holds the files that are known to
+    /// be lost so far. `fault` is the error of the first needed chunk that could be read from
+    /// neither its pack nor the metadata copy.
+    fn finish_restore(
+        &self,
+        mut restore: Restore,
+        leaves: &[ChunkId],
+        coverage: Coverage,
+        mut lost: BTreeMap<String, String>,
+        fault: Option<Error>,
+    ) -> Result<Restored> {
         // If chunks were left out or lost, allow the restore to finish without them, and find out
         // what the store lacks. Only the losses that a lost chunk has caused are reported.
-        let is_whole = !is_partial && fault.is_none() && lost.is_empty();
+        let is_whole = coverage == Coverage::Whole && fault.is_none() && lost.is_empty();
         let accepted_losses = if is_whole { None } else { Some(restore.accept_any_losses()) };
         let losses = fault.zip(accepted_losses);
         if let Some((fault, Losses { names, files, .. })) = &losses {
@@ -350,7 +361,14 @@ impl Point {
             }
             lost.extend(names.iter().map(|it| (it.to_string(), fault.to_string())));
         }
-        Ok(Restored { store: restore.finish(self.record.index).map_err(invalid)?, lost, losses })
+
+        let store = restore.finish(self.record.index).map_err(|error| self.cannot_open(&error))?;
+        Ok(Restored { store, lost, losses })
+    }
+
+    /// Returns the error for a snapshot that the file store rejects.
+    fn cannot_open(&self, error: &RestoreError) -> Error {
+        Error::Damaged(format!("the restore point {} cannot be opened: {error}", self.summary.id))
     }
 }
 

@@ -109,17 +109,7 @@ impl Arguments {
         // Check access to the object store before anything is written.
         let mut files = Vec::new();
         if url != "off" {
-            let (setup, opened) = Setup::prepare(url, existing_key.or_else(|| self.given_key()))?;
-            jangada::client::run(opened.archive.check(Uuid::new_v4()))
-                .map_err(|it| it.to_string())?;
-            let points = jangada::client::run(opened.archive.points());
-            if self.archive_key.is_some() && points.is_ok_and(|it| it.series.is_empty()) {
-                print_error(
-                    &"warning: the archive has no restore point yet; if you meant to restore from \
-                     an existing archive, check the URL",
-                );
-            }
-            files = setup.files;
+            files = self.check_access(url, existing_key)?;
         }
 
         // The S3 access keys in an existing archive work only with the `s3-secret` of the cluster
@@ -147,19 +137,26 @@ impl Arguments {
             }
         }
 
-        // Replace the two archive settings in each server's configuration file.
-        let [url, key] = [url, &dir.join(ARCHIVE_KEY).to_string_lossy()].map(toml_string);
-        for server in &folder.servers {
-            let path = server.config();
-            let is_replaced = |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim());
-            let old_text = fs::read_to_string(&path).map_err(at(&path))?;
-            let other_lines: String = old_text
-                .split_inclusive('\n')
-                .filter(|line| !line.split('=').next().is_some_and(is_replaced))
-                .collect();
-            replace(&path, &format!("archive = {url}\n{ARCHIVE_KEY} = {key}\n{other_lines}"))?;
+        write_archive_settings(&folder, dir, url)
+    }
+
+    /// Checks that the archive at `url` works, and returns the name and the content of each file
+    /// that a server needs for it. `existing_key` is the cluster's key file, if it has one.
+    fn check_access(
+        &self,
+        url: &str,
+        existing_key: Option<PathBuf>,
+    ) -> Result<Vec<(&'static str, String)>> {
+        let (setup, opened) = Setup::prepare(url, existing_key.or_else(|| self.given_key()))?;
+        jangada::client::run(opened.archive.check(Uuid::new_v4())).map_err(|it| it.to_string())?;
+        let points = jangada::client::run(opened.archive.points());
+        if self.archive_key.is_some() && points.is_ok_and(|it| it.series.is_empty()) {
+            print_error(
+                &"warning: the archive has no restore point yet; if you meant to restore from \
+                 an existing archive, check the URL",
+            );
         }
-        Ok(())
+        Ok(setup.files)
     }
 
     /// Returns the key file from `--archive-key`, or else from `JANGADA_ARCHIVE_KEY`.
@@ -167,6 +164,23 @@ impl Arguments {
         let from_environment = std::env::var_os("JANGADA_ARCHIVE_KEY").filter(|it| !it.is_empty());
         self.archive_key.clone().or(from_environment.map(PathBuf::from))
     }
+}
+
+/// Replaces the two archive settings in the configuration file of each server of the local cluster
+/// in `dir`.
+fn write_archive_settings(folder: &Folder, dir: &Path, url: &str) -> Result {
+    let [url, key] = [url, &dir.join(ARCHIVE_KEY).to_string_lossy()].map(toml_string);
+    for server in &folder.servers {
+        let path = server.config();
+        let is_replaced = |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim());
+        let old_text = fs::read_to_string(&path).map_err(at(&path))?;
+        let other_lines: String = old_text
+            .split_inclusive('\n')
+            .filter(|line| !line.split('=').next().is_some_and(is_replaced))
+            .collect();
+        replace(&path, &format!("archive = {url}\n{ARCHIVE_KEY} = {key}\n{other_lines}"))?;
+    }
+    Ok(())
 }
 
 impl Setup {

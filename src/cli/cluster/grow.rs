@@ -170,7 +170,6 @@ impl Arguments {
             )
         })?;
         let base_port = template.machine.base_port();
-        let new_server_with_id = |id: u64| Machine::parse(&self.host, id as u16, base_port);
 
         // The old server has yet to be removed while it is a voter or is joining.
         let is_removal_pending = old.is_some_and(|old| {
@@ -181,6 +180,62 @@ impl Arguments {
         }
 
         // Resume an interrupted run if it has left a directory for this host.
+        let earlier_id = self.id_of_earlier_run(dir, folders, status, old, base_port)?;
+        let is_used = |id: &u64| {
+            membership(status, *id).is_some()
+                || dir.join(id.to_string()).exists()
+                || retired(dir, *id).exists()
+        };
+        if let Some(id) = earlier_id {
+            // One membership change adds the new server and removes the old one. So an interrupted
+            // replacement has done either both or neither.
+            let is_member = membership(status, id).is_some();
+            let has_done_both = is_member && !is_removal_pending;
+            let has_done_neither = !is_member && is_removal_pending;
+            let can_resume = match old {
+                Some(old) => (has_done_both || has_done_neither) && is_used(&old),
+                None => true,
+            };
+            if can_resume {
+                return self.new_server(id, base_port);
+            }
+        }
+        if let Some(old) = old
+            && !is_removal_pending
+        {
+            return Err(format!(
+                "S{old} is not a voter, so it cannot be replaced; see `jangada member list`"
+            ));
+        }
+
+        // Otherwise choose an ID that no server has had. The default follows the highest used ID.
+        let next = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
+        let new = self.new_server(self.id.map_or(next, |id| id.0), base_port)?;
+        if is_used(&new.id.0) || new.id.0 > ServerId::MAX_NUMBER {
+            return Err(format!(
+                "the server ID {} is not free, or is too large: use --id to choose an ID that no \
+                 server has had",
+                new.id.0
+            ));
+        }
+
+        self.check_host(&new, status, old)?;
+        let peers =
+            status.members.iter().filter_map(|it| Some(format!("{}={}", it.id, it.peer.as_ref()?)));
+        template.write_sibling(dir, &new, joined(peers, ","))?;
+        Ok(new)
+    }
+
+    /// Returns the ID of the server whose directory an interrupted run with the same arguments has
+    /// written, if there is one.
+    fn id_of_earlier_run(
+        &self,
+        dir: &Path,
+        folders: &[Template],
+        status: &Status,
+        old: Option<u64>,
+        base_port: u16,
+    ) -> Result<Option<u64>> {
         let endpoints = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
         let is_of_earlier_run = |folder: &&Template| {
             let id = folder.machine.id;
@@ -201,52 +256,14 @@ impl Arguments {
 
             // The directory must be the one that these arguments would produce.
             self.id.is_none_or(|wanted| wanted == id)
-                && new_server_with_id(id.0).as_ref() == Ok(&folder.machine)
+                && self.new_server(id.0, base_port).as_ref() == Ok(&folder.machine)
         };
-        let earlier_id = folders.iter().rfind(is_of_earlier_run).map(|it| it.machine.id.0);
-        let is_used = |id: &u64| {
-            membership(status, *id).is_some()
-                || dir.join(id.to_string()).exists()
-                || retired(dir, *id).exists()
-        };
-        if let Some(id) = earlier_id {
-            // One membership change adds the new server and removes the old one. So an interrupted
-            // replacement has done either both or neither.
-            let is_member = membership(status, id).is_some();
-            let has_done_both = is_member && !is_removal_pending;
-            let has_done_neither = !is_member && is_removal_pending;
-            let can_resume = match old {
-                Some(old) => (has_done_both || has_done_neither) && is_used(&old),
-                None => true,
-            };
-            if can_resume {
-                return new_server_with_id(id);
-            }
-        }
-        if let Some(old) = old
-            && !is_removal_pending
-        {
-            return Err(format!(
-                "S{old} is not a voter, so it cannot be replaced; see `jangada member list`"
-            ));
-        }
+        Ok(folders.iter().rfind(is_of_earlier_run).map(|it| it.machine.id.0))
+    }
 
-        // Otherwise choose an ID that no server has had. The default follows the highest used ID.
-        let next = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
-        let new = new_server_with_id(self.id.map_or(next, |id| id.0))?;
-        if is_used(&new.id.0) || new.id.0 > ServerId::MAX_NUMBER {
-            return Err(format!(
-                "the server ID {} is not free, or is too large: use --id to choose an ID that no \
-                 server has had",
-                new.id.0
-            ));
-        }
-
-        self.check_host(&new, status, old)?;
-        let peers =
-            status.members.iter().filter_map(|it| Some(format!("{}={}", it.id, it.peer.as_ref()?)));
-        template.write_sibling(dir, &new, joined(peers, ","))?;
-        Ok(new)
+    /// Returns the server with this ID on the new host.
+    fn new_server(&self, id: u64, base_port: u16) -> Result<Machine> {
+        Machine::parse(&self.host, id as u16, base_port)
     }
 
     /// Refuses a host that cannot be resolved or reached, or that already has a server. An explicit

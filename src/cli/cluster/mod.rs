@@ -147,22 +147,8 @@ impl Arguments {
             Shape { servers: self.count, port: self.port, insecure: self.insecure, s3: self.s3 };
         let open = || Folder::open(&dir, shape);
 
-        // Set up the archive first, because servers read their settings when they start. A second
-        // `up` must fail before it changes the settings of the running cluster.
-        if matches!(self.verb, Verb::Up) && self.archiving.archive.is_some() {
-            processes::ensure_not_up(&dir)?;
-        }
-        match self.verb {
-            Verb::Up | Verb::Node(_) => self.archiving.turn_on(&dir, shape, &self.program()?)?,
-            Verb::Add(_) | Verb::Replace { .. } | Verb::Salvage(_) | Verb::Start(_)
-                if self.archiving.archive.is_some() =>
-            {
-                return Err(
-                    "--archive applies only to `up`, `node` and `create`: leave it out".to_owned()
-                );
-            }
-            _ => {}
-        }
+        // Set up the archive first, because servers read their settings when they start.
+        self.set_up_archive(&dir, shape)?;
 
         match &self.verb {
             Verb::Up => processes::up(&dir, shape, &self.program()?, &self.next_steps(&dir)),
@@ -177,18 +163,7 @@ impl Arguments {
                 let folder = open()?;
                 processes::start(&folder, folder.server(&server.number)?, &self.program()?)
             }
-            Verb::Env => match create::client_variables(&dir)? {
-                // The directory was written by `cluster create`.
-                Some(variables) => print_exports(&variables),
-                None => {
-                    // This is a local cluster. Print the endpoints first: getting the S3 key may
-                    // fail, and the commands that fix that failure need the endpoints.
-                    let folder = open()?;
-                    print_exports(&[("JANGADA_ENDPOINTS", folder.endpoints()?)])?;
-                    print_exports(&archive::variables(&folder))?;
-                    print_exports(&jangada::client::run(s3::variables(&folder))?)
-                }
-            },
+            Verb::Env => print_environment(&dir, shape),
             Verb::Node(server) => node::run(&dir, shape, &self.program()?, &server.number),
             Verb::Create(arguments) => {
                 create::run(arguments, &dir, shape, self.archiving.for_machines()?)
@@ -197,6 +172,27 @@ impl Arguments {
             Verb::Add(new) => jangada::client::run(new.run(&dir, shape, None)),
             Verb::Replace { old, new } => jangada::client::run(new.run(&dir, shape, Some(old.0))),
         }
+    }
+
+    /// Applies `--archive` to the local cluster for `up` and `node`. Rejects it for the subcommands
+    /// that would otherwise seem to apply it.
+    fn set_up_archive(&self, dir: &Path, shape: Shape) -> Result {
+        // A second `up` must fail before it changes the settings of the running cluster.
+        if matches!(self.verb, Verb::Up) && self.archiving.archive.is_some() {
+            processes::ensure_not_up(dir)?;
+        }
+        match self.verb {
+            Verb::Up | Verb::Node(_) => self.archiving.turn_on(dir, shape, &self.program()?)?,
+            Verb::Add(_) | Verb::Replace { .. } | Verb::Salvage(_) | Verb::Start(_)
+                if self.archiving.archive.is_some() =>
+            {
+                return Err(
+                    "--archive applies only to `up`, `node` and `create`: leave it out".to_owned()
+                );
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Returns the path of the binary that runs the servers.
@@ -220,6 +216,22 @@ impl Arguments {
              \n  {jangada} cat hello.txt{s3}\
              \n  {jangada} cluster status --dir {dir}"
         )
+    }
+}
+
+/// Prints the environment variables with which clients reach the cluster in `dir`.
+fn print_environment(dir: &Path, shape: Shape) -> Result {
+    match create::client_variables(dir)? {
+        // The directory was written by `cluster create`.
+        Some(variables) => print_exports(&variables),
+        None => {
+            // This is a local cluster. Print the endpoints first: getting the S3 key may
+            // fail, and the commands that fix that failure need the endpoints.
+            let folder = Folder::open(dir, shape)?;
+            print_exports(&[("JANGADA_ENDPOINTS", folder.endpoints()?)])?;
+            print_exports(&archive::variables(&folder))?;
+            print_exports(&jangada::client::run(s3::variables(&folder))?)
+        }
     }
 }
 

@@ -333,42 +333,50 @@ fn troubles(
         troubles.push(format!("the disk of S{id} is full: delete files, or enlarge it"));
     }
 
-    // Find the members that are unreachable. Treat a refused connection as reaching the member, so
-    // that the refusal is not reported a second time.
+    troubles.extend(
+        current.iter().filter_map(|member| reachability_trouble(member.id, answers, unresponsive)),
+    );
+
+    if answers.iter().all(|it| it.leader.is_none()) {
+        troubles.push("there is no leader".to_owned());
+    }
+    troubles
+}
+
+/// Describes the problem if the other servers or this client cannot reach the member `id`.
+fn reachability_trouble(
+    id: u64,
+    answers: &[&jangada::client::Status],
+    unresponsive: &BTreeSet<u64>,
+) -> Option<String> {
+    // Treat a refused connection as reaching the member, so that the refusal is not reported a
+    // second time.
     let reaches = |status: &jangada::client::Status, id: u64| {
         let mut members = status.members.iter();
         members.any(|member| member.id == id && (member.connected || member.refusal.is_some()))
     };
     let had_time_to_connect =
         |status: &&jangada::client::Status| status.uptime_seconds >= SETTLING_SECONDS;
-    for id in current.iter().map(|member| member.id) {
-        // Separate the member's own answer from those of the other servers. Every server reports
-        // that it reaches itself, so only the other answers count for `is_reached`.
-        let (own, others): (Vec<&_>, Vec<&_>) =
-            answers.iter().copied().partition(|status| status.id == id);
-        let is_reached = others.iter().any(|status| reaches(status, id));
-        if own.is_empty() && !is_reached {
-            troubles.push(format!("S{id} is down, or cut off from all servers that respond"));
-        } else if unresponsive.contains(&id) {
-            // The server may have begun to hang a moment ago, so that its peers have not noticed
-            // yet.
-            troubles.push(format!(
-                "S{id} does not respond to this client, although other servers reach it"
-            ));
-        } else if !is_reached
-            && own.iter().any(had_time_to_connect)
-            && others.iter().any(had_time_to_connect)
-        {
-            troubles.push(format!(
-                "S{id} responds, but is cut off from all other servers that respond"
-            ));
-        }
-    }
 
-    if answers.iter().all(|it| it.leader.is_none()) {
-        troubles.push("there is no leader".to_owned());
+    // Separate the member's own answer from those of the other servers. Every server reports
+    // that it reaches itself, so only the other answers count for `is_reached`.
+    let (own, others): (Vec<&_>, Vec<&_>) =
+        answers.iter().copied().partition(|status| status.id == id);
+    let is_reached = others.iter().any(|status| reaches(status, id));
+    if own.is_empty() && !is_reached {
+        Some(format!("S{id} is down, or cut off from all servers that respond"))
+    } else if unresponsive.contains(&id) {
+        // The server may have begun to hang a moment ago, so that its peers have not noticed
+        // yet.
+        Some(format!("S{id} does not respond to this client, although other servers reach it"))
+    } else if !is_reached
+        && own.iter().any(had_time_to_connect)
+        && others.iter().any(had_time_to_connect)
+    {
+        Some(format!("S{id} responds, but is cut off from all other servers that respond"))
+    } else {
+        None
     }
-    troubles
 }
 
 #[cfg(test)]

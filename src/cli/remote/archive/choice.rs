@@ -320,25 +320,32 @@ fn by_time<'a>(
             Ok(own_candidate)
         }
         None if has_taken_over && is_predecessor => Ok(latest_candidate),
-        _ => {
-            let size_note = if have_earlier_ended && is_latest_smaller {
-                ", and the newest series may be an unfinished restore, since it has never \
-                     been as large as an earlier one"
-            } else {
-                ""
-            };
-            let whose =
-                |it: &Point| if Some(it.series()) == own_series { " by this cluster" } else { "" };
-            let choices =
-                candidates.iter().map(|(_, it)| format!("--at {}{}", describe(it), whose(it)));
-            Err(Error::Conflict(format!(
-                "several clusters have used this archive{size_note}. Select one with --series, or \
-                 pass one of these:\n  {}",
-                Vec::from_iter(choices).join("\n  ")
-            ))
-            .into())
-        }
+        _ => Err(ask_to_choose(&candidates, own_series, have_earlier_ended && is_latest_smaller)),
     }
+}
+
+/// Returns the failure that lists the `candidates`, each a series and one of its points, for the
+/// user to choose from. `may_be_unfinished` says that the newest series may come from a restore
+/// that was given up.
+fn ask_to_choose(
+    candidates: &[(&Vec<Point>, &Point)],
+    own_series: Option<&str>,
+    may_be_unfinished: bool,
+) -> Failure {
+    let size_note = if may_be_unfinished {
+        ", and the newest series may be an unfinished restore, since it has never \
+         been as large as an earlier one"
+    } else {
+        ""
+    };
+    let whose = |it: &Point| if Some(it.series()) == own_series { " by this cluster" } else { "" };
+    let choices = candidates.iter().map(|(_, it)| format!("--at {}{}", describe(it), whose(it)));
+    Error::Conflict(format!(
+        "several clusters have used this archive{size_note}. Select one with --series, or \
+         pass one of these:\n  {}",
+        Vec::from_iter(choices).join("\n  ")
+    ))
+    .into()
 }
 
 /// Formats a point's ID, followed by its time and contents as a shell comment. The user can paste

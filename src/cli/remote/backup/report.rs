@@ -202,38 +202,11 @@ pub(in crate::cli) fn dry_run(
 
 /// Prints the final report of a restore. Fails if anything was not restored.
 pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Failure> {
-    let RestoreReport { stored, present, failed, not_tried, skipped_markers, .. } = report;
+    let RestoreReport { stored, present, failed, not_tried, .. } = report;
     for doubt in &report.doubts {
         warn(doubt);
     }
-
-    // Some files have their content, but lack saved attributes. List those files by attribute, and
-    // explain the cause: either the file existed already, or the cluster is too old.
-    let mut lacking = BTreeMap::<_, Vec<_>>::new();
-    for loss in &report.losses {
-        for what in &loss.lacks {
-            lacking.entry(*what).or_default().push(&loss.name);
-        }
-    }
-    for (what, names) in &lacking {
-        warn(format!("not restored: `{what}` of {}: {}", files(names.len()), some_of(names)));
-    }
-    if !skipped_markers.is_empty() {
-        warn(format!(
-            "not restored: the markers of folders and buckets (empty files that hold their \
-             attributes): {}",
-            some_of(skipped_markers)
-        ));
-    }
-    if report.losses.iter().any(|it| it.was_present) {
-        warn("a file that was already there gets its saved attributes only with --replace");
-    }
-    if report.losses.iter().any(|it| !it.was_present) || !skipped_markers.is_empty() {
-        warn(
-            "attributes and folder markers require feature level 3, and tags require level 4; \
-             see `jangada upgrade`",
-        );
-    }
+    warn_of_lost_attributes(report);
 
     // List what was left out or has failed, and which buckets were configured.
     if !screen.is_json() {
@@ -264,6 +237,39 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
     }
     screen.show(report, message)?;
     outcome(report)
+}
+
+/// Warns of the attributes and folder markers that a restore has not restored.
+fn warn_of_lost_attributes(report: &RestoreReport) {
+    let skipped_markers = &report.skipped_markers;
+
+    // Some files have their content, but lack saved attributes. List those files by attribute, and
+    // explain the cause: either the file existed already, or the cluster is too old.
+    let mut lacking = BTreeMap::<_, Vec<_>>::new();
+    for loss in &report.losses {
+        for what in &loss.lacks {
+            lacking.entry(*what).or_default().push(&loss.name);
+        }
+    }
+    for (what, names) in &lacking {
+        warn(format!("not restored: `{what}` of {}: {}", files(names.len()), some_of(names)));
+    }
+    if !skipped_markers.is_empty() {
+        warn(format!(
+            "not restored: the markers of folders and buckets (empty files that hold their \
+             attributes): {}",
+            some_of(skipped_markers)
+        ));
+    }
+    if report.losses.iter().any(|it| it.was_present) {
+        warn("a file that was already there gets its saved attributes only with --replace");
+    }
+    if report.losses.iter().any(|it| !it.was_present) || !skipped_markers.is_empty() {
+        warn(
+            "attributes and folder markers require feature level 3, and tags require level 4; \
+             see `jangada upgrade`",
+        );
+    }
 }
 
 /// Names the `buckets` whose settings could not be restored, each with its error.

@@ -270,13 +270,7 @@ impl Terms {
 
         // Start the watchdog before waiting for the lock. The watchdog runs this program's
         // executable file, which an upgrade could replace during a long wait.
-        let watchdog = if command.is_empty() { Ok(None) } else { Watchdog::start().map(Some) };
-        let watchdog = watchdog.map_err(|error| {
-            fail(
-                NOT_ACQUIRED,
-                format!("cannot start the watchdog process that runs the command: {error}"),
-            )
-        })?;
+        let watchdog = start_watchdog(command)?;
 
         // Acquire the lock. If this process is killed, the lock expires after `--ttl`, which may be
         // shorter than `--min-hold`. So `--min-hold` adds a second lock, the *marker*, which
@@ -326,15 +320,7 @@ impl Terms {
                 outcome.map_err(lost)
             }
             Err(_) if !lock.is_held() => Err(lost(lock.lost().await)),
-            Err(StartError::WatchdogEnded) => Err(fail(
-                NOT_ACQUIRED,
-                "the watchdog was killed before it could run the command (process \
-                     `lock-watchdog`); try again",
-            )),
-            Err(StartError::Command { is_missing, reason }) => {
-                let code = if is_missing { NOT_FOUND } else { CANNOT_RUN };
-                Err(fail(code, format!("`{}` cannot be run: {reason}", command[0].display())))
-            }
+            Err(error) => Err(fail_to_start(&error, command)),
         };
 
         // Release the lock, or leave it held for the rest of `--min-hold`. Either way the marker is
@@ -359,6 +345,35 @@ impl Terms {
                 unless_signalled(&mut signals, timeout(self.life.ttl, client.unlock(marker))).await;
         }
         exit_like(outcome?)
+    }
+}
+
+/// Starts the watchdog that will run `command`. Returns `None` if there is no command.
+fn start_watchdog(command: &[OsString]) -> Result<Option<Watchdog>, Failure> {
+    if command.is_empty() {
+        return Ok(None);
+    }
+    let watchdog = Watchdog::start().map_err(|error| {
+        fail(
+            NOT_ACQUIRED,
+            format!("cannot start the watchdog process that runs the command: {error}"),
+        )
+    })?;
+    Ok(Some(watchdog))
+}
+
+/// Prints why `command` could not be started, and returns a failure with the matching exit code.
+fn fail_to_start(error: &StartError, command: &[OsString]) -> Failure {
+    match error {
+        StartError::WatchdogEnded => fail(
+            NOT_ACQUIRED,
+            "the watchdog was killed before it could run the command (process \
+             `lock-watchdog`); try again",
+        ),
+        StartError::Command { is_missing, reason } => {
+            let code = if *is_missing { NOT_FOUND } else { CANNOT_RUN };
+            fail(code, format!("`{}` cannot be run: {reason}", command[0].display()))
+        }
     }
 }
 
