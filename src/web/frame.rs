@@ -86,11 +86,6 @@ fn describe_server(
         snapshot: peer.fetched.is_some(),
     };
 
-    // Without the status of the Raft core, for example while the server is down, the log's bounds
-    // are derived from the snapshot and the entries.
-    let snapshot = raft.map_or(server.sizes.snapshot.index, |raft| raft.snapshot);
-    let before_entries = entries.first().map_or(snapshot, |first| first.index.previous());
-
     // The recorded votes belong to the current election only if the recorded role is up to date.
     let is_campaigning = matches!(server.role, Some(RoleKind::Candidate | RoleKind::PreCandidate));
     let shows_votes = is_campaigning && past.role == server.role;
@@ -125,18 +120,30 @@ fn describe_server(
         },
         latency: milliseconds(server.latency),
         notes: notes(server),
-        log: Log {
-            base: raft.map_or(before_entries.min(snapshot), |raft| raft.log_base),
-            snapshot,
-            durable: raft.map_or(server.last_log.index, |raft| raft.durable_index),
-            commit: server.commit_index,
-            applied: server.applied_index,
-            last: server.last_log.index,
-            last_term: server.last_log.term,
-            entries,
-            overwritten: past.overwritten.iter().copied().collect(),
-        },
+        log: describe_log(server, past, entries),
         peers: raft.map_or_else(Vec::new, |raft| raft.peers.iter().map(peer).collect()),
+    }
+}
+
+/// Describes a server's log for the page. `entries` are its last entries.
+fn describe_log(server: &ServerStatus, past: &Past, entries: Vec<Entry>) -> Log {
+    let raft = server.raft.as_ref();
+
+    // Without the status of the Raft core, for example while the server is down, the log's bounds
+    // are derived from the snapshot and the entries.
+    let snapshot = raft.map_or(server.sizes.snapshot.index, |raft| raft.snapshot);
+    let before_entries = entries.first().map_or(snapshot, |first| first.index.previous());
+
+    Log {
+        base: raft.map_or(before_entries.min(snapshot), |raft| raft.log_base),
+        snapshot,
+        durable: raft.map_or(server.last_log.index, |raft| raft.durable_index),
+        commit: server.commit_index,
+        applied: server.applied_index,
+        last: server.last_log.index,
+        last_term: server.last_log.term,
+        entries,
+        overwritten: past.overwritten.iter().copied().collect(),
     }
 }
 

@@ -139,33 +139,10 @@ impl Setup {
         // The IDs start at 1, so the highest ID is the number of replicas.
         drive.write_text(REPLICAS, &peers.iter().max().unwrap_or(&id).0.to_string());
 
-        let peers: Vec<_> =
-            peers.iter().map(|it| format!("{}={}:{PEER_PORT}", it.0, ip_of(it.0))).collect();
-        let id = id.0;
-        let ip = ip_of(id);
-        let uuid = self.uuid;
-        let tuning = self.tuning.join("\n");
-        let secret = if self.has_rotated_secret { NEW_S3_SECRET } else { S3_SECRET };
-        let mut settings = format!(
-            r#"
-            id = {id}
-            data = "{data}"
-            cluster = "{uuid}"
-            peers = {peers:?}
-            insecure = true
-            chaos = true
-            http = "{ip}:{API_PORT}"
-            http-origins = "https://example.org"
-            tokens = "{TOKENS}"
-            s3 = "{ip}:{S3_PORT}"
-            s3-secret = "{secret}"
-            s3-domains = "s3.example.org"
-            {tuning}
-            "#
-        );
+        let mut settings = self.basic_settings(id, data, peers);
 
         // Add the optional settings, and the files that they name.
-        if id % 3 == 1 {
+        if id.0 % 3 == 1 {
             settings += &format!("audit-log = {AUDIT_LOG:?}\n");
         }
         drive.write_text(AUDIT_LOG, "");
@@ -196,6 +173,35 @@ impl Setup {
         drive.write_text(SETTINGS, &settings);
         drive.write_text(TOKENS, &tokens());
         drive.write_text(S3_SECRET, &blake3::hash(b"the same in every era").to_hex());
+    }
+
+    /// Returns the part of the settings file that every server has. The parameters are those of
+    /// `install`.
+    fn basic_settings(&self, id: ServerId, data: &str, peers: &[ServerId]) -> String {
+        let peers: Vec<_> =
+            peers.iter().map(|it| format!("{}={}:{PEER_PORT}", it.0, ip_of(it.0))).collect();
+        let id = id.0;
+        let ip = ip_of(id);
+        let uuid = self.uuid;
+        let tuning = self.tuning.join("\n");
+        let secret = if self.has_rotated_secret { NEW_S3_SECRET } else { S3_SECRET };
+        format!(
+            r#"
+            id = {id}
+            data = "{data}"
+            cluster = "{uuid}"
+            peers = {peers:?}
+            insecure = true
+            chaos = true
+            http = "{ip}:{API_PORT}"
+            http-origins = "https://example.org"
+            tokens = "{TOKENS}"
+            s3 = "{ip}:{S3_PORT}"
+            s3-secret = "{secret}"
+            s3-domains = "s3.example.org"
+            {tuning}
+            "#
+        )
     }
 }
 

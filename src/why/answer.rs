@@ -202,10 +202,37 @@ impl Display for Answer {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.statement)?;
 
-        // Introduce the causes, and say how they were tested.
+        if self.verdict == Verdict::NotTrue {
+            return Ok(());
+        }
+
+        self.write_introduction(f)?;
+
+        for cause in self.verdict.causes() {
+            let line = cause.line.map_or(String::new(), |line| format!("   (line {line})"));
+            writeln!(f, "  {:>8} s  {}{line}", cause.at, cause.text)?;
+        }
+
+        self.write_caveats(f)?;
+
+        // For an unconfirmed verdict, the introduction above already serves as the heading of the
+        // chain.
+        if self.verdict != Verdict::Unconfirmed {
+            writeln!(f, "How it happened:")?;
+        }
+        for link in &self.chain {
+            writeln!(f, "  {:>8} s  {}", link.at, link.text)?;
+        }
+        Ok(())
+    }
+}
+
+impl Answer {
+    /// Writes the line that introduces the causes, and says how they were tested.
+    fn write_introduction(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let examined = &self.examined;
         match &self.verdict {
-            Verdict::NotTrue => return Ok(()),
+            Verdict::NotTrue => {}
             Verdict::Because(cause) if cause.alone => writeln!(
                 f,
                 "This command alone is enough to cause it (tested by replaying without {examined}, \
@@ -248,13 +275,12 @@ impl Display for Answer {
                 writeln!(f, "No replay has confirmed a cause. What is recorded:")?;
             }
         }
+        Ok(())
+    }
 
-        for cause in self.verdict.causes() {
-            let line = cause.line.map_or(String::new(), |line| format!("   (line {line})"));
-            writeln!(f, "  {:>8} s  {}{line}", cause.at, cause.text)?;
-        }
-
-        // Add the caveats about the replays.
+    /// Writes the caveats about the replays, one per line.
+    fn write_caveats(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let examined = &self.examined;
         if !examined.given.is_empty() {
             let given: Vec<_> = examined.given.iter().map(|it| format!("`{}`", it.text)).collect();
             writeln!(
@@ -271,15 +297,6 @@ impl Display for Answer {
                 f,
                 "(The session was replayed in virtual time, so the times differ slightly.)"
             )?;
-        }
-
-        // For an unconfirmed verdict, the introduction above already serves as the heading of the
-        // chain.
-        if self.verdict != Verdict::Unconfirmed {
-            writeln!(f, "How it happened:")?;
-        }
-        for link in &self.chain {
-            writeln!(f, "  {:>8} s  {}", link.at, link.text)?;
         }
         Ok(())
     }

@@ -78,20 +78,7 @@ pub async fn extract(
 
     // Create the directories, and collect the files whose parent directory exists.
     let folders = extraction.create_folders(&local, point);
-    let mut files = Vec::new();
-    for file in &point.files {
-        match name_of(file) {
-            // An empty file whose name ends in `/` stands for a folder, which was handled above.
-            name if is_folder(name) && file.details.info.size == 0 => {}
-            name if is_folder(name) => extraction.fail(
-                name,
-                "the name ends in `/` but the file has content, which a local directory cannot \
-                 hold; restore it into a cluster instead",
-            ),
-            name if folders.contains_key(split(name).0) => files.push(file),
-            name => extraction.fail(name, "its parent directory could not be created"),
-        }
-    }
+    let mut files = extraction.files_to_write(point, &folders);
 
     // Write the files in log order: small ones in batches, then large ones as streams.
     files.sort_by_cached_key(|it| it.details.info.index);
@@ -119,17 +106,9 @@ pub async fn extract(
         })
         .await?;
 
-    // Set the directories' times and modes last, children first, because writing into a directory
-    // changes its time and needs permission. `Entry::IMPLIED` only requires that the path is still
-    // a directory.
-    for (folder, time_and_mode) in folders.into_iter().rev() {
-        let result = local
-            .restore_mode(folder)
-            .and_then(|()| local.set_time_and_mode(folder, time_and_mode, &Entry::IMPLIED));
-        if let Err(error) = result {
-            extraction.record(folder, Err(error));
-        }
-    }
+    // Set the directories' times and modes last, because writing into a directory changes its time
+    // and needs permission.
+    extraction.finish_folders(&local, folders);
 
     File::open(dir)
         .and_then(|handle| sync_disk(&handle))
@@ -222,6 +201,43 @@ impl Extraction<'_> {
             }
         }
         created
+    }
+
+    /// Returns the files of a restore point that can be written, given the `folders` that exist.
+    /// Records a failure for each file that cannot.
+    fn files_to_write<'a>(
+        &self,
+        point: &'a Files,
+        folders: &BTreeMap<&str, TimeAndMode>,
+    ) -> Vec<&'a ArchivedFile> {
+        let mut files = Vec::new();
+        for file in &point.files {
+            match name_of(file) {
+                // An empty file whose name ends in `/` stands for a folder: see `create_folders`.
+                name if is_folder(name) && file.details.info.size == 0 => {}
+                name if is_folder(name) => self.fail(
+                    name,
+                    "the name ends in `/` but the file has content, which a local directory cannot \
+                     hold; restore it into a cluster instead",
+                ),
+                name if folders.contains_key(split(name).0) => files.push(file),
+                name => self.fail(name, "its parent directory could not be created"),
+            }
+        }
+        files
+    }
+
+    /// Sets the final time and mode of each directory, children first.
+    fn finish_folders(&self, local: &LocalFolder<'_>, folders: BTreeMap<&str, TimeAndMode>) {
+        // `Entry::IMPLIED` only requires that the path is still a directory.
+        for (folder, time_and_mode) in folders.into_iter().rev() {
+            let result = local
+                .restore_mode(folder)
+                .and_then(|()| local.set_time_and_mode(folder, time_and_mode, &Entry::IMPLIED));
+            if let Err(error) = result {
+                self.record(folder, Err(error));
+            }
+        }
     }
 
     /// Restores a batch of small files, whose contents are fetched together.

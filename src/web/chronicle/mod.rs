@@ -164,7 +164,12 @@ impl Chronicle {
             self.add_happening(happening);
         }
 
-        // Update what is remembered of the messages and the servers, and mark the tape.
+        self.update_from_line(line, ended_message);
+    }
+
+    /// Updates what is remembered of the messages and the servers, and marks the tape. If the line
+    /// delivers or loses a message, `ended_message` is that message.
+    fn update_from_line(&mut self, line: &TraceEvent, ended_message: Option<Sent>) {
         let at = line.at;
         match line.kind {
             TraceKind::Sent { from, to, number, message, .. } => {

@@ -14,7 +14,8 @@ use std::ops::RangeInclusive;
 use jangada_engine::internal::has_student_servers;
 use jangada_engine::{ServerStatus, TraceEvent, TraceKind};
 use jangada_raft::{
-    AppendOutcome, Index, Message, RoleChangeReason, RoleKind, ServerId, Term, Time, VoteRefusal,
+    AppendEntriesReply, AppendOutcome, Index, Message, RequestVoteReply, RoleChangeReason,
+    RoleKind, ServerId, Term, Time, VoteRefusal,
 };
 use jangada_script::internal::pluralize;
 
@@ -67,32 +68,11 @@ pub(crate) fn of_line(
             transition: transition_to(server, role_name(role)),
             ..became(server, role, term, why, past(server))
         },
-        TraceKind::Follows { server, leader, term, .. } => {
-            let Past { role, term: previous_term, .. } = *past(server);
-            let transition = transition_to(server, "follower");
-            let was_follower = role == Some(RoleKind::Follower);
-            let rule = match role {
-                _ if term > previous_term => rule::HIGHER_TERM,
-                Some(RoleKind::Candidate | RoleKind::PreCandidate) => rule::CANDIDATE_YIELD,
-                _ => rule::FOLLOWER_ANSWER,
-            };
-            let text =
-                format!("{server} hears from {leader}, the leader of term {term}, and follows it.");
-            Happening { transition, notable: !was_follower, ..routine(server, rule, text) }
-        }
-        TraceKind::Committed { server, index, .. } => match past(server).role {
-            Some(RoleKind::Leader) if has_student_servers() => {
-                notable(server, rule::LEADER_COMMIT, format!("{server} commits entry {index}."))
-            }
-            Some(RoleKind::Leader) => {
-                let text = format!("A majority has entry {index}, so {server} commits it.");
-                notable(server, rule::LEADER_COMMIT, text)
-            }
-            _ => {
-                let text = format!("{server} learns that the log is committed up to {index}.");
-                routine(server, rule::APPEND_COMMIT, text)
-            }
+        TraceKind::Follows { server, leader, term, .. } => Happening {
+            transition: transition_to(server, "follower"),
+            ..follows(server, leader, term, past(server))
         },
+        TraceKind::Committed { server, index, .. } => committed(server, index, past(server)),
         TraceKind::Applied { server, index, ref command, .. } => {
             let why = if is_expiry(command) { "No renewal has come in time, so " } else { "" };
             let text = format!("{why}{server} applies entry {index}: {command}.");
@@ -100,24 +80,10 @@ pub(crate) fn of_line(
             let notable = entry_kind(command) == "command" && !command.starts_with("renew ");
             Happening { notable, ..routine(server, rule::APPLY, text) }
         }
-        TraceKind::Started { server, .. } if past(server).has_run => {
-            let text = format!("{server} starts again, as a follower, with what its disk holds.");
-            Happening {
-                transition: transition_to(server, "follower"),
-                ..notable(server, None, text)
-            }
-        }
-        TraceKind::Started { server, .. } => {
-            let text = if line.at == Time::default() {
-                "Servers start as followers, and wait to hear from a leader.".to_owned()
-            } else {
-                format!("{server} starts as a follower, and waits to hear from a leader.")
-            };
-            Happening {
-                transition: transition_to(server, "follower"),
-                ..notable(server, None, text)
-            }
-        }
+        TraceKind::Started { server, .. } => Happening {
+            transition: transition_to(server, "follower"),
+            ..started(server, line.at, past(server))
+        },
         TraceKind::Crashed { server, .. } => {
             let text = format!("{server} crashes, and keeps only what is on its disk.");
             Happening { transition: transition_to(server, "down"), ..notable(server, None, text) }
@@ -216,6 +182,48 @@ fn became(
     Happening { notable: !stays_follower, ..routine(server, rule, text) }
 }
 
+/// Narrates that `server` begins to follow `leader` in `term`.
+fn follows(server: ServerId, leader: ServerId, term: Term, past: &Past) -> Happening {
+    let Past { role, term: previous_term, .. } = *past;
+    let was_follower = role == Some(RoleKind::Follower);
+    let rule = match role {
+        _ if term > previous_term => rule::HIGHER_TERM,
+        Some(RoleKind::Candidate | RoleKind::PreCandidate) => rule::CANDIDATE_YIELD,
+        _ => rule::FOLLOWER_ANSWER,
+    };
+    let text = format!("{server} hears from {leader}, the leader of term {term}, and follows it.");
+    Happening { notable: !was_follower, ..routine(server, rule, text) }
+}
+
+/// Narrates that the commit index of `server` advances to `index`.
+fn committed(server: ServerId, index: Index, past: &Past) -> Happening {
+    match past.role {
+        Some(RoleKind::Leader) if has_student_servers() => {
+            notable(server, rule::LEADER_COMMIT, format!("{server} commits entry {index}."))
+        }
+        Some(RoleKind::Leader) => {
+            let text = format!("A majority has entry {index}, so {server} commits it.");
+            notable(server, rule::LEADER_COMMIT, text)
+        }
+        _ => {
+            let text = format!("{server} learns that the log is committed up to {index}.");
+            routine(server, rule::APPEND_COMMIT, text)
+        }
+    }
+}
+
+/// Narrates the start or the restart of `server` at the time `at`.
+fn started(server: ServerId, at: Time, past: &Past) -> Happening {
+    let text = if past.has_run {
+        format!("{server} starts again, as a follower, with what its disk holds.")
+    } else if at == Time::default() {
+        "Servers start as followers, and wait to hear from a leader.".to_owned()
+    } else {
+        format!("{server} starts as a follower, and waits to hear from a leader.")
+    };
+    notable(server, None, text)
+}
+
 /// Narrates the sending of a message, or returns `None` for a kind of message that gets no
 /// sentence. `past` describes the sender.
 fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<Happening> {
@@ -226,37 +234,7 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
         Message::RequestVote(_) => {
             routine(from, rule::CANDIDATE_ASK, format!("{from} asks {to} for its vote."))
         }
-        Message::RequestVoteReply(reply) => {
-            let kind = if reply.pre_vote { "pre-vote" } else { "vote" };
-            let (rule, why) = match reply.vote {
-                Ok(()) if reply.pre_vote => {
-                    return Some(routine(
-                        from,
-                        rule::PRE_VOTE,
-                        format!("{from} would vote for {to}."),
-                    ));
-                }
-                Ok(()) => {
-                    let text = format!("{from} votes for {to} in term {}.", reply.term);
-                    return Some(notable(from, rule::VOTE_ONCE, text));
-                }
-                Err(VoteRefusal::StaleTerm) => {
-                    (Some(rule::VOTE_STALE), format!("it is in term {} already", reply.term))
-                }
-                Err(VoteRefusal::AlreadyVoted(other)) if other == from => {
-                    (Some(rule::VOTE_ONCE), "it has voted for itself".to_owned())
-                }
-                Err(VoteRefusal::AlreadyVoted(other)) => {
-                    (Some(rule::VOTE_ONCE), format!("it has voted for {other}"))
-                }
-                Err(VoteRefusal::LogBehind) => {
-                    (Some(rule::VOTE_LOG), format!("{to}'s log is behind its own"))
-                }
-                Err(why @ VoteRefusal::Recovering) => (None, why.to_string()),
-                Err(why) => (Some(rule::STICKY), why.to_string()),
-            };
-            notable(from, rule, format!("{from} refuses {to} its {kind}: {why}."))
-        }
+        Message::RequestVoteReply(reply) => sent_vote_reply(from, to, reply),
         Message::AppendEntries(request) if request.last > request.prev_log.index => {
             let entries = describe_entries(&(request.prev_log.index.next()..=request.last));
             routine(from, rule::LEADER_SEND, format!("{from} sends {to} {entries}."))
@@ -264,26 +242,7 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
         Message::AppendEntries(_) => {
             routine(from, rule::LEADER_HEARTBEAT, format!("{from} sends {to} a heartbeat."))
         }
-        Message::AppendEntriesReply(reply) => match reply.outcome {
-            AppendOutcome::Matched(index) => {
-                let text = format!("{from} tells {to} that their logs agree up to {index}.");
-                routine(from, rule::FOLLOWER_ANSWER, text)
-            }
-            // A rejection does not state its cause. If the latest request from `to` had an older
-            // term than this reply, the cause is that stale term, and not a mismatch of the logs.
-            _ if past.heard.get(&to).is_some_and(|request_term| *request_term < reply.term) => {
-                let text = format!(
-                    "{from} refuses {to} as its leader: it is in term {} already.",
-                    reply.term
-                );
-                notable(from, rule::APPEND_STALE, text)
-            }
-            AppendOutcome::Rejected { prev, .. } => {
-                let text =
-                    format!("{from} refuses what {to} sent: it does not have {to}'s entry {prev}.");
-                notable(from, rule::APPEND_GAP, text)
-            }
-        },
+        Message::AppendEntriesReply(reply) => sent_append_reply(from, to, reply, past),
         Message::InstallSnapshot(request) => {
             let text =
                 format!("{from} sends {to} its snapshot up to {}.", request.last_included.index);
@@ -294,6 +253,62 @@ fn sent(from: ServerId, to: ServerId, message: &Message, past: &Past) -> Option<
         }
         _ => return None,
     })
+}
+
+/// Narrates that `from` grants or refuses `to` its vote or pre-vote.
+fn sent_vote_reply(from: ServerId, to: ServerId, reply: RequestVoteReply) -> Happening {
+    let kind = if reply.pre_vote { "pre-vote" } else { "vote" };
+    let (rule, why) = match reply.vote {
+        Ok(()) if reply.pre_vote => {
+            return routine(from, rule::PRE_VOTE, format!("{from} would vote for {to}."));
+        }
+        Ok(()) => {
+            let text = format!("{from} votes for {to} in term {}.", reply.term);
+            return notable(from, rule::VOTE_ONCE, text);
+        }
+        Err(VoteRefusal::StaleTerm) => {
+            (Some(rule::VOTE_STALE), format!("it is in term {} already", reply.term))
+        }
+        Err(VoteRefusal::AlreadyVoted(other)) if other == from => {
+            (Some(rule::VOTE_ONCE), "it has voted for itself".to_owned())
+        }
+        Err(VoteRefusal::AlreadyVoted(other)) => {
+            (Some(rule::VOTE_ONCE), format!("it has voted for {other}"))
+        }
+        Err(VoteRefusal::LogBehind) => {
+            (Some(rule::VOTE_LOG), format!("{to}'s log is behind its own"))
+        }
+        Err(why @ VoteRefusal::Recovering) => (None, why.to_string()),
+        Err(why) => (Some(rule::STICKY), why.to_string()),
+    };
+    notable(from, rule, format!("{from} refuses {to} its {kind}: {why}."))
+}
+
+/// Narrates that `from` accepts or rejects an `AppendEntries` of `to`. `past` describes `from`.
+fn sent_append_reply(
+    from: ServerId,
+    to: ServerId,
+    reply: AppendEntriesReply,
+    past: &Past,
+) -> Happening {
+    match reply.outcome {
+        AppendOutcome::Matched(index) => {
+            let text = format!("{from} tells {to} that their logs agree up to {index}.");
+            routine(from, rule::FOLLOWER_ANSWER, text)
+        }
+        // A rejection does not state its cause. If the latest request from `to` had an older
+        // term than this reply, the cause is that stale term, and not a mismatch of the logs.
+        _ if past.heard.get(&to).is_some_and(|request_term| *request_term < reply.term) => {
+            let text =
+                format!("{from} refuses {to} as its leader: it is in term {} already.", reply.term);
+            notable(from, rule::APPEND_STALE, text)
+        }
+        AppendOutcome::Rejected { prev, .. } => {
+            let text =
+                format!("{from} refuses what {to} sent: it does not have {to}'s entry {prev}.");
+            notable(from, rule::APPEND_GAP, text)
+        }
+    }
 }
 
 /// Narrates the arrival of a reply. A request's arrival is not narrated, because its reply shows

@@ -94,17 +94,7 @@ impl History {
             let after = kept.file(name);
             let is_comparable =
                 is_exact || after.is_some_and(|it| it.index <= index && it.lock.is_none());
-            let is_named = corruption
-                .files
-                .iter()
-                .chain(&corruption.uncertain_files)
-                .any(|it| it.as_str() == name);
-            // The salvage may have refused an entry that originally succeeded, because it depends
-            // on lost data. If it reports such refusals, accept a difference in any file that the
-            // old cluster did not have, or has changed after the snapshot.
-            let may_be_refused = !corruption.uncertain_refusals.is_empty()
-                && before.is_none_or(|it| it.index > salvage.snapshot.index.0);
-            let is_reported = is_named || may_be_refused;
+            let is_reported = reports_difference(name, before, salvage, corruption);
             ensure!(
                 before.map(unhashed) == after.map(unhashed) || is_reported || !is_comparable,
                 PROPERTY,
@@ -138,6 +128,24 @@ impl History {
         );
         Ok(())
     }
+}
+
+/// Returns whether the salvage's report accounts for a difference in the file `name`. `before` is
+/// that file in the old cluster.
+fn reports_difference(
+    name: &str,
+    before: Option<&File>,
+    salvage: &Salvage,
+    corruption: &Corruption,
+) -> bool {
+    let is_named =
+        corruption.files.iter().chain(&corruption.uncertain_files).any(|it| it.as_str() == name);
+    // The salvage may have refused an entry that originally succeeded, because it depends
+    // on lost data. If it reports such refusals, accept a difference in any file that the
+    // old cluster did not have, or has changed after the snapshot.
+    let may_be_refused = !corruption.uncertain_refusals.is_empty()
+        && before.is_none_or(|it| it.index > salvage.snapshot.index.0);
+    is_named || may_be_refused
 }
 
 /// Loads the snapshot in `storage` into a reference store.

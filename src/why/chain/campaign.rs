@@ -399,30 +399,40 @@ impl ChainBuilder<'_> {
             message_states.insert(peer, state);
         }
 
-        // Group the peers that have not responded by the state of their last message.
-        message_states.retain(|id, _| !answers.contains_key(id));
-        let mut unanswered: BTreeMap<&str, Vec<ServerId>> = BTreeMap::new();
-        for (id, state) in message_states {
-            unanswered.entry(state).or_default().push(id);
-        }
-
-        // List the votes, the refusals and the missing responses.
-        let granted = answers.iter().filter(|(_, refusal)| refusal.is_none()).map(|(id, _)| *id);
-        let granted: Vec<ServerId> = granted.collect();
-        let mut parts = Vec::new();
-        if !granted.is_empty() {
-            parts.push(format!("{} agreed", list(&granted)));
-        }
-        for (id, refusal) in answers {
-            if let Some(why) = refusal {
-                parts.push(format!("{id} refused ({why})"));
-            }
-        }
-        for (state, ids) in unanswered {
-            parts.push(format!("no answer from {} ({state})", list(&ids)));
-        }
-        parts
+        response_clauses(answers, message_states)
     }
+}
+
+/// Returns the clauses that describe the responses to a campaign. `answers` has each peer's reason
+/// for its refusal, or `None` for a granted vote. `message_states` says what last happened to the
+/// request to each peer, or to its reply.
+fn response_clauses(
+    answers: BTreeMap<ServerId, Option<String>>,
+    mut message_states: BTreeMap<ServerId, &'static str>,
+) -> Vec<String> {
+    // Group the peers that have not responded by the state of their last message.
+    message_states.retain(|id, _| !answers.contains_key(id));
+    let mut unanswered: BTreeMap<&str, Vec<ServerId>> = BTreeMap::new();
+    for (id, state) in message_states {
+        unanswered.entry(state).or_default().push(id);
+    }
+
+    // List the votes, the refusals and the missing responses.
+    let granted = answers.iter().filter(|(_, refusal)| refusal.is_none()).map(|(id, _)| *id);
+    let granted: Vec<ServerId> = granted.collect();
+    let mut parts = Vec::new();
+    if !granted.is_empty() {
+        parts.push(format!("{} agreed", list(&granted)));
+    }
+    for (id, refusal) in answers {
+        if let Some(why) = refusal {
+            parts.push(format!("{id} refused ({why})"));
+        }
+    }
+    for (state, ids) in unanswered {
+        parts.push(format!("no answer from {} ({state})", list(&ids)));
+    }
+    parts
 }
 
 /// Returns whether a server would start an election when its election timeout ends. If its Raft

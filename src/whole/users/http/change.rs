@@ -178,22 +178,7 @@ impl Change {
 
         match &self.action {
             Action::Put { content, attributes } => written(transition, name, content, attributes),
-            Action::Append { content } => {
-                let old = old?;
-                let new = new?;
-                // An append invalidates the modification time, and S3's ETag and checksum.
-                let mut kept = old.attributes.clone();
-                kept.modified = None;
-                kept.etag = None;
-                kept.checksum = None;
-                require(transition.changes_exactly([name]) && is_next_revision(old, new))?;
-                require(new.content.strip_prefix(&old.content[..])? == content)?;
-                require(has_attributes(new, &kept, after))?;
-                Some(json!({
-                    "uuid": new.uuid, "revision": new.revision,
-                    "size": new.size(), "added": content.len(),
-                }))
-            }
+            Action::Append { content } => appended(transition, name, content),
             Action::Copy { from, attributes } => {
                 let source = before.file(from)?;
                 let expected = if let Some(given) = attributes {
@@ -206,38 +191,16 @@ impl Change {
                 };
                 written(transition, name, &source.content, &expected)
             }
-            Action::SetAttributes { attributes } => {
-                let old = old?;
-                let new = new?;
-                require(transition.changes_exactly([name]) && is_next_revision(old, new))?;
-                require(new.content == old.content)?;
-                require(has_attributes(new, &replaced_attributes(old, attributes), after))?;
-                Some(json!({ "uuid": new.uuid, "revision": new.revision, "size": new.size() }))
-            }
+            Action::SetAttributes { attributes } => attributes_set(transition, name, attributes),
             Action::Rename { to, target } => {
                 require(target.holds(before.file(to)) && transition.changes_exactly([name, to]))?;
                 let file = moved(transition, name, to)?;
                 Some(json!({ "uuid": file.uuid, "revision": file.revision, "name": to }))
             }
-            Action::RenameFolder { .. } => {
-                let renames = self.renames(before);
-                let names = renames.iter().flat_map(|(from, to)| [from, to]);
-                require(!renames.is_empty() && transition.changes_exactly(names))?;
-                for (from, to) in &renames {
-                    require(before.file(to).is_none())?;
-                    moved(transition, from, to)?;
-                }
-                Some(Value::Null)
-            }
+            Action::RenameFolder { .. } => self.folder_renamed(transition),
             Action::Delete => transition.deletes(name).map(|_| Value::Null),
             Action::DeleteEach { .. } | Action::DeleteUnchanged { .. } => {
-                let deletions = self.deletions(before);
-                let names =
-                    deletions.iter().filter_map(|(name, is_deleted)| is_deleted.then_some(name));
-                require(transition.changes_exactly(names))?;
-                require(transition.names.iter().all(|name| after.file(name).is_none()))?;
-                let deleted: Vec<_> = deletions.iter().map(|(_, is_deleted)| is_deleted).collect();
-                Some(json!({ "deleted": deleted }))
+                self.batch_deleted(transition)
             }
             Action::Begin { attributes, .. } => {
                 // The transition must add an upload, with this name and these attributes.
@@ -268,6 +231,32 @@ impl Change {
                 Some(Value::Null)
             }
         }
+    }
+
+    /// Returns `Value::Null`, as there are no fields to check, if the transition moves exactly the
+    /// files of the folder that this change renames.
+    fn folder_renamed(&self, transition: &Transition) -> Option<Value> {
+        let before = &transition.before;
+        let renames = self.renames(before);
+        let names = renames.iter().flat_map(|(from, to)| [from, to]);
+        require(!renames.is_empty() && transition.changes_exactly(names))?;
+        for (from, to) in &renames {
+            require(before.file(to).is_none())?;
+            moved(transition, from, to)?;
+        }
+        Some(Value::Null)
+    }
+
+    /// Returns the expected fields of the response, if the transition deletes exactly the files
+    /// that this batch deletion must delete.
+    fn batch_deleted(&self, transition: &Transition) -> Option<Value> {
+        let Transition { before, after, .. } = transition;
+        let deletions = self.deletions(before);
+        let names = deletions.iter().filter_map(|(name, is_deleted)| is_deleted.then_some(name));
+        require(transition.changes_exactly(names))?;
+        require(transition.names.iter().all(|name| after.file(name).is_none()))?;
+        let deleted: Vec<_> = deletions.iter().map(|(_, is_deleted)| is_deleted).collect();
+        Some(json!({ "deleted": deleted }))
     }
 
     /// Returns whether a server whose store is in `state` may refuse this change with the error
@@ -463,6 +452,37 @@ fn written(
         "uuid": file.uuid, "revision": 1, "index": file.index, "size": file.size(),
         "hash": file.hash(), "replaced": transition.before.file(name).map(|old| old.uuid),
     }))
+}
+
+/// Returns the expected fields of the response, if the transition appends `content` to a file.
+fn appended(transition: &Transition, name: &str, content: &[u8]) -> Option<Value> {
+    let Transition { before, after, .. } = transition;
+    let old = before.file(name)?;
+    let new = after.file(name)?;
+    // An append invalidates the modification time, and S3's ETag and checksum.
+    let mut kept = old.attributes.clone();
+    kept.modified = None;
+    kept.etag = None;
+    kept.checksum = None;
+    require(transition.changes_exactly([name]) && is_next_revision(old, new))?;
+    require(new.content.strip_prefix(&old.content[..])? == content)?;
+    require(has_attributes(new, &kept, after))?;
+    Some(json!({
+        "uuid": new.uuid, "revision": new.revision,
+        "size": new.size(), "added": content.len(),
+    }))
+}
+
+/// Returns the expected fields of the response, if the transition replaces a file's attributes with
+/// `attributes`.
+fn attributes_set(transition: &Transition, name: &str, attributes: &Attributes) -> Option<Value> {
+    let Transition { before, after, .. } = transition;
+    let old = before.file(name)?;
+    let new = after.file(name)?;
+    require(transition.changes_exactly([name]) && is_next_revision(old, new))?;
+    require(new.content == old.content)?;
+    require(has_attributes(new, &replaced_attributes(old, attributes), after))?;
+    Some(json!({ "uuid": new.uuid, "revision": new.revision, "size": new.size() }))
 }
 
 /// Returns the renamed file, if the transition moves `from` to `to` with its content and attributes

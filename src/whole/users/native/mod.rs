@@ -112,15 +112,7 @@ async fn make_call(
                 "copy" => client.copy(&name, to, None).await.map(drop),
                 _ => client.rename_over(&name, to).await,
             };
-            account(&call, &name, done, move |transition, from| {
-                transition.before.file(from).is_some_and(|old| match verb {
-                    "copy" => transition.writes(to, &old.content).is_some(),
-                    _ => {
-                        transition.changes_exactly([from, to])
-                            && transition.after.file(to).is_some_and(|new| new.uuid == old.uuid)
-                    }
-                })
-            })
+            account(&call, &name, done, move |it, from| copies_or_renames(it, verb, from, to))
         }
         "read-range" => {
             let start = names::size(rng);
@@ -206,6 +198,17 @@ fn appended<'a>(transition: &'a Transition, name: &str) -> Option<&'a [u8]> {
     let new = transition.after.file(name)?;
     let is_only_change = old.uuid == new.uuid && transition.changes_exactly([name]);
     if is_only_change { new.content.strip_prefix(&old.content[..]) } else { None }
+}
+
+/// Returns whether the transition copies or renames the file `from` to `to`, as `verb` says.
+fn copies_or_renames(transition: &Transition, verb: &str, from: &str, to: &str) -> bool {
+    transition.before.file(from).is_some_and(|old| match verb {
+        "copy" => transition.writes(to, &old.content).is_some(),
+        _ => {
+            transition.changes_exactly([from, to])
+                && transition.after.file(to).is_some_and(|new| new.uuid == old.uuid)
+        }
+    })
 }
 
 /// Checks a successful change against the history, or registers a change whose outcome is unknown.
