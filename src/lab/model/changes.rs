@@ -11,8 +11,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use jangada_files::{
-    Answer, Attributes, Change, ChangeKind, Command, Condition, Deletion, FeatureLevel, FileName,
-    Removal, Tags, Test, Timestamp,
+    Answer, Attributes, BatchPart, Change, ChangeKind, Command, Condition, Deletion, FeatureLevel,
+    FileName, Removal, Tags, Test, Timestamp,
 };
 use uuid::Uuid;
 
@@ -52,29 +52,10 @@ impl State {
                 self.execute(entry, command)
             }
             Command::When { conditions, command } => {
-                // If this command repeats the completion of a multipart upload, skip its conditions
-                // on the file, because its own first success may have made them false.
-                let is_repeated_completion = self.completed(command).is_some();
-                for condition in conditions {
-                    let is_skipped =
-                        is_repeated_completion && matches!(condition, Condition::File { .. });
-                    if !is_skipped {
-                        self.check(condition)?;
-                    }
-                }
+                self.check_conditions(conditions, command)?;
                 self.execute(entry, command)
             }
-            Command::Batch { parts } => {
-                // The entry's data is the concatenated data of all parts.
-                let mut rest = entry.data.clone();
-                let mut answers = Vec::new();
-                for (place, part) in (1..).zip(parts) {
-                    let data = &rest.split_to(part.bytes as usize);
-                    let answer = self.execute(Entry { data, ..entry }, &part.command);
-                    answers.push(answer.map_err(|refusal| in_batch(place, &refusal))?);
-                }
-                Ok(Seen::Batch(answers))
-            }
+            Command::Batch { parts } => self.execute_batch(entry, parts),
             Command::Stage { upload, offset, .. } | Command::StagePart { upload, offset, .. } => {
                 self.stage(entry, *upload, *offset)
             }
@@ -150,21 +131,7 @@ impl State {
                 let removals = files.iter().map(|deletion| self.delete_if(deletion));
                 Ok(Seen::Plain(Answer::Removals(removals.collect::<Result<_, _>>()?)))
             }
-            Command::DeleteBucket { name } => {
-                self.check_bucket(name)?;
-                // The file `BUCKET/` only records that the bucket exists, so the bucket is empty if
-                // it has no other file.
-                let record = format!("{name}/");
-                let is_empty = self.below(&record).all(|file| file.name.as_str() == record);
-                require(is_empty, "BucketNotEmpty")?;
-
-                self.uploads.retain(|_, upload| !upload.name.starts_with(&record));
-                self.buckets.remove(name);
-                if self.files.contains_key(&record) {
-                    self.delete(&record)?;
-                }
-                DONE
-            }
+            Command::DeleteBucket { name } => self.delete_bucket(name),
             Command::ConfigureBucket { name, change } => self.configure(name, (**change).clone()),
             Command::Rename { file, name } => {
                 // A missing file is reported before an invalid name.
@@ -175,6 +142,50 @@ impl State {
             Command::RenameFolder { folder, name } => self.rename_folder(folder, name),
             _ => self.change_store(entry, command),
         }
+    }
+
+    /// Checks the conditions of a `When` that wraps `command`.
+    fn check_conditions(&self, conditions: &[Condition], command: &Command) -> Result<(), String> {
+        // If this command repeats the completion of a multipart upload, skip its conditions
+        // on the file, because its own first success may have made them false.
+        let is_repeated_completion = self.completed(command).is_some();
+        for condition in conditions {
+            let is_skipped = is_repeated_completion && matches!(condition, Condition::File { .. });
+            if !is_skipped {
+                self.check(condition)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes the parts of a batch in order, and stops at the first refusal.
+    fn execute_batch(&mut self, entry: Entry<'_>, parts: &[BatchPart]) -> Verdict {
+        // The entry's data is the concatenated data of all parts.
+        let mut rest = entry.data.clone();
+        let mut answers = Vec::new();
+        for (place, part) in (1..).zip(parts) {
+            let data = &rest.split_to(part.bytes as usize);
+            let answer = self.execute(Entry { data, ..entry }, &part.command);
+            answers.push(answer.map_err(|refusal| in_batch(place, &refusal))?);
+        }
+        Ok(Seen::Batch(answers))
+    }
+
+    /// Deletes an empty bucket, together with its unfinished multipart uploads.
+    fn delete_bucket(&mut self, name: &str) -> Verdict {
+        self.check_bucket(name)?;
+        // The file `BUCKET/` only records that the bucket exists, so the bucket is empty if
+        // it has no other file.
+        let record = format!("{name}/");
+        let is_empty = self.below(&record).all(|file| file.name.as_str() == record);
+        require(is_empty, "BucketNotEmpty")?;
+
+        self.uploads.retain(|_, upload| !upload.name.starts_with(&record));
+        self.buckets.remove(name);
+        if self.files.contains_key(&record) {
+            self.delete(&record)?;
+        }
+        DONE
     }
 
     /// Executes a command on the limits, the access keys or the multipart uploads.

@@ -270,25 +270,11 @@ impl MachineClients {
         };
         let command = drawn.as_ref().unwrap_or(line);
 
-        // Encode the JSON of the call in the state machine's own format.
-        let request = match command {
-            FileCommand::Propose(json) => self.blueprint.command_from_json(json.as_str()),
-            FileCommand::Query(json, _) => self.blueprint.query_from_json(json.as_str()),
-            _ => Err(format!(
-                "`{command}` is for the file store, but this cluster runs a custom state machine: \
-                 use `propose` or `query`"
-            )),
-        };
-        let request = request.map_err(Failure::Other)?;
+        let request = self.encode_call(command)?;
 
         // Take an idle client or create one, so that overlapping calls never share a client.
         let pool = &self.idle[usize::from(caller.duplicates)];
-        let idle = pool.borrow_mut().pop();
-        let (number, client) = idle.unwrap_or_else(|| {
-            let number = self.clients_created.get();
-            self.clients_created.set(number + 1);
-            (number, self.new_client())
-        });
+        let (number, client) = self.take_client(pool);
         if caller.duplicates {
             client.duplicate_requests();
         }
@@ -336,6 +322,29 @@ impl MachineClients {
             self.blueprint.answer_to_json(&response.answer)
         };
         Ok(Reply { json, index: response.index })
+    }
+
+    /// Encodes the JSON of a `propose` or `query` in the state machine's own format.
+    fn encode_call(&self, command: &FileCommand) -> Result<Bytes, Failure> {
+        let request = match command {
+            FileCommand::Propose(json) => self.blueprint.command_from_json(json.as_str()),
+            FileCommand::Query(json, _) => self.blueprint.query_from_json(json.as_str()),
+            _ => Err(format!(
+                "`{command}` is for the file store, but this cluster runs a custom state machine: \
+                 use `propose` or `query`"
+            )),
+        };
+        request.map_err(Failure::Other)
+    }
+
+    /// Takes an idle client from `pool`, or creates one. Returns its number and the client.
+    fn take_client(&self, pool: &RefCell<Vec<(u64, SessionClient)>>) -> (u64, SessionClient) {
+        let idle = pool.borrow_mut().pop();
+        idle.unwrap_or_else(|| {
+            let number = self.clients_created.get();
+            self.clients_created.set(number + 1);
+            (number, self.new_client())
+        })
     }
 }
 

@@ -24,6 +24,13 @@ const MAX_BURST_CLIENTS: u64 = 48;
 /// ended.
 const MAX_LINGER: Duration = Duration::from_secs(6);
 
+/// When a leader is cut off, and in which directions.
+struct CutPlan {
+    cut_at: Duration,
+    cuts_incoming: bool,
+    cuts_outgoing: bool,
+}
+
 impl FaultInjector<'_> {
     /// Adds a *burst*: `count` clients that call rapidly for a short time. Some bugs make a server
     /// return wrong results only briefly, and are detected only if a client calls at that moment.
@@ -78,34 +85,9 @@ impl FaultInjector<'_> {
         self.script.order(at, Order::Transfer(Some(leader)));
         let leads_at = at + self.rng.millis(50, 200);
 
-        // Decide when the leader is cut off, and in which directions.
-        let mut cut_at = leads_at + self.rng.millis(20, 150);
-        let mut cuts_incoming = true;
-        let mut cuts_outgoing = self.rng.below(2) == 0;
-        if fault == Fault::LateAnswers {
-            // There are two variants. In the first, only a minority's replies are delayed. The
-            // other servers elect the leader again and it is then cut off, so the late replies
-            // belong to an earlier term. In the second, all replies are delayed instead of cut off,
-            // and reach the leader in the same term.
-            let is_reelected = others.len() > 1 && self.rng.below(2) == 0;
-            cuts_incoming = is_reelected;
-            cuts_outgoing |= is_reelected;
-            let (from, latency) = if is_reelected {
-                let minority = others[..self.minority() as usize].to_vec();
-                (Servers::Only(minority), self.rng.millis(200, 900))
-            } else {
-                (Servers::All, self.rng.millis(150, 320))
-            };
-            let delay = Order::Delay { from, to: leader.into(), latency, jitter: Duration::ZERO };
-            self.script.add_fault(leads_at, fault, delay);
-            if is_reelected {
-                cut_at += self.rng.millis(100, 300);
-                self.script.order(cut_at, Order::Timeout(leader.into()));
-                cut_at += self.rng.millis(5, 50);
-            } else {
-                cut_at += latency;
-            }
-        }
+        // Cut the leader off.
+        let CutPlan { cut_at, cuts_incoming, cuts_outgoing } =
+            self.plan_cut(fault, leader, &others, leads_at);
 
         if cuts_incoming {
             let cut = Order::Cut { from: Servers::All, to: leader.into() };
@@ -144,6 +126,45 @@ impl FaultInjector<'_> {
         }
 
         self.reconnect(leader, reconnect_at);
+    }
+
+    /// Decides when the leader is cut off, and in which directions. For `Fault::LateAnswers`, also
+    /// adds the orders that delay the replies of the `others`.
+    fn plan_cut(
+        &mut self,
+        fault: Fault,
+        leader: ServerId,
+        others: &[ServerId],
+        leads_at: Duration,
+    ) -> CutPlan {
+        let mut cut_at = leads_at + self.rng.millis(20, 150);
+        let mut cuts_incoming = true;
+        let mut cuts_outgoing = self.rng.below(2) == 0;
+        if fault == Fault::LateAnswers {
+            // There are two variants. In the first, only a minority's replies are delayed. The
+            // other servers elect the leader again and it is then cut off, so the late replies
+            // belong to an earlier term. In the second, all replies are delayed instead of cut off,
+            // and reach the leader in the same term.
+            let is_reelected = others.len() > 1 && self.rng.below(2) == 0;
+            cuts_incoming = is_reelected;
+            cuts_outgoing |= is_reelected;
+            let (from, latency) = if is_reelected {
+                let minority = others[..self.minority() as usize].to_vec();
+                (Servers::Only(minority), self.rng.millis(200, 900))
+            } else {
+                (Servers::All, self.rng.millis(150, 320))
+            };
+            let delay = Order::Delay { from, to: leader.into(), latency, jitter: Duration::ZERO };
+            self.script.add_fault(leads_at, fault, delay);
+            if is_reelected {
+                cut_at += self.rng.millis(100, 300);
+                self.script.order(cut_at, Order::Timeout(leader.into()));
+                cut_at += self.rng.millis(5, 50);
+            } else {
+                cut_at += latency;
+            }
+        }
+        CutPlan { cut_at, cuts_incoming, cuts_outgoing }
     }
 
     /// Heals all links. In three of four cases, the server that was cut off also starts an election

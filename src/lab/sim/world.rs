@@ -73,20 +73,9 @@ impl World {
     ) -> Self {
         let rng = &mut SimRng::new(seed);
 
-        // Draw the size of the cluster, and how busy it is.
-        let drawn_servers = *rng.choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]);
-        let servers = options.servers.unwrap_or(drawn_servers);
-        let clients = rng.within(1, 5);
-        let call_interval = Duration::from_millis(*rng.choose(&[20, 50, 100, 200, 400]));
-        let fault_interval = Duration::from_millis(*rng.choose(&[100, 300, 1000, 3000]));
-        let fault_duration = options.fault_duration.unwrap_or(Self::FAULT_DURATION);
-
-        // Draw the kinds of faults. A bug that takes several steps is found by repeating a few
-        // faults while little else happens (swarm testing, Groce et al. 2012). So half of the
-        // worlds are focused: they have only a few kinds of faults, one at a time.
-        let focused = rng.below(2) == 0;
-        let allowed = options.profile.faults();
-        let faults = if focused { choose_few(&allowed, rng) } else { choose_many(allowed, rng) };
+        let plan = Plan::draw(options, rng);
+        let Plan { servers, clients, call_interval, fault_duration, .. } = plan;
+        let faults = &plan.faults;
         let mut snapshots = draw_snapshot_settings(rng);
 
         // Add the clients.
@@ -99,11 +88,11 @@ impl World {
         let has_locks =
             machine.is_none() && locks::add_contenders(seed, &mut script, fault_duration);
         let uses_all_commands = machine.is_none()
-            && all_commands::add_clients(seed, &mut script, fault_duration, &faults);
+            && all_commands::add_clients(seed, &mut script, fault_duration, faults);
         let first_fault_at = rng.millis(0, 2000);
         let fast_failover = add_file_clients(
             &mut script,
-            &faults,
+            faults,
             servers,
             clients,
             call_interval,
@@ -119,35 +108,11 @@ impl World {
             script.add(Duration::ZERO, Statement::Intervene(Intervention::PaperRaft));
         }
 
-        // Inject faults at random intervals. A focused world lets each fault end before the next
-        // one.
-        let mut injector = FaultInjector::new(servers, &faults, rng, script);
-        let mut now = first_fault_at;
-        while now < fault_duration && !faults.is_empty() {
-            let fault = *injector.rng.choose(&faults);
-            injector.inject(fault, now);
-            if focused {
-                now = now.max(injector.script.latest());
-            }
-            now += injector.rng.duration_around(fault_interval);
-        }
-
-        // Generate the closing checks, which repair the faults and verify that the cluster
-        // recovers.
-        let founders = || (1..=servers).map(ServerId).collect();
-        let voters = if injector.changes { injector.voters() } else { founders() };
-        let new_server = ServerId(injector.servers + 1);
+        // Inject the faults, and generate the checks that follow them.
+        let mut injector = FaultInjector::new(servers, faults, rng, script);
+        plan.inject_faults(&mut injector, first_fault_at);
+        let mut checks = plan.closing_checks(&mut injector, paper, has_locks);
         let FaultInjector { rng, mut script, .. } = injector;
-        let check = LivenessCheck {
-            voters,
-            new_server,
-            faults: &faults,
-            paper,
-            has_locks,
-            rng,
-            statements: Vec::new(),
-        };
-        let mut checks = check.generate();
 
         // Everything so far was generated for the file store. Adapt it to a custom state machine.
         if let Some(machine) = machine {
@@ -189,18 +154,103 @@ impl World {
             .map(|(position, fault)| (scenario.steps[position].number, fault))
             .collect();
 
-        // Describe the world in one line.
+        let summary = plan.summary(seed, options, has_locks, uses_all_commands);
+        Self { seed, options, summary, scenario, closing, faults_by_step }
+    }
+}
+
+/// The basic parameters of a world, which are drawn before any of its statements.
+struct Plan {
+    /// How many servers the cluster starts with.
+    servers: u64,
+    clients: u64,
+    /// The average pause between a client's calls.
+    call_interval: Duration,
+    /// The average pause between faults.
+    fault_interval: Duration,
+    /// How long the faults continue.
+    fault_duration: Duration,
+    /// Whether the world has only a few kinds of faults, one at a time.
+    focused: bool,
+    /// The kinds of faults that the world has.
+    faults: Vec<Fault>,
+}
+
+impl Plan {
+    /// Draws the parameters, and overrides those that `options` sets.
+    fn draw(options: WorldOptions, rng: &mut SimRng) -> Self {
+        // Draw the size of the cluster, and how busy it is.
+        let drawn_servers = *rng.choose(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]);
+        let servers = options.servers.unwrap_or(drawn_servers);
+        let clients = rng.within(1, 5);
+        let call_interval = Duration::from_millis(*rng.choose(&[20, 50, 100, 200, 400]));
+        let fault_interval = Duration::from_millis(*rng.choose(&[100, 300, 1000, 3000]));
+        let fault_duration = options.fault_duration.unwrap_or(World::FAULT_DURATION);
+
+        // Draw the kinds of faults. A bug that takes several steps is found by repeating a few
+        // faults while little else happens (swarm testing, Groce et al. 2012). So half of the
+        // worlds are focused: they have only a few kinds of faults, one at a time.
+        let focused = rng.below(2) == 0;
+        let allowed = options.profile.faults();
+        let faults = if focused { choose_few(&allowed, rng) } else { choose_many(allowed, rng) };
+
+        Self { servers, clients, call_interval, fault_interval, fault_duration, focused, faults }
+    }
+
+    /// Injects faults at random intervals. A focused world lets each fault end before the next one.
+    fn inject_faults(&self, injector: &mut FaultInjector<'_>, first_fault_at: Duration) {
+        let mut now = first_fault_at;
+        while now < self.fault_duration && !self.faults.is_empty() {
+            let fault = *injector.rng.choose(&self.faults);
+            injector.inject(fault, now);
+            if self.focused {
+                now = now.max(injector.script.latest());
+            }
+            now += injector.rng.duration_around(self.fault_interval);
+        }
+    }
+
+    /// Generates the closing checks, which repair the faults and verify that the cluster recovers.
+    fn closing_checks(
+        &self,
+        injector: &mut FaultInjector<'_>,
+        paper: bool,
+        has_locks: bool,
+    ) -> Vec<Statement> {
+        let founders = || (1..=self.servers).map(ServerId).collect();
+        let voters = if injector.changes { injector.voters() } else { founders() };
+        let new_server = ServerId(injector.servers + 1);
+        let check = LivenessCheck {
+            voters,
+            new_server,
+            faults: &self.faults,
+            paper,
+            has_locks,
+            rng: injector.rng,
+            statements: Vec::new(),
+        };
+        check.generate()
+    }
+
+    /// Describes the world in one line.
+    fn summary(
+        &self,
+        seed: u64,
+        options: WorldOptions,
+        has_locks: bool,
+        uses_all_commands: bool,
+    ) -> String {
+        let Self { servers, clients, call_interval, fault_interval, faults, .. } = self;
         let faults: String = faults.iter().map(|fault| format!(" {fault}")).collect();
         let locks = if has_locks { ", locks" } else { "" };
         let all = if uses_all_commands { ", all commands" } else { "" };
-        let summary = format!(
+        format!(
             "seed {seed}: {servers} servers, {clients} clients every {} ms{locks}{all}, profile \
              {}, a fault every {} ms:{faults}",
             call_interval.as_millis(),
             options.profile,
             fault_interval.as_millis()
-        );
-        Self { seed, options, summary, scenario, closing, faults_by_step }
+        )
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jangada_raft::Time;
 use jangada_script::Inquiry;
-use jangada_script::internal::{AnyInquiry, Statement};
+use jangada_script::internal::{AnyInquiry, AnyQuestion, Statement};
 use jangada_why::Answer;
 use jangada_why::internal::prelude::*;
 use jangada_why::internal::{RunLog, Suspect, Symptom, observation_times};
@@ -52,36 +52,10 @@ pub fn explain_unless(
     // index. The record is built from the *facts* that servers report to the invariant monitor.
     let question = inquiry.question;
     let mut timeline = timeline.clone();
-    let watched = question.overwritten_index();
-    timeline.needs_facts = watched.is_some();
+    timeline.needs_facts = question.overwritten_index().is_some();
     let timeline = &timeline;
 
-    // `observe` replays the run unchanged, and looks for the symptom at the time `at`. If
-    // `thorough` is set, it records all messages instead of only the votes. If there is no such
-    // symptom, the inner `Err` holds the answer that says so.
-    let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
-        if given_up() {
-            return Err(io::ErrorKind::Interrupted.into());
-        }
-        let times = observation_times(question, at);
-        let trial = trial::run(
-            timeline,
-            &BTreeSet::new(),
-            &times,
-            RunLog::new(thorough).watching(watched),
-        )?;
-        let symptom = Symptom::find(question, at, &trial.observation);
-        Ok(symptom.map(|symptom| (trial, symptom)).map_err(Answer::not_true))
-    };
-
-    // A question is about either a current state or a past event. An event may lie far back, and is
-    // explained by the messages, voters and timeouts of that time. So find the event first, and
-    // then replay up to it with all messages recorded.
-    let is_event = question.is_about_event();
-    let observed = match observe(at, !is_event)? {
-        Ok((_, symptom)) if is_event => observe(symptom.at(), true)?,
-        observed => observed,
-    };
+    let observed = find_symptom(given_up, timeline, question, at)?;
     let (Trial { observation, replayer, .. }, symptom) = match observed {
         Ok(observed) => observed,
         Err(no_symptom_answer) => return Ok(no_symptom_answer),
@@ -122,6 +96,43 @@ pub fn explain_unless(
     let chain = symptom.chain(&named, &observation, timing);
     let elected = run_log.elected();
     Ok(Answer { chain, replays, examined, elected, ..Answer::of(symptom, verdict) })
+}
+
+/// Replays the run, and returns the replay with the symptom that the question asks about. If there
+/// is no such symptom, the inner `Err` holds the answer that says so.
+fn find_symptom(
+    given_up: &dyn Fn() -> bool,
+    timeline: &Timeline,
+    question: AnyQuestion,
+    at: Time,
+) -> io::Result<Result<(Trial, Symptom), Answer>> {
+    let watched = question.overwritten_index();
+
+    // `observe` replays the run unchanged, and looks for the symptom at the time `at`. If
+    // `thorough` is set, it records all messages instead of only the votes.
+    let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
+        if given_up() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        let times = observation_times(question, at);
+        let trial = trial::run(
+            timeline,
+            &BTreeSet::new(),
+            &times,
+            RunLog::new(thorough).watching(watched),
+        )?;
+        let symptom = Symptom::find(question, at, &trial.observation);
+        Ok(symptom.map(|symptom| (trial, symptom)).map_err(Answer::not_true))
+    };
+
+    // A question is about either a current state or a past event. An event may lie far back, and is
+    // explained by the messages, voters and timeouts of that time. So find the event first, and
+    // then replay up to it with all messages recorded.
+    let is_event = question.is_about_event();
+    match observe(at, !is_event)? {
+        Ok((_, symptom)) if is_event => observe(symptom.at(), true),
+        observed => Ok(observed),
+    }
 }
 
 /// Moves the start of each suspect's step to the moment when it gave its order.

@@ -86,6 +86,36 @@ fn checks_safety(statement: &Statement) -> bool {
     )
 }
 
+/// Removes steps from `kept` while `is_enough` confirms that the rest reproduce the failure.
+/// Returns the remaining steps and the number of replays, including the caller's replay with all
+/// steps.
+fn minimize_steps(
+    mut kept: Vec<usize>,
+    is_enough: &dyn Fn(&[usize]) -> io::Result<bool>,
+) -> io::Result<(Vec<usize>, usize)> {
+    // Try to leave out a whole group of steps, and split it in two if the failure disappears.
+    // Repeat until a pass removes nothing, or the limit on replays is reached.
+    let mut replays = 1;
+    let mut before = Vec::new();
+    while kept != before {
+        before.clone_from(&kept);
+        let mut groups = vec![&before[..]];
+        while let Some(group) = groups.pop().filter(|group| !group.is_empty())
+            && replays < MAX_REPLAYS
+        {
+            replays += 1;
+            let mut fewer = kept.clone();
+            fewer.retain(|step| group.binary_search(step).is_err());
+            if is_enough(&fewer)? {
+                kept = fewer;
+            } else if group.len() > 1 {
+                groups.extend(group.chunks(group.len().div_ceil(2)));
+            }
+        }
+    }
+    Ok((kept, replays))
+}
+
 /// The run to explain: its script, and the steps that were executed so far.
 struct Run<'a> {
     /// Returns `true` once the caller has cancelled the question.
@@ -169,8 +199,8 @@ impl Run<'_> {
         };
 
         // The failure must be reproducible with all steps.
-        let mut kept: Vec<usize> = (0..optional_steps).collect();
-        if !is_enough(&kept)? {
+        let all_steps: Vec<usize> = (0..optional_steps).collect();
+        if !is_enough(&all_steps)? {
             return Ok(
                 "A replay does not show it again. A state machine that depends on a clock, \
                        on random numbers or on the order of a `HashMap` differs from run to run."
@@ -178,27 +208,7 @@ impl Run<'_> {
             );
         }
 
-        // Try to leave out a whole group of steps, and split it in two if the failure disappears.
-        // Repeat until a pass removes nothing, or the limit on replays is reached.
-        let mut replays = 1;
-        let mut before = Vec::new();
-        while kept != before {
-            before.clone_from(&kept);
-            let mut groups = vec![&before[..]];
-            while let Some(group) = groups.pop().filter(|group| !group.is_empty())
-                && replays < MAX_REPLAYS
-            {
-                replays += 1;
-                let mut fewer = kept.clone();
-                fewer.retain(|step| group.binary_search(step).is_err());
-                if is_enough(&fewer)? {
-                    kept = fewer;
-                } else if group.len() > 1 {
-                    groups.extend(group.chunks(group.len().div_ceil(2)));
-                }
-            }
-        }
-
+        let (kept, replays) = minimize_steps(all_steps, &is_enough)?;
         Ok(self.describe_lines(&kept, replays))
     }
 

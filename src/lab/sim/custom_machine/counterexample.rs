@@ -72,6 +72,56 @@ struct Report {
     test: Option<String>,
 }
 
+/// The features of a scenario that point to the cause of its failure.
+struct Features {
+    /// Whether servers take snapshots, because of a setting or an order.
+    has_snapshots: bool,
+    /// Whether a server crashes or recovers.
+    has_restarts: bool,
+    /// Whether the scenario is a plain sequence of calls, apart from snapshots and restarts.
+    is_sequence: bool,
+    /// Whether the scenario installs the old program.
+    is_upgrade: bool,
+    /// Whether `raise` has completed the upgrade, which runs the machine's `migrate`.
+    is_raised: bool,
+    /// Whether a call follows the completed upgrade.
+    calls_after_raise: bool,
+}
+
+impl Features {
+    /// Collects the features from the settings and statements of a scenario.
+    fn of(scenario: &Scenario) -> Self {
+        let mut has_snapshots = scenario.snapshots.is_some();
+        let mut has_restarts = false;
+        let mut is_sequence = true;
+        let mut is_upgrade = false;
+        let mut is_raised = false;
+        let mut calls_after_raise = false;
+        for (_, statement) in scenario.statements() {
+            match statement {
+                Statement::Install { program: Program::Old, .. } => is_upgrade = true,
+                Statement::Raise => is_raised = is_upgrade,
+                Statement::File { .. } => calls_after_raise = is_raised,
+                Statement::Order(order) | Statement::Try(order) => match order {
+                    Order::Snapshot(_) => has_snapshots = true,
+                    Order::Crash(_) | Order::Recover(_) => has_restarts = true,
+                    // A jump of all clocks is not a fault. It only lets time pass.
+                    Order::ClockJump { servers: Servers::All, .. } => {}
+                    _ => is_sequence = false,
+                },
+                Statement::Intervene(_)
+                | Statement::TryIntervene(_)
+                | Statement::TryFor { .. }
+                | Statement::TryCall { .. } => {
+                    is_sequence = false;
+                }
+                _ => {}
+            }
+        }
+        Self { has_snapshots, has_restarts, is_sequence, is_upgrade, is_raised, calls_after_raise }
+    }
+}
+
 /// Where a scenario comes from.
 pub(super) enum Origin<'a> {
     /// A generated world. `scenario` is its original scenario, before shrinking.
@@ -137,35 +187,14 @@ impl Counterexample {
         let Report { scenario, violation, .. } = &*self.0;
 
         // Find out which features the scenario needs.
-        let mut has_snapshots = scenario.snapshots.is_some();
-        let mut has_restarts = false;
-        // Whether the scenario is a plain sequence of calls, apart from snapshots and restarts.
-        let mut is_sequence = true;
-        let mut is_upgrade = false;
-        // Whether `raise` has completed the upgrade, which runs the machine's `migrate`.
-        let mut is_raised = false;
-        let mut calls_after_raise = false;
-        for (_, statement) in scenario.statements() {
-            match statement {
-                Statement::Install { program: Program::Old, .. } => is_upgrade = true,
-                Statement::Raise => is_raised = is_upgrade,
-                Statement::File { .. } => calls_after_raise = is_raised,
-                Statement::Order(order) | Statement::Try(order) => match order {
-                    Order::Snapshot(_) => has_snapshots = true,
-                    Order::Crash(_) | Order::Recover(_) => has_restarts = true,
-                    // A jump of all clocks is not a fault. It only lets time pass.
-                    Order::ClockJump { servers: Servers::All, .. } => {}
-                    _ => is_sequence = false,
-                },
-                Statement::Intervene(_)
-                | Statement::TryIntervene(_)
-                | Statement::TryFor { .. }
-                | Statement::TryCall { .. } => {
-                    is_sequence = false;
-                }
-                _ => {}
-            }
-        }
+        let Features {
+            has_snapshots,
+            has_restarts,
+            is_sequence,
+            is_upgrade,
+            is_raised,
+            calls_after_raise,
+        } = Features::of(scenario);
 
         // Choose the first hint that fits these features and the kind of violation.
         if violation.is_endless() {

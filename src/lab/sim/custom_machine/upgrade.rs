@@ -158,7 +158,7 @@ enum DifferenceKind {
 
 /// Replays the inputs on both programs, and explains the first difference before the raise.
 fn compare<Old: AnyMachine, New: AnyMachine>(
-    [old, new]: &[Shapes; 2],
+    shapes: &[Shapes; 2],
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
     // The two programs must agree only until the version is raised.
@@ -186,7 +186,23 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
         return Ok(None);
     }
 
-    // Describe the difference.
+    let (mut mistake, evidence) = describe_difference::<Old, New>(shapes, &found);
+
+    // Look for a more specific cause. A difference that disappears when the state is restored
+    // before each input comes from a field that is not stored yet.
+    if is_same_version || is_unknown_command {
+        mistake = LOW_VERSION;
+    } else if first_difference::<Old, New>(inputs, Treatment::Restore)?.is_none() {
+        mistake = READS_SINCE;
+    }
+    Ok(Some(mistake.with(&evidence)))
+}
+
+/// Returns the mistake that a difference between the programs suggests, and the evidence for it.
+fn describe_difference<Old: AnyMachine, New: AnyMachine>(
+    [old, new]: &[Shapes; 2],
+    found: &Difference,
+) -> (Mistake, String) {
     let call = &found.call;
     let mut mistake = CHANGED_RULE;
     let evidence = match &found.kind {
@@ -213,15 +229,7 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
         }
         DifferenceKind::Alarm => format!("After {call}, the two programs have different alarms."),
     };
-
-    // Look for a more specific cause. A difference that disappears when the state is restored
-    // before each input comes from a field that is not stored yet.
-    if is_same_version || is_unknown_command {
-        mistake = LOW_VERSION;
-    } else if first_difference::<Old, New>(inputs, Treatment::Restore)?.is_none() {
-        mistake = READS_SINCE;
-    }
-    Ok(Some(mistake.with(&evidence)))
+    (mistake, evidence)
 }
 
 /// Compares the parts of the types that `check_types` cannot see.
