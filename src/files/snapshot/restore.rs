@@ -31,13 +31,16 @@ use super::record::{
     durable_block, records, settings_count,
 };
 use crate::content::chunk_cache::{ChunkCache, DurableBlock};
+use crate::content::lost::LostTail;
 use crate::content::sharing::Shared;
 use crate::content::subtree::PieceHashes;
 use crate::content::tree_hash::TreeHash;
 use crate::content::{Content, Piece, TAIL_BYTES};
+use crate::protocol::capacity::Capacity;
 use crate::protocol::command::IdempotencyKey;
 use crate::protocol::level::FeatureLevel;
 use crate::protocol::metadata::ContentHash;
+use crate::protocol::multipart::PartInfo;
 use crate::protocol::reply::EncodedReply;
 use crate::store::FileStore;
 use crate::store::execute::Files;
@@ -608,32 +611,12 @@ impl Restore {
                 self.store.sessions.record(session, serial, EncodedReply::from_slice(reply));
             }
             Record::Upload { session, upload, onto, base, content, ahead } => {
-                // If the upload will be appended to a file, its hash continues that file's hash.
                 let key = (session, upload);
-                let Files { catalogue, cache, .. } = &self.store.files;
-                let base_file = onto.and_then(|uuid| catalogue.get(uuid));
-                let empty_content = base_file.map(|file| Content::based_on(file.content(), cache));
-                let base = Base { file: onto, hash: base };
-                let upload = Upload::resume(base, empty_content.unwrap_or_default());
-                let owner = ContentOwner::Upload(key, upload, None);
+                let owner = ContentOwner::Upload(key, self.empty_upload(onto, base), None);
                 self.await_pieces(&content, owner, ahead.into())?;
             }
             Record::UploadHash { after, pieces, at, size, hash } => {
-                let Some(PendingContent {
-                    owner: ContentOwner::Upload(_, upload, hashed),
-                    expected,
-                    ..
-                }) = self.pending.back_mut()
-                else {
-                    return Err("it has a hash that belongs to no upload");
-                };
-                let hash = decode_partial_hash(at, size, hash);
-                let (expected_pieces, ..) = *expected;
-                // No real upload comes near 2^62 bytes.
-                let is_plausible = pieces <= expected_pieces && size < 1 << 62;
-                let hash = hash.filter(|_| is_plausible);
-                *hashed = Some((hash.ok_or("it has no hash of its pieces")?, pieces as usize));
-                upload.hashed_after = after;
+                self.take_upload_hash(after, pieces, at, size, hash)?;
             }
             Record::Client { client, last_used, first } => {
                 self.store.keys.restore(client, last_used, first);
@@ -660,14 +643,7 @@ impl Restore {
             }
             Record::End(totals) => self.end = Some(totals),
             Record::Lock(lock) => self.take_lock(lock)?,
-            Record::Level { level, locks, ages } => {
-                if !(FeatureLevel::LOCKS..=FeatureLevel::NEWEST).contains(&level) {
-                    return Err("it has an unknown feature level");
-                }
-                self.store.level = level;
-                self.lacks_locks = locks != self.locks;
-                self.store.files.locks.set_ages(ages);
-            }
+            Record::Level { level, locks, ages } => self.take_level(level, locks, ages)?,
             Record::Attributes { modified, others, layout } => {
                 let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
                 let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
@@ -681,29 +657,14 @@ impl Restore {
                 self.store.files.multiparts.insert(id, upload);
             }
             Record::Part { upload, info, at, hash, content } => {
-                let hash = decode_partial_hash(at, content.bytes, hash);
-                let has_right_size = content.tail.is_empty() && content.bytes == info.size;
-                let hash = hash.filter(|_| has_right_size);
-                let hash = hash.ok_or("it has a part with a wrong size")?;
-                let part = Part { info, content: Content::without_hash() };
-                let owner = ContentOwner::Part(upload, part, hash);
-                self.await_pieces(&content, owner, VecDeque::new())?;
+                self.take_part(upload, info, at, hash, &content)?;
             }
             Record::AccessKey { key, .. } => {
                 if !self.store.files.access_keys.insert(*key) {
                     return Err("it has two access keys with the same ID");
                 }
             }
-            Record::Capacity { capacity, counts } => {
-                self.store.files.limits.set_capacity(capacity);
-
-                // Compare the snapshot's counts with what was restored, to detect lost blocks.
-                let [uploads, parts, keys] = counts;
-                let [found_uploads, found_parts, found_keys] = counts_of(&self.store);
-                self.corruption.missing_uploads = uploads.saturating_sub(found_uploads);
-                self.corruption.missing_parts = parts.saturating_sub(found_parts);
-                self.lacks_settings = keys != found_keys;
-            }
+            Record::Capacity { capacity, counts } => self.take_capacity(capacity, counts),
             Record::Bucket { name, settings, .. } => {
                 self.store.files.buckets.set(name, Rc::unwrap_or_clone(settings));
             }
@@ -717,28 +678,113 @@ impl Restore {
                 let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };
                 file.stamp = Some(self.store.stamps.make(author, time));
             }
-            Record::LostTail(tail) => {
-                let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
-                let Some(ContentOwner::File(uuid, file, _)) = owner else { return Err(NO_FILE) };
-                if file.size() > 0 || !(1..=TAIL_BYTES).contains(&tail.len()) {
-                    return Err("it has a lost tail that does not fit its file");
-                }
-                file.content_mut().restore_lost_tail(tail);
-
-                // Mark the tail's block as lost. If the store that is being replaced still has the
-                // bytes, keep them for the operator.
-                let cache = &self.store.files.cache;
-                if let Some(lost) = cache.lost() {
-                    lost.insert_unconfirmed(tail.block());
-                    if let Some(former_file) = self.former_files.get(*uuid)
-                        && let Some(bytes) = former_file.content().copy_of(&tail, cache)
-                    {
-                        lost.keep_former_tail(*uuid, bytes);
-                    }
-                }
-            }
+            Record::LostTail(tail) => self.take_lost_tail(tail)?,
             Record::SettingsCount(count) => {
                 self.lacks_settings |= count != settings_count(&self.store);
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates a staged upload that has no content yet. If it will be appended to the file `onto`,
+    /// its hash continues that file's hash.
+    fn empty_upload(&self, onto: Option<Uuid>, base: ContentHash) -> Upload {
+        let Files { catalogue, cache, .. } = &self.store.files;
+        let base_file = onto.and_then(|uuid| catalogue.get(uuid));
+        let empty_content = base_file.map(|file| Content::based_on(file.content(), cache));
+        let base = Base { file: onto, hash: base };
+        Upload::resume(base, empty_content.unwrap_or_default())
+    }
+
+    /// Applies an `UploadHash` record to the staged upload whose record precedes it.
+    fn take_upload_hash(
+        &mut self,
+        after: ContentHash,
+        pieces: u64,
+        at: Option<u64>,
+        size: u64,
+        hash: &[u8],
+    ) -> Result<(), Fault> {
+        let Some(PendingContent {
+            owner: ContentOwner::Upload(_, upload, hashed), expected, ..
+        }) = self.pending.back_mut()
+        else {
+            return Err("it has a hash that belongs to no upload");
+        };
+        let hash = decode_partial_hash(at, size, hash);
+        let (expected_pieces, ..) = *expected;
+        // No real upload comes near 2^62 bytes.
+        let is_plausible = pieces <= expected_pieces && size < 1 << 62;
+        let hash = hash.filter(|_| is_plausible);
+        *hashed = Some((hash.ok_or("it has no hash of its pieces")?, pieces as usize));
+        upload.hashed_after = after;
+        Ok(())
+    }
+
+    /// Applies a `Level` record. `locks` is the number of locks that the snapshot should have.
+    fn take_level(
+        &mut self,
+        level: FeatureLevel,
+        locks: u64,
+        ages: Vec<(u64, u64)>,
+    ) -> Result<(), Fault> {
+        if !(FeatureLevel::LOCKS..=FeatureLevel::NEWEST).contains(&level) {
+            return Err("it has an unknown feature level");
+        }
+        self.store.level = level;
+        self.lacks_locks = locks != self.locks;
+        self.store.files.locks.set_ages(ages);
+        Ok(())
+    }
+
+    /// Checks a part of the multipart upload `upload`, and queues it until its pieces have arrived.
+    fn take_part(
+        &mut self,
+        upload: Uuid,
+        info: PartInfo,
+        at: Option<u64>,
+        hash: &[u8],
+        content: &ContentSummary<'_>,
+    ) -> Result<(), Fault> {
+        let hash = decode_partial_hash(at, content.bytes, hash);
+        let has_right_size = content.tail.is_empty() && content.bytes == info.size;
+        let hash = hash.filter(|_| has_right_size);
+        let hash = hash.ok_or("it has a part with a wrong size")?;
+        let part = Part { info, content: Content::without_hash() };
+        let owner = ContentOwner::Part(upload, part, hash);
+        self.await_pieces(content, owner, VecDeque::new())
+    }
+
+    /// Applies a `Capacity` record, which also counts the multipart uploads, parts and access keys.
+    fn take_capacity(&mut self, capacity: Capacity, counts: [u64; 3]) {
+        self.store.files.limits.set_capacity(capacity);
+
+        // Compare the snapshot's counts with what was restored, to detect lost blocks.
+        let [uploads, parts, keys] = counts;
+        let [found_uploads, found_parts, found_keys] = counts_of(&self.store);
+        self.corruption.missing_uploads = uploads.saturating_sub(found_uploads);
+        self.corruption.missing_parts = parts.saturating_sub(found_parts);
+        self.lacks_settings = keys != found_keys;
+    }
+
+    /// Applies a `LostTail` record to the file whose record precedes it.
+    fn take_lost_tail(&mut self, tail: LostTail) -> Result<(), Fault> {
+        let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
+        let Some(ContentOwner::File(uuid, file, _)) = owner else { return Err(NO_FILE) };
+        if file.size() > 0 || !(1..=TAIL_BYTES).contains(&tail.len()) {
+            return Err("it has a lost tail that does not fit its file");
+        }
+        file.content_mut().restore_lost_tail(tail);
+
+        // Mark the tail's block as lost. If the store that is being replaced still has the
+        // bytes, keep them for the operator.
+        let cache = &self.store.files.cache;
+        if let Some(lost) = cache.lost() {
+            lost.insert_unconfirmed(tail.block());
+            if let Some(former_file) = self.former_files.get(*uuid)
+                && let Some(bytes) = former_file.content().copy_of(&tail, cache)
+            {
+                lost.keep_former_tail(*uuid, bytes);
             }
         }
         Ok(())

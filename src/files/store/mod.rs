@@ -192,9 +192,8 @@ impl FileStore {
         self.apply_encoded(index, command);
     }
 
-    /// Applies the payload of the log entry at `index`, and returns the encoded answer.
-    fn apply_encoded(&mut self, index: u64, command: &Bytes) -> EncodedReply {
-        // Do the bookkeeping that every entry needs, even one that cannot be decoded.
+    /// Does the bookkeeping that every entry needs, even one that cannot be decoded.
+    fn begin_entry(&mut self, index: u64, command: &Bytes) {
         self.last_executed = None;
         self.applied = index;
         self.files.locks.clear_touched();
@@ -202,20 +201,29 @@ impl FileStore {
         if let Some(lost) = self.files.cache.lost() {
             lost.note_entry();
         }
+    }
 
-        // The envelope is a header that a server has put before the client's request. It may raise
-        // the feature level, and it has the author and the time that are recorded in each changed
-        // file.
-        let envelope @ Envelope { time, author, scope, .. } = Envelope::of(command);
+    /// Applies an envelope, the header that a server has put before the client's request. It may
+    /// raise the feature level, and it has the author and the time that are recorded in each
+    /// changed file.
+    fn apply_envelope(&mut self, envelope: &Envelope<'_>) {
         if let Some(level) = envelope.level()
             && level > self.level
         {
             self.set_level(level);
         }
-        self.files.catalogue.stamp = match (author, time) {
+        self.files.catalogue.stamp = match (envelope.author, envelope.time) {
             (Some(author), Some(time)) => Some(self.stamps.make(author, time)),
             _ => None,
         };
+    }
+
+    /// Applies the payload of the log entry at `index`, and returns the encoded answer.
+    fn apply_encoded(&mut self, index: u64, command: &Bytes) -> EncodedReply {
+        self.begin_entry(index, command);
+        let envelope = Envelope::of(command);
+        let scope = envelope.scope;
+        self.apply_envelope(&envelope);
 
         let (operation, data) = match self.decode(command) {
             Ok(decoded) => decoded,

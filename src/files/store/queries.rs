@@ -106,22 +106,8 @@ impl FileStore {
                 let (uuid, file) = catalogue.resolve(&file)?;
                 Ok(Answer::Stat(file.info(uuid)))
             }
-            Query::List { after, limit } => {
-                let limit = bounded(limit, MAX_PAGE);
-                let start = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-                let mut following = catalogue.within(visible, start);
-                let page = following.by_ref().take(limit);
-                let files = page.map(|(uuid, file)| file.info(uuid)).collect();
-                Ok(Answer::List { files, more: following.next().is_some() })
-            }
-            Query::Read { uuid, offset, limit } => {
-                let file = self.readable(uuid, offset, limit).ok_or(Refusal::Gone { uuid })?;
-                let bytes = self.read(&file.name, file.content(), offset, limit)?;
-                let size = file.size();
-                self.active_reads.borrow_mut().arrive(uuid, offset);
-                self.expect_reader(uuid, offset..size, &bytes);
-                Ok(Answer::Content { offset, size, bytes })
-            }
+            Query::List { after, limit } => Ok(self.list_page(visible, after.as_deref(), limit)),
+            Query::Read { uuid, offset, limit } => self.read_page(uuid, offset, limit),
             Query::Checksum => Ok(Answer::Checksum {
                 checksum: catalogue.checksum(),
                 files: catalogue.len() as u64,
@@ -144,12 +130,7 @@ impl FileStore {
                 let version = self.versions().at_revision(uuid, revision)?;
                 self.read_version(uuid, &version, offset, limit)
             }
-            Query::Fetch { file, offset, limit } => {
-                let (uuid, file) = catalogue.resolve(&file)?;
-                let bytes = self.read(&file.name, file.content(), offset, limit)?;
-                self.expect_reader(uuid, offset..file.size(), &bytes);
-                Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
-            }
+            Query::Fetch { file, offset, limit } => self.fetch_page(&file, offset, limit),
             Query::Uploads => Ok(Answer::Uploads(self.pending_uploads())),
             Query::Level => Ok(Answer::Level(self.level)),
             Query::WithLocks { query } => Ok(self.with_locks(self.answer(scope, *query)?)),
@@ -185,14 +166,7 @@ impl FileStore {
                 Ok(Answer::Layout(version.attributes.layout()))
             }
             Query::Granted { key, bucket, access, query } => {
-                // Answer the nested query only if the S3 access key `key` grants the access. A read
-                // without a key needs public access instead.
-                match (key.as_str(), access) {
-                    (AccessKey::ANONYMOUS, Access::Read) => {
-                        self.files.check_public(&bucket, &query)?;
-                    }
-                    _ => self.files.access_keys.check(&key, &bucket, access)?,
-                }
+                self.check_grant(&key, &bucket, access, &query)?;
                 self.answer(scope, *query)
             }
             Query::Usage if scope.is_some() => {
@@ -216,16 +190,7 @@ impl FileStore {
             Query::Author { uuid, index } => {
                 Ok(Answer::Author(self.author_of(uuid, index).map(Box::new)))
             }
-            Query::Tokens { known } => {
-                let checksum = self.files.tokens.checksum();
-                // A caller that knows the current checksum already has the tokens.
-                let tokens = if known == Some(checksum) {
-                    Vec::new()
-                } else {
-                    self.files.tokens.iter().cloned().collect()
-                };
-                Ok(Answer::Tokens { tokens, checksum })
-            }
+            Query::Tokens { known } => Ok(self.tokens_unless_known(known)),
             Query::Procedures => {
                 Ok(Answer::Procedures(self.files.procedures.iter().cloned().collect()))
             }
@@ -247,13 +212,71 @@ impl FileStore {
                 Some(reply) => Answer::decode(&reply),
                 None => Ok(Answer::Unanswered),
             },
-            Query::RecallSerial { session, serial } => {
-                let mut replies = self.sessions.get(session).into_iter().flat_map(Session::replies);
-                match replies.find(|stored| stored.serial == serial) {
-                    Some(stored) => Answer::decode(&stored.reply),
-                    None => Ok(Answer::Unanswered),
-                }
-            }
+            Query::RecallSerial { session, serial } => self.recall_serial(session, serial),
+        }
+    }
+
+    /// Returns a page of the files in `visible` whose names come after `after`.
+    fn list_page(&self, visible: Scope<'_>, after: Option<&str>, limit: u64) -> Answer {
+        let limit = bounded(limit, MAX_PAGE);
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut following = self.files.catalogue.within(visible, start);
+        let page = following.by_ref().take(limit);
+        let files = page.map(|(uuid, file)| file.info(uuid)).collect();
+        Answer::List { files, more: following.next().is_some() }
+    }
+
+    /// Returns one page of a download, and records where the reader will continue.
+    fn read_page(&self, uuid: Uuid, offset: u64, limit: u64) -> Reply {
+        let file = self.readable(uuid, offset, limit).ok_or(Refusal::Gone { uuid })?;
+        let bytes = self.read(&file.name, file.content(), offset, limit)?;
+        let size = file.size();
+        self.active_reads.borrow_mut().arrive(uuid, offset);
+        self.expect_reader(uuid, offset..size, &bytes);
+        Ok(Answer::Content { offset, size, bytes })
+    }
+
+    /// Looks up a file, and returns its metadata with one page of its content.
+    fn fetch_page(&self, reference: &str, offset: u64, limit: u64) -> Reply {
+        let (uuid, file) = self.files.catalogue.resolve(reference)?;
+        let bytes = self.read(&file.name, file.content(), offset, limit)?;
+        self.expect_reader(uuid, offset..file.size(), &bytes);
+        Ok(Answer::Fetched { file: file.info(uuid), offset, bytes })
+    }
+
+    /// Checks that the S3 access key `key` grants the `access` that `query` needs. A read without a
+    /// key needs public access instead.
+    fn check_grant(
+        &self,
+        key: &str,
+        bucket: &str,
+        access: Access,
+        query: &Query,
+    ) -> Result<(), Refusal> {
+        match (key, access) {
+            (AccessKey::ANONYMOUS, Access::Read) => self.files.check_public(bucket, query),
+            _ => self.files.access_keys.check(key, bucket, access),
+        }
+    }
+
+    /// Returns the bearer tokens and their checksum. `known` is the checksum that the caller has.
+    fn tokens_unless_known(&self, known: Option<u64>) -> Answer {
+        let checksum = self.files.tokens.checksum();
+        // A caller that knows the current checksum already has the tokens.
+        let tokens = if known == Some(checksum) {
+            Vec::new()
+        } else {
+            self.files.tokens.iter().cloned().collect()
+        };
+        Answer::Tokens { tokens, checksum }
+    }
+
+    /// Returns the stored response to the command `serial` of a session, or `Unanswered`.
+    fn recall_serial(&self, session: u64, serial: u64) -> Reply {
+        let mut replies = self.sessions.get(session).into_iter().flat_map(Session::replies);
+        match replies.find(|stored| stored.serial == serial) {
+            Some(stored) => Answer::decode(&stored.reply),
+            None => Ok(Answer::Unanswered),
         }
     }
 

@@ -23,11 +23,29 @@ impl Config {
     /// # Errors
     /// The reason why the server would not start.
     pub fn check(&self, environment: &Environment, machine: &Hosted) -> Result<(), ServerError> {
+        let cluster = self.find_cluster(environment, machine)?;
+        warn_if_shared(&*environment.files, &self.settings.data);
+        self.check_output_paths(environment)?;
+
+        // Check the credentials, the addresses and the archive.
+        let (credentials, services) = self.load_credentials(environment, machine, cluster)?;
+        check_listeners(&*environment.network, self, &credentials, &*services)?;
+        match Archiving::load(environment, self, machine)? {
+            Some(archiving) => archiving.check_blocking(environment),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the cluster's ID, if it is known yet. An existing data directory must belong to this
+    /// server and this state machine.
+    fn find_cluster(
+        &self,
+        environment: &Environment,
+        machine: &Hosted,
+    ) -> Result<Option<Uuid>, ServerError> {
         let settings = &self.settings;
         let files = &*environment.files;
 
-        // Find the cluster's ID. An existing data directory must belong to this server and this
-        // state machine.
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
         let cluster = match files.locate(&settings.data).identify(expected) {
             Ok(identity) => {
@@ -47,7 +65,13 @@ impl Config {
             }
             Err(error) => return Err(error.into()),
         };
-        warn_if_shared(files, &settings.data);
+        Ok(cluster)
+    }
+
+    /// Checks that the server will be able to write to its data directory and its audit log.
+    fn check_output_paths(&self, environment: &Environment) -> Result<(), ServerError> {
+        let settings = &self.settings;
+        let files = &*environment.files;
 
         // The audit log's directory must exist, unless it is the data directory, which the server
         // may create. An empty path means the current directory.
@@ -77,14 +101,7 @@ impl Config {
                 return Err(ConfigError(why).into());
             }
         }
-
-        // Check the credentials, the addresses and the archive.
-        let (credentials, services) = self.load_credentials(environment, machine, cluster)?;
-        check_listeners(&*environment.network, self, &credentials, &*services)?;
-        match Archiving::load(environment, self, machine)? {
-            Some(archiving) => archiving.check_blocking(environment),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Reads the certificates and tokens, and loads the services with their secrets. This works

@@ -136,12 +136,8 @@ impl Setup {
         let machine_name = machine.name();
         let own_machine = machine.own_name();
 
-        if own_machine.is_some() && config.s3.is_some() {
-            let why = format!(
-                "`s3` serves files, but the custom state machine `{machine_name}` has none: \
-                 remove the setting"
-            );
-            return Err(ConfigError(why).into());
+        if own_machine.is_some() {
+            refuse_s3(&config, machine_name)?;
         }
 
         // A sole initial member that has lost its data directory must not bootstrap a second
@@ -239,6 +235,18 @@ impl Setup {
     fn has_files(&self) -> bool {
         self.own_machine.is_none()
     }
+}
+
+/// Fails if the settings enable S3, which the custom state machine `machine_name` cannot serve.
+fn refuse_s3(config: &Config, machine_name: MachineName) -> Result<(), ServerError> {
+    if config.s3.is_some() {
+        let why = format!(
+            "`s3` serves files, but the custom state machine `{machine_name}` has none: \
+             remove the setting"
+        );
+        return Err(ConfigError(why).into());
+    }
+    Ok(())
 }
 
 /// Listens on the ports of the HTTP API and of S3.
@@ -456,10 +464,7 @@ fn serve(
     let settings = config.settings.clone();
 
     // Watch the certificates and tokens for changes.
-    let warning_count = Gauge::default();
-    let help = "The number of warnings about certificates, tokens and addresses. The server's log \
-                has the details";
-    registry.register("setup_warnings", help, warning_count.clone());
+    let warning_count = register_warning_count(&mut registry);
     let reloader = Reloader::start(
         &environment,
         setup.watched,
@@ -476,18 +481,10 @@ fn serve(
     if let Some(progress) = archive_progress.clone() {
         registry.register_collector(Box::new(ArchiveCollector(progress, environment.clone())));
     }
-    let certificates = credentials.clone();
-    registry.register_collector(Box::new(StateCollector {
-        health: health.clone(),
-        peers: links.peers.clone(),
-        valid_until: Box::new(move || certificates.valid_until()),
-    }));
+    register_state_metrics(&mut registry, &credentials, &health, &links.peers);
 
-    // Prepare the report for `jangada doctor`, which includes the settings that must be the same on
-    // all servers.
-    let mut shared_settings = services.shared_settings();
-    let shared_archive = archiving.as_ref().map_or("off", |it| &it.shared);
-    shared_settings.push(("archive", shared_archive.to_owned()));
+    // Prepare the report for `jangada doctor`.
+    let shared_settings = settings_to_compare(&*services, archiving.as_ref());
     let examine_setup = setup_report::examiner(
         environment.clone(),
         &settings,
@@ -563,4 +560,39 @@ fn serve(
         stopping,
     };
     Ok((process, Receivers { failed: actors.failed, jobs, archiver }))
+}
+
+/// Registers and returns the metric that counts the warnings about the setup.
+fn register_warning_count(registry: &mut Registry) -> Gauge {
+    let warning_count = Gauge::default();
+    let help = "The number of warnings about certificates, tokens and addresses. The server's log \
+                has the details";
+    registry.register("setup_warnings", help, warning_count.clone());
+    warning_count
+}
+
+/// Registers the metrics about the server's health, its connections and its certificates.
+fn register_state_metrics(
+    registry: &mut Registry,
+    credentials: &Credentials,
+    health: &HealthMonitor,
+    peers: &Peers,
+) {
+    let certificates = credentials.clone();
+    registry.register_collector(Box::new(StateCollector {
+        health: health.clone(),
+        peers: peers.clone(),
+        valid_until: Box::new(move || certificates.valid_until()),
+    }));
+}
+
+/// Returns the settings of the services and the archive that must be the same on all servers.
+fn settings_to_compare(
+    services: &dyn Services,
+    archiving: Option<&Archiving>,
+) -> Vec<(&'static str, String)> {
+    let mut shared_settings = services.shared_settings();
+    let shared_archive = archiving.map_or("off", |it| &it.shared);
+    shared_settings.push(("archive", shared_archive.to_owned()));
+    shared_settings
 }

@@ -146,21 +146,7 @@ impl<'a> ClusterView<'a> {
         let after_origin = committed_by_index.range(Index(self.origin).next()..);
         let committed: Vec<_> = after_origin.map(|(_, entry_digest)| *entry_digest).collect();
 
-        // Collect the committed configurations. The monitor takes the configuration in force at the
-        // origin as the cluster's initial configuration, and gets the later ones with their
-        // indexes.
-        let configurations = nodes().flat_map(|node| {
-            let commit = node.commit_index();
-            node.log_configurations().iter().filter(move |(at, _)| *at <= commit)
-        });
-        let configurations: BTreeMap<Index, Arc<Configuration>> = configurations.cloned().collect();
-        let mut up_to_origin =
-            configurations.range(..=Index(self.origin)).filter(|(_, it)| !it.incoming().is_empty());
-        let initial =
-            up_to_origin.next_back().map(|(_, it)| Configuration::clone(it)).unwrap_or_default();
-        let later = configurations.range(Index(self.origin).next()..);
-        let later: Vec<_> = later.map(|(at, it)| (self.shift(*at), it.clone())).collect();
-
+        let (initial, later) = self.committed_configurations(replayers);
         let mut monitor = Monitor::from_committed(initial, &committed, &later);
         // The view counts as partial until `advance_to` decides otherwise.
         monitor.set_partial_view(true);
@@ -192,6 +178,28 @@ impl<'a> ClusterView<'a> {
                 self.tell(&Fact::Unobserved { server });
             }
         }
+    }
+
+    /// Returns the committed configurations for a new monitor: the one in force at the origin,
+    /// which it takes as the cluster's initial configuration, and the later ones with their
+    /// indexes.
+    fn committed_configurations(
+        &self,
+        replayers: &[(&NodeReplayer, bool)],
+    ) -> (Configuration, Vec<(Index, Arc<Configuration>)>) {
+        let nodes = replayers.iter().map(|(replayer, _)| &replayer.node);
+        let configurations = nodes.flat_map(|node| {
+            let commit = node.commit_index();
+            node.log_configurations().iter().filter(move |(at, _)| *at <= commit)
+        });
+        let configurations: BTreeMap<Index, Arc<Configuration>> = configurations.cloned().collect();
+        let mut up_to_origin =
+            configurations.range(..=Index(self.origin)).filter(|(_, it)| !it.incoming().is_empty());
+        let initial =
+            up_to_origin.next_back().map(|(_, it)| Configuration::clone(it)).unwrap_or_default();
+        let later = configurations.range(Index(self.origin).next()..);
+        let later: Vec<_> = later.map(|(at, it)| (self.shift(*at), it.clone())).collect();
+        (initial, later)
     }
 
     /// Stops passing facts of this server to the monitor, because too many are missing.

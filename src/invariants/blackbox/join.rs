@@ -85,18 +85,7 @@ pub fn replay_watched(
     trace: Option<&mut dyn Write>,
     watch: &mut dyn FnMut(Time, &Node, Time),
 ) -> Result<Report, RecordingError> {
-    // The recordings must come from distinct servers of one cluster.
-    let servers: BTreeSet<_> = recordings.iter().map(Recording::server).collect();
-    if servers.len() < recordings.len() {
-        let text = "two of the recordings belong to the same server".to_owned();
-        return Err(RecordingError::Incompatible(text));
-    }
-    let clusters: BTreeSet<_> = recordings.iter().map(Recording::cluster).collect();
-    if clusters.len() > 1 {
-        let text = "the recordings belong to servers of different clusters".to_owned();
-        return Err(RecordingError::Incompatible(text));
-    }
-
+    let servers = distinct_servers(recordings)?;
     let mut participants =
         recordings.iter().map(Participant::new).collect::<Result<Vec<_>, _>>()?;
     let begun = participants.iter().map(|participant| participant.due).min().unwrap_or_default();
@@ -109,20 +98,7 @@ pub fn replay_watched(
         .map(|participant| participant.server)
         .collect();
 
-    // A recording that begins with an empty disk belongs to a new server, or to one that has lost
-    // its disk and is recovering. A recovering server that may bootstrap the cluster is assumed to
-    // be new.
-    let mut new_servers = BTreeSet::new();
-    for participant in &mut participants {
-        let is_new = participant
-            .empty_initial_state()
-            .is_some_and(|node| !node.is_recovering() || node.may_bootstrap());
-        if is_new {
-            new_servers.insert(participant.server);
-            participant.recorded_since = Some(0);
-        }
-    }
-
+    let new_servers = mark_new_servers(&mut participants);
     let cluster_view = ClusterView::new(servers, trace, begun);
     let mut join = Join {
         participants,
@@ -147,6 +123,40 @@ pub fn replay_watched(
     }
 
     Ok(join.report())
+}
+
+/// Returns the servers of the recordings, which must be distinct and belong to one cluster.
+fn distinct_servers(recordings: &[Recording]) -> Result<BTreeSet<ServerId>, RecordingError> {
+    let servers: BTreeSet<_> = recordings.iter().map(Recording::server).collect();
+    if servers.len() < recordings.len() {
+        let text = "two of the recordings belong to the same server".to_owned();
+        return Err(RecordingError::Incompatible(text));
+    }
+    let clusters: BTreeSet<_> = recordings.iter().map(Recording::cluster).collect();
+    if clusters.len() > 1 {
+        let text = "the recordings belong to servers of different clusters".to_owned();
+        return Err(RecordingError::Incompatible(text));
+    }
+    Ok(servers)
+}
+
+/// Returns the servers that did nothing before their recordings, and marks them as recorded from
+/// the beginning.
+///
+/// A recording that begins with an empty disk belongs to a new server, or to one that has lost its
+/// disk and is recovering. A recovering server that may bootstrap the cluster is assumed to be new.
+fn mark_new_servers(participants: &mut [Participant]) -> BTreeSet<ServerId> {
+    let mut new_servers = BTreeSet::new();
+    for participant in participants {
+        let is_new = participant
+            .empty_initial_state()
+            .is_some_and(|node| !node.is_recovering() || node.may_bootstrap());
+        if is_new {
+            new_servers.insert(participant.server);
+            participant.recorded_since = Some(0);
+        }
+    }
+    new_servers
 }
 
 /// Merges the replays of all participants into one order of events.

@@ -263,28 +263,34 @@ impl<'m, 'h> Search<'m, 'h> {
                 self.keep_longest();
             }
 
-            // Take the next choice of the innermost fork that has one left. A fork tries the
-            // answered calls first, and then those with unknown outcome.
-            loop {
-                let Some(fork) = forks.last_mut() else {
-                    return (Some(Err(self.violation())), entered);
-                };
-                self.backtrack_to(fork.depth);
-                since = fork.depth;
-                if let Some(step) = fork.choices.pop() {
-                    self.place(step);
-                    let has_unknown_outcome = step >= self.answered;
-                    pending_unknown = has_unknown_outcome.then_some(step);
-                    break;
-                }
-                if !fork.with_unknown {
-                    fork.with_unknown = true;
-                    fork.choices = self.unknown_choices(&fork.scope);
-                    continue;
-                }
-                forks.pop();
-                self.keep_longest();
+            // Continue with the next choice. If none is left, no order exists.
+            let Some((step, fork_depth)) = self.place_next_choice(&mut forks) else {
+                return (Some(Err(self.violation())), entered);
+            };
+            since = fork_depth;
+            let has_unknown_outcome = step >= self.answered;
+            pending_unknown = has_unknown_outcome.then_some(step);
+        }
+    }
+
+    /// Backtracks to the innermost fork that has a choice left, and places that call. Returns the
+    /// call and the depth of the fork, or `None` if all forks are exhausted. A fork tries the
+    /// answered calls first, and then those with unknown outcome.
+    fn place_next_choice(&mut self, forks: &mut Vec<Fork>) -> Option<(usize, usize)> {
+        loop {
+            let fork = forks.last_mut()?;
+            self.backtrack_to(fork.depth);
+            if let Some(step) = fork.choices.pop() {
+                self.place(step);
+                return Some((step, fork.depth));
             }
+            if !fork.with_unknown {
+                fork.with_unknown = true;
+                fork.choices = self.unknown_choices(&fork.scope);
+                continue;
+            }
+            forks.pop();
+            self.keep_longest();
         }
     }
 

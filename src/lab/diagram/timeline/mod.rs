@@ -291,6 +291,35 @@ impl Timeline {
     /// Groups the lines of one moment into steps. A broadcast is placed at its first message, and a
     /// group of replies at its last one, so that no step precedes its cause.
     fn steps(&self, lines: Vec<Content>) -> Vec<Step> {
+        let (mut placed, mut ended) = self.group_sent(&lines);
+
+        // Every line that is not part of a group becomes a step of its own.
+        for (at, line) in lines.into_iter().enumerate() {
+            let step = match line {
+                Content::Sent { .. } => continue,
+                Content::Ended { number, lost, .. } => {
+                    // Skip only the first end of a message. A duplicate gets a step of its own.
+                    let is_already_shown = ended.remove(&number);
+                    if is_already_shown {
+                        continue;
+                    }
+                    Step::Ends { number, lost }
+                }
+                Content::Server { id, event } => Step::Server { id, event },
+                Content::Order(text) => Step::Order(text),
+                Content::Refusal(text) => Step::Refusal(text),
+                Content::Violation(text) => Step::Violation(text),
+                Content::Note(text) => Step::Note(text),
+            };
+            placed.insert(at, step);
+        }
+
+        placed.into_values().collect()
+    }
+
+    /// Groups the sent messages of one moment into broadcasts and sets of equal replies. Returns
+    /// these steps by position, and the messages whose step also shows their end.
+    fn group_sent(&self, lines: &[Content]) -> (BTreeMap<usize, Step>, BTreeSet<u64>) {
         // The steps, each under the position in `lines` at which it is drawn.
         let mut placed: BTreeMap<usize, Step> = BTreeMap::new();
         // The messages whose sending is already part of a step.
@@ -298,7 +327,6 @@ impl Timeline {
         // The messages whose step also shows their arrival or loss, which happened at once.
         let mut ended = BTreeSet::<u64>::new();
 
-        // Group the sent messages into broadcasts and sets of equal replies.
         for at in 0..lines.len() {
             let Content::Sent { number, from, .. } = &lines[at] else { continue };
             if grouped.contains(number) {
@@ -335,28 +363,7 @@ impl Timeline {
             placed.insert(place, step);
         }
 
-        // Every line that is not part of a group becomes a step of its own.
-        for (at, line) in lines.into_iter().enumerate() {
-            let step = match line {
-                Content::Sent { .. } => continue,
-                Content::Ended { number, lost, .. } => {
-                    // Skip only the first end of a message. A duplicate gets a step of its own.
-                    let is_already_shown = ended.remove(&number);
-                    if is_already_shown {
-                        continue;
-                    }
-                    Step::Ends { number, lost }
-                }
-                Content::Server { id, event } => Step::Server { id, event },
-                Content::Order(text) => Step::Order(text),
-                Content::Refusal(text) => Step::Refusal(text),
-                Content::Violation(text) => Step::Violation(text),
-                Content::Note(text) => Step::Note(text),
-            };
-            placed.insert(at, step);
-        }
-
-        placed.into_values().collect()
+        (placed, ended)
     }
 
     /// Returns the numbers of the messages in the broadcast that begins in the first line, with the
