@@ -183,9 +183,8 @@ pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Co
     find_corruption(&storage, &lost).ok().filter(|corruption| !corruption.files.is_empty())
 }
 
-/// Returns a line for everything that is missing or corrupted, with the files last.
-pub fn corruption_report(corruption: &Corruption) -> Vec<String> {
-    // Losses without names are reported as counts, each with its remedy.
+/// Returns the lines for the losses without names: a count for each kind, followed by its remedy.
+fn nameless_loss_report(corruption: &Corruption) -> Vec<String> {
     let nameless_files =
         corruption.missing_files.saturating_sub(corruption.missing_names.len() as u64);
     let counts = [
@@ -229,6 +228,12 @@ pub fn corruption_report(corruption: &Corruption) -> Vec<String> {
     for (what, count, remedy) in counts {
         lines.extend([format!("{what}: {count}"), format!("  {remedy}")]);
     }
+    lines
+}
+
+/// Returns a line for everything that is missing or corrupted, with the files last.
+pub fn corruption_report(corruption: &Corruption) -> Vec<String> {
+    let mut lines = nameless_loss_report(corruption);
 
     // The rest is listed by name.
     lines.extend(corruption.missing_names.iter().map(|name| format!("lost: {name}")));

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -54,12 +54,7 @@ impl Node {
         let id = ServerId(self.id.into());
         let all = Vec::from_iter((1..=self.servers.into()).map(ServerId));
         let address = self.address(id);
-        let listener = TcpListener::bind(address).map_err(|error| {
-            io::Error::other(format!(
-                "cannot listen on {address}: {error}; is {id} running already? Use --port to \
-                 choose other ports"
-            ))
-        })?;
+        let listener = listen(id, address)?;
         let mode = Mode { stage: Stage::Election, is_relaxed: self.is_relaxed };
         let mut server = Server::new(self.program.clone(), id, &all, mode);
         server.saved = self.load()?;
@@ -67,12 +62,7 @@ impl Node {
             "{id} listens on {address}. A line that you type is a command; Ctrl+C is a crash."
         ));
 
-        // Typed commands and messages from peers arrive as events on one channel.
-        let (sender, events) = sync_channel(MAX_WAITING_EVENTS);
-        let command_sender = sender.clone();
-        let peers = server.referee.peers.clone();
-        thread::Builder::new().spawn(move || read_commands(&command_sender))?;
-        thread::Builder::new().spawn(move || accept(&listener, &peers, &sender))?;
+        let events = spawn_event_readers(listener, server.referee.peers.clone())?;
 
         let mut rng = ChaCha8Rng::seed_from_u64(std::process::id().into());
         let Timing { election_timeout_min, election_timeout_max, heartbeat } = Timing::default();
@@ -192,6 +182,26 @@ fn describe(Server { referee, .. }: &Server) -> String {
     let leader = referee.leader.filter(|leader| *leader != referee.id);
     let follows = leader.map(|leader| format!(", and follows {leader}")).unwrap_or_default();
     format!("{} is {}{follows}", referee.id, referee.state)
+}
+
+/// Listens at the address of server `id`. An error tells the user what to do about it.
+fn listen(id: ServerId, address: SocketAddr) -> io::Result<TcpListener> {
+    TcpListener::bind(address).map_err(|error| {
+        io::Error::other(format!(
+            "cannot listen on {address}: {error}; is {id} running already? Use --port to \
+             choose other ports"
+        ))
+    })
+}
+
+/// Starts the threads that read typed commands and messages from peers. Both arrive as events on
+/// the returned channel.
+fn spawn_event_readers(listener: TcpListener, peers: Vec<ServerId>) -> io::Result<Receiver<Event>> {
+    let (sender, events) = sync_channel(MAX_WAITING_EVENTS);
+    let command_sender = sender.clone();
+    thread::Builder::new().spawn(move || read_commands(&command_sender))?;
+    thread::Builder::new().spawn(move || accept(&listener, &peers, &sender))?;
+    Ok(events)
 }
 
 /// Turns each line of standard input into a command. A line that is too long becomes several.

@@ -98,6 +98,47 @@ struct Attempt<'a> {
     permit: Option<&'a Permit<'a>>,
 }
 
+/// The informative errors of a request's attempts so far. The error of the last attempt may say
+/// little, for example only who the leader is, so one of these may be reported instead.
+#[derive(Default)]
+struct EarlierErrors {
+    /// The first refusal because of a full disk.
+    disk_full: Option<NotDone>,
+    /// The latest refusal that did not name a leader.
+    last_refusal: Option<NotDone>,
+    /// The latest error about a server with a different state machine or bootstrap ID.
+    last_mismatch: Option<NotDone>,
+}
+
+impl EarlierErrors {
+    /// Records a refusal by `server`. Returns the error to report if this attempt is the last.
+    fn record_refusal(&mut self, server: ServerId, refusal: Refusal) -> NotDone {
+        let refused = NotDone::Refused { server, refusal };
+        if refusal == Refusal::DiskFull {
+            self.disk_full = self.disk_full.or(Some(refused));
+        }
+        if leader_named_by(refusal).is_none() {
+            self.last_refusal = Some(refused);
+        }
+        self.disk_full.unwrap_or(refused)
+    }
+
+    /// Records that `server` was unreachable, or was skipped because of `mismatch`. Returns the
+    /// error to report if this attempt is the last.
+    fn record_unreachable(&mut self, server: ServerId, mismatch: Option<NotDone>) -> NotDone {
+        self.last_mismatch = mismatch.or(self.last_mismatch);
+        self.last_refusal.or(self.last_mismatch).unwrap_or(NotDone::Down(server))
+    }
+}
+
+/// Returns the server that a refusal names as the current or the next leader.
+fn leader_named_by(refusal: Refusal) -> Option<ServerId> {
+    match refusal {
+        Refusal::NotLeader(leader) | Refusal::HandingOver(leader) => Some(leader),
+        _ => None,
+    }
+}
+
 /// A time limit that progress can renew.
 pub(crate) struct Timeout {
     pub(crate) from: Instant,
@@ -281,12 +322,7 @@ impl Requester {
         let length = attempts.timeout.unwrap_or(self.timeout.get());
         let mut timeout = Timeout { from: began, length };
 
-        // The error of the last attempt may say little, for example only who the leader is. So
-        // remember the more informative errors of earlier attempts, to report one of them instead.
-        let mut disk_full = None;
-        let mut last_refusal = None;
-        let mut last_mismatch = None;
-
+        let mut errors = EarlierErrors::default();
         let mut known_leader = None;
         let answered = loop {
             // Make one attempt. Prefer a leader that has become known since the previous attempt,
@@ -321,23 +357,15 @@ impl Requester {
                     self.target.set(Some(target));
                     break Ok(answered);
                 }
+                Err(CallError::Refused(refusal @ Refusal::TooLarge)) => {
+                    break Err(NotDone::Refused { server: target, refusal });
+                }
                 Err(CallError::Refused(refusal)) => {
-                    let refused = NotDone::Refused { server: target, refusal };
-                    match refusal {
-                        Refusal::TooLarge => break Err(refused),
-                        Refusal::NotLeader(leader) | Refusal::HandingOver(leader) => {
-                            leader_hint = Some(leader);
-                        }
-                        Refusal::DiskFull => disk_full = disk_full.or(Some(refused)),
-                        _ => {}
-                    }
-                    if leader_hint.is_none() {
-                        last_refusal = Some(refused);
-                    }
+                    leader_hint = leader_named_by(refusal);
                     // Retry the leader if one is known: another server could only redirect to it,
                     // and may itself be down.
                     next_target = leader_hint.or(known_leader);
-                    disk_full.unwrap_or(refused)
+                    errors.record_refusal(target, refusal)
                 }
                 Err(CallError::Unreachable) => {
                     if began.elapsed() >= retry_timeout.min(NON_MEMBER_TIMEOUT)
@@ -345,8 +373,7 @@ impl Requester {
                     {
                         break Err(NotDone::NotMember(own_server));
                     }
-                    last_mismatch = target_mismatch.or(last_mismatch);
-                    last_refusal.or(last_mismatch).unwrap_or(NotDone::Down(target))
+                    errors.record_unreachable(target, target_mismatch)
                 }
                 Err(CallError::Unknown) => {
                     maybe_applied |= matches!(request, Request::Write(_));
@@ -362,26 +389,24 @@ impl Requester {
             if let Some(no_quorum) = self.no_quorum(pinned) {
                 break Err(no_quorum);
             }
-            let has_mismatch = |id| self.transport.mismatch(id, self.machine).is_some();
-            let no_server_matches =
-                target_mismatch.is_some() && self.transport.servers().into_iter().all(has_mismatch);
+            let no_server_matches = target_mismatch.is_some() && self.all_servers_mismatch();
             let could_apply_twice = at_most_once && maybe_applied;
             if pinned.is_some() || could_apply_twice || no_server_matches || timeout.has_expired() {
                 break Err(reason);
             }
             // The shorter `retry_timeout` only applies to a request that was refused, has no leader
             // hint to follow, and has certainly not been applied.
-            let is_refused = last_refusal.is_some() && leader_hint.is_none() && !maybe_applied;
+            let is_refused =
+                errors.last_refusal.is_some() && leader_hint.is_none() && !maybe_applied;
             if is_refused && began.elapsed() >= retry_timeout {
                 break Err(reason);
             }
 
             // Back off for a random time, or until a new leader is known. A chunk then needs a new
             // permit.
-            let nanoseconds = self.rng.borrow_mut().next_u64() % MAX_RETRY_DELAY.as_nanos() as u64;
             tokio::select! {
                 biased;
-                () = sleep(Duration::from_nanos(nanoseconds)) => {}
+                () = sleep(self.random_retry_delay()) => {}
                 () = self.leader_other_than([known_leader, None]) => {}
             }
             permit = match chunk_bytes {
@@ -394,6 +419,18 @@ impl Requester {
         };
 
         Outcome { answered, maybe_applied }
+    }
+
+    /// Returns whether every server has a different state machine or bootstrap ID.
+    fn all_servers_mismatch(&self) -> bool {
+        let has_mismatch = |id| self.transport.mismatch(id, self.machine).is_some();
+        self.transport.servers().into_iter().all(has_mismatch)
+    }
+
+    /// Returns a random pause between two attempts, shorter than `MAX_RETRY_DELAY`.
+    fn random_retry_delay(&self) -> Duration {
+        let nanoseconds = self.rng.borrow_mut().next_u64() % MAX_RETRY_DELAY.as_nanos() as u64;
+        Duration::from_nanos(nanoseconds)
     }
 
     /// Makes one attempt. Returns `CallError::Unknown` if the server does not answer in time,

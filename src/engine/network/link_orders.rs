@@ -54,20 +54,7 @@ impl Network {
                 self.heal();
                 self.end_interventions(LinkSet::ALL)?;
             }
-            Order::Partition(groups) => {
-                // A partition also restores the links within each side. Servers that no group names
-                // form one more side.
-                let groups = groups.iter().map(&resolve).collect::<Result<Vec<_>, E>>()?;
-                let sides = sides(&groups).map_err(OrderError::NamedTwice)?;
-                let mut servers: BTreeSet<ServerId> = resolve(&Servers::All)?.into_iter().collect();
-                servers.extend(sides.keys());
-                for from in senders {
-                    for to in servers.iter().filter(|to| *to != from) {
-                        let cut = sides.get(from) != sides.get(to);
-                        self.set_rule(*from, *to, LinkRule { cut, ..self.rule(*from, *to) });
-                    }
-                }
-            }
+            Order::Partition(groups) => self.apply_partition(groups, senders, &resolve)?,
             Order::HealLinks { from, to } => {
                 change(from, to, &|_| LinkRule::default())?;
                 let from = resolve(from)?.into();
@@ -93,6 +80,27 @@ impl Network {
                 change(from, to, &|rule| LinkRule { reorder, ..rule })?;
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Cuts the links from `senders` to the other sides of a partition, and restores the links
+    /// within each side. Servers that no group names form one more side.
+    fn apply_partition<E: From<OrderError>>(
+        &self,
+        groups: &[Servers],
+        senders: &[ServerId],
+        resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, E>,
+    ) -> Result<(), E> {
+        let groups = groups.iter().map(&resolve).collect::<Result<Vec<_>, E>>()?;
+        let sides = sides(&groups).map_err(OrderError::NamedTwice)?;
+        let mut servers: BTreeSet<ServerId> = resolve(&Servers::All)?.into_iter().collect();
+        servers.extend(sides.keys());
+        for from in senders {
+            for to in servers.iter().filter(|to| *to != from) {
+                let cut = sides.get(from) != sides.get(to);
+                self.set_rule(*from, *to, LinkRule { cut, ..self.rule(*from, *to) });
+            }
         }
         Ok(())
     }

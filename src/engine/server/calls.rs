@@ -114,21 +114,31 @@ impl Server {
         }
         self.scratch.calls = calls;
 
-        // Propose all accepted writes in one step of the Raft node.
         if !commands.is_empty() {
-            if load.accepts_only_cleanup {
-                // Let these commands use the disk space that is reserved for deletions. Read the
-                // end of the log only now, because the leader may have appended an entry of its own
-                // while the reads were handled.
-                let last = self.node.last_log().index;
-                self.disk_space.allow_reserve_until(Index(last.0 + commands.len() as u64));
-            }
-            self.step(Input::Propose { sizes }, InputData::Proposals { commands, replies }, ctx);
-            // The buffers still hold any commands that the node refused.
-            commands.clear();
-            sizes.clear();
+            self.propose_batch(&mut proposals, load, ctx);
         }
         self.scratch.proposals = proposals;
+    }
+
+    /// Proposes all accepted writes of a batch in one step of the Raft node.
+    fn propose_batch(
+        &mut self,
+        proposals: &mut Proposals,
+        load: WriteLoad,
+        ctx: &mut Context<Self>,
+    ) {
+        let Proposals { commands, sizes, replies } = proposals;
+        if load.accepts_only_cleanup {
+            // Let these commands use the disk space that is reserved for deletions. Read the
+            // end of the log only now, because the leader may have appended an entry of its own
+            // while the reads were handled.
+            let last = self.node.last_log().index;
+            self.disk_space.allow_reserve_until(Index(last.0 + commands.len() as u64));
+        }
+        self.step(Input::Propose { sizes }, InputData::Proposals { commands, replies }, ctx);
+        // The buffers still hold any commands that the node refused.
+        commands.clear();
+        sizes.clear();
     }
 
     /// Evaluates the reasons for refusing writes that apply to a whole batch.

@@ -79,14 +79,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
 
     // Load the Raft state from the disk.
     let now = local.at(clock.now());
-    let Recovered { mut persistent, torn } = storage.load();
-    // The storage deletes only whole files, so it may still hold entries that were compacted.
-    persistent.trim(&launch.options.limits);
-    storage.compact(persistent.base.index);
-    if let Some(tail) = torn {
-        recorder.record(EventKind::Torn { server: id, tail });
-    }
-    report_started(&recorder, id, &*storage, &persistent);
+    let persistent = load_state(id, &mut *storage, &launch.options, &recorder);
 
     // Rebuild the Raft node from that state.
     let base = persistent.base.index;
@@ -189,6 +182,24 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         black_box,
     });
     RunningServer { address, machine, call_queue, shared, has_corruption }
+}
+
+/// Loads the Raft state from the disk, and reports what the server has found there.
+fn load_state(
+    id: ServerId,
+    storage: &mut dyn Storage,
+    options: &Options,
+    recorder: &Recorder,
+) -> PersistentState {
+    let Recovered { mut persistent, torn } = storage.load();
+    // The storage deletes only whole files, so it may still hold entries that were compacted.
+    persistent.trim(&options.limits);
+    storage.compact(persistent.base.index);
+    if let Some(tail) = torn {
+        recorder.record(EventKind::Torn { server: id, tail });
+    }
+    report_started(recorder, id, &*storage, &persistent);
+    persistent
 }
 
 /// Returns the ticket (the ID) of the server's first read. It is random, so that a late response to

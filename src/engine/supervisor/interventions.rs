@@ -132,35 +132,13 @@ impl Supervisor {
             }
             Intervention::Request { servers, count } => self.request(&servers, count)?,
             Intervention::Call { servers, call } => self.call_service(&servers, &call)?,
-            Intervention::PaperRaft => {
-                // Switch off all extensions to the paper's Raft. A window of 0 disables pipelining.
-                let raft = &mut self.options.raft;
-                raft.pre_vote = false;
-                raft.check_quorum = false;
-                raft.leases = false;
-                raft.limits.window_messages = 0;
-                self.network.set_announces_exits(false);
-                self.staging.borrow_mut().paper = true;
-                self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
-            }
+            Intervention::PaperRaft => self.use_paper_raft(),
             Intervention::EntriesPerMessage(count) => {
                 self.options.raft.limits.message_entries = count.get();
                 self.staging.borrow_mut().entries_per_message = Some(count);
                 self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
             }
-            Intervention::Bug(bug) => {
-                if bug.is_some()
-                    && !jangada_museum::internal::is_available(VirtualTime::is_driven())
-                {
-                    return Err(OrderError::NoMuseum);
-                }
-                jangada_museum::internal::replace_bug_of_run(bug);
-                self.staging.borrow_mut().bug = bug;
-                if bug == Some(Bug::TimersDrawnAlike) {
-                    // The servers chose their first timeouts before the bug was enabled.
-                    self.tell_all(&ByHand::RestartTimer);
-                }
-            }
+            Intervention::Bug(bug) => self.switch_bug(bug)?,
             Intervention::Latency(latency) => self.network.set_common_latency(latency),
             // The handler of `Intervene` expires the timers, because it must first ask the servers
             // about leases.
@@ -174,6 +152,33 @@ impl Supervisor {
             }
         }
         Ok(Vec::new())
+    }
+
+    /// Switches off all extensions to the paper's Raft.
+    fn use_paper_raft(&mut self) {
+        let raft = &mut self.options.raft;
+        raft.pre_vote = false;
+        raft.check_quorum = false;
+        raft.leases = false;
+        // A window of 0 disables pipelining.
+        raft.limits.window_messages = 0;
+        self.network.set_announces_exits(false);
+        self.staging.borrow_mut().paper = true;
+        self.tell_all(&ByHand::SetOptions(self.options.raft.clone()));
+    }
+
+    /// Replaces the bug that is enabled in this run. `None` disables it.
+    fn switch_bug(&mut self, bug: Option<Bug>) -> Result<(), OrderError> {
+        if bug.is_some() && !jangada_museum::internal::is_available(VirtualTime::is_driven()) {
+            return Err(OrderError::NoMuseum);
+        }
+        jangada_museum::internal::replace_bug_of_run(bug);
+        self.staging.borrow_mut().bug = bug;
+        if bug == Some(Bug::TimersDrawnAlike) {
+            // The servers chose their first timeouts before the bug was enabled.
+            self.tell_all(&ByHand::RestartTimer);
+        }
+        Ok(())
     }
 
     /// Returns the servers whose election timers should expire. Leaders and paused servers have no

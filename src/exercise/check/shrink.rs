@@ -100,14 +100,23 @@ pub(crate) fn shrink(
         }
     }
 
-    // Removing a line could make a later expectation fail, or a later order be refused. So replace
-    // each `expect` with a `wait`, and prefix orders with `try`, which tolerates a refusal. That
-    // changes the timing, so try several waits until the mistake reappears. A mistake that needs a
-    // split vote may even need another seed.
+    shrink_leniently(&original, fails_alike)
+}
+
+/// Rewrites a scenario so that any line can be removed, and then shrinks it.
+///
+/// Removing a line could make a later expectation fail, or a later order be refused. So this
+/// function replaces each `expect` with a `wait`, and prefixes orders with `try`, which tolerates a
+/// refusal. That changes the timing, so it tries several waits until the mistake reappears. A
+/// mistake that needs a split vote may even need another seed.
+fn shrink_leniently(
+    original: &Scenario,
+    mut fails_alike: impl FnMut(&Scenario) -> io::Result<Option<Violation>>,
+) -> io::Result<()> {
     let with_own_seed = ["wait 1s", "wait 500ms", "wait 5s"].map(|wait| (wait, original.seed));
     let with_other_seeds = (2..32).map(|seed| ("wait 400ms", Some(seed)));
     for (wait, seed) in with_own_seed.into_iter().chain(with_other_seeds) {
-        let mut lenient = rewritten(&original, |line| match line {
+        let mut lenient = rewritten(original, |line| match line {
             _ if line.starts_with("expect ") => wait.to_owned(),
             _ if is_refusable(line) => format!("try {line}"),
             _ => line.to_owned(),

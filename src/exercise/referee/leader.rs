@@ -56,6 +56,12 @@ pub(super) struct Progress {
     resends: u32,
 }
 
+/// Yields `(prev, last)` for each request that a step sends to `peer`. The request carries the
+/// entries after `prev` up to `last`.
+fn ranges_sent(peer: ServerId, step: &Step<'_>) -> impl Iterator<Item = (usize, usize)> {
+    step.sent().filter(move |(to, _)| *to == peer).filter_map(|(_, message)| message.covered())
+}
+
 impl Progress {
     /// Updates the record with the messages that the leader receives from and sends to `peer` in
     /// this step.
@@ -64,7 +70,30 @@ impl Progress {
         // its search for the last matching entry.
         let progress_before = (self.confirmed, self.lowest_prev);
 
-        // Record the follower's reply, if this step has delivered one.
+        self.record_reply(peer, step);
+        self.record_requests(peer, step);
+
+        // Count the answered heartbeats during which a lagging follower makes no progress. A
+        // follower counts as lagging only if the leader's last entry is of the current term. Until
+        // then, the leader can commit nothing, and so may put off replicating older entries.
+        let (last_term, last_index) = step.after.last();
+        let is_behind = self.confirmed < last_index && last_term == step.after.current_term;
+        // If the leader sends the entry after `confirmed`, any lack of progress is the network's
+        // fault.
+        let sends_next =
+            ranges_sent(peer, step).any(|(prev, last)| (prev..last).contains(&self.confirmed));
+        let has_advanced = progress_before != (self.confirmed, self.lowest_prev);
+        if has_advanced || !is_behind || sends_next {
+            self.stuck_heartbeats = 0;
+            self.stuck_since = step.now;
+        } else if matches!(step.event, Event::Heartbeat) && self.has_replied {
+            self.has_replied = false;
+            self.stuck_heartbeats += 1;
+        }
+    }
+
+    /// Records the reply of `peer`, if this step has delivered one.
+    fn record_reply(&mut self, peer: ServerId, step: &Step<'_>) {
         if let Some((from, reply)) = step.current()
             && let Some(Outcome { success, match_index, .. }) = reply.outcome()
             && from == peer
@@ -85,13 +114,12 @@ impl Progress {
                 self.must_count = self.must_count.max(match_index);
             }
         }
+    }
 
-        // Record what the leader sends, and count the requests that repeat confirmed entries.
-        // `sent` yields `(prev, last)` for each request, which carries the entries after `prev` up
-        // to `last`.
-        let sent = || {
-            step.sent().filter(|(to, _)| *to == peer).filter_map(|(_, message)| message.covered())
-        };
+    /// Records what the leader sends to `peer`, and counts the requests that repeat confirmed
+    /// entries.
+    fn record_requests(&mut self, peer: ServerId, step: &Step<'_>) {
+        let sent = || ranges_sent(peer, step);
         if let Some((prev, _)) = sent().next()
             && self.has_confirmed_latest
         {
@@ -101,23 +129,6 @@ impl Progress {
         self.lowest_prev = sent().map(|(prev, _)| prev).chain(self.lowest_prev).min();
         if let Some((_, last)) = sent().last() {
             self.last_sent = last;
-        }
-
-        // Count the answered heartbeats during which a lagging follower makes no progress. A
-        // follower counts as lagging only if the leader's last entry is of the current term. Until
-        // then, the leader can commit nothing, and so may put off replicating older entries.
-        let (last_term, last_index) = step.after.last();
-        let is_behind = self.confirmed < last_index && last_term == step.after.current_term;
-        // If the leader sends the entry after `confirmed`, any lack of progress is the network's
-        // fault.
-        let sends_next = sent().any(|(prev, last)| (prev..last).contains(&self.confirmed));
-        let has_advanced = progress_before != (self.confirmed, self.lowest_prev);
-        if has_advanced || !is_behind || sends_next {
-            self.stuck_heartbeats = 0;
-            self.stuck_since = step.now;
-        } else if matches!(step.event, Event::Heartbeat) && self.has_replied {
-            self.has_replied = false;
-            self.stuck_heartbeats += 1;
         }
     }
 

@@ -58,6 +58,9 @@ use crate::tables::upload::{Base, Upload, Uploads};
 /// The ID of a chunk, and its bytes. The bytes are `None` if the chunk store already has them.
 type Chunk = (ContentHash, Option<Bytes>);
 
+/// The groups of the previous snapshot, and the old keys of the files that have changed since.
+type PreviousFiles = (Vec<Rc<Group>>, Vec<Key>);
+
 /// The state of a store at one moment, for a snapshot; see [`FileStore::freeze`]. It shares all
 /// content with the live store, and drops its reference to each item once that item is written.
 #[derive(Debug)]
@@ -169,6 +172,37 @@ struct BlockBuilder {
     files: Vec<Key>,
 }
 
+impl Lists {
+    /// Begins the lists of a snapshot with this format `version`. Also returns the files of the
+    /// previous snapshot, if `may_reuse` is set and `layout` has a snapshot to reuse.
+    fn begin(
+        layout: &Layout,
+        format: ListFormat,
+        version: u32,
+        may_reuse: bool,
+    ) -> (Self, Option<PreviousFiles>) {
+        let (change_count, previous_snapshot) = layout.begin(version);
+        let mut previous_files = None;
+        let mut previous_parts = PartBlocks::new();
+        if may_reuse
+            && let Some((Contents { groups, parts, .. }, changed_files)) = previous_snapshot
+        {
+            previous_files = Some((groups, changed_files));
+            previous_parts = parts;
+        }
+
+        let lists = Self {
+            tree: Tree::new(format),
+            open: None,
+            previous_parts,
+            contents: Contents { version, ..Contents::default() },
+            layout: layout.clone(),
+            change_count,
+        };
+        (lists, previous_files)
+    }
+}
+
 impl PieceSource {
     fn content(&self) -> &Content {
         match self {
@@ -258,29 +292,15 @@ impl FrozenStore {
         // snapshot, unless the set of lost chunks has changed since.
         let version = store.level.snapshot_format();
         let unsaved_losses = cache.lost().and_then(LostChunks::unsaved_changes);
-        let mut lists = None;
-        let mut previous_files = None;
-        if let Some(format) = format
-            && version >= TREE_VERSION
-            && needs_lists(store, &format)
-        {
-            let (change_count, previous_snapshot) = catalogue.layout.begin(version);
-            let mut previous_parts = PartBlocks::new();
-            if unsaved_losses.is_none()
-                && let Some((Contents { groups, parts, .. }, changed_files)) = previous_snapshot
-            {
-                previous_files = Some((groups, changed_files));
-                previous_parts = parts;
+        let (lists, previous_files) = match format {
+            Some(format) if version >= TREE_VERSION && needs_lists(store, &format) => {
+                let may_reuse = unsaved_losses.is_none();
+                let (lists, previous_files) =
+                    Lists::begin(&catalogue.layout, format, version, may_reuse);
+                (Some(lists), previous_files)
             }
-            lists = Some(Lists {
-                tree: Tree::new(format),
-                open: None,
-                previous_parts,
-                contents: Contents { version, ..Contents::default() },
-                layout: catalogue.layout.clone(),
-                change_count,
-            });
-        }
+            _ => (None, None),
+        };
 
         Self {
             totals: Some(Totals::of(store, &uploads, &sessions)),

@@ -74,7 +74,7 @@ impl Client {
         let own_tasks = if self.spawns_locally() { None } else { Some(LocalSet::new()) };
         let staging = async {
             // The number of bytes that were sent, which is the offset of the next chunk.
-            let mut offset = 0;
+            let mut offset: u64 = 0;
             let mut confirmed_bytes = 0;
             let mut has_source_ended = false;
             // The memory reservation for `unsent`. If `unsent` is split into several chunks, their
@@ -100,12 +100,7 @@ impl Client {
                     unsent = rest.next(may_be_large).await.map_err(ClientError::Source)?;
                     lease = rest.take_lease().map(Rc::new);
                     has_source_ended = unsent.len() == 0;
-                    let found = offset + unsent.len() as u64;
-                    if let Some(size) = size
-                        && (found > size || (has_source_ended && found < size))
-                    {
-                        return Err(ClientError::SizeChanged { expected: size, found });
-                    }
+                    check_size(size, offset + unsent.len() as u64, has_source_ended)?;
                 }
 
                 // Either wait for the oldest chunk in flight, or send another. A chunk is cut only
@@ -120,7 +115,7 @@ impl Client {
                     confirmed_bytes += outcome?;
                     progress(confirmed_bytes);
                 } else if has_source_ended {
-                    return Ok(offset);
+                    return Ok::<u64, ClientError>(offset);
                 } else {
                     let client =
                         Client { chunk_lost: Some(Rc::clone(&chunk_failure)), ..self.clone() };
@@ -148,15 +143,7 @@ impl Client {
             }
         }
 
-        // Even if the outcome of a chunk is unknown, the change that needs the upload was never
-        // requested, so it is certainly not done.
-        let outcome = outcome.map_err(|error| match error {
-            ClientError::Unknown => ClientError::NotDone(match chunk_failure.get() {
-                Some(full @ NotDone::Refused { refusal: Refusal::DiskFull, .. }) => full,
-                _ => NotDone::UploadLost,
-            }),
-            error => error,
-        });
+        let outcome = outcome.map_err(|error| upload_error(error, chunk_failure.get()));
 
         // Discard a failed upload, which would otherwise take space on every server.
         match &outcome {
@@ -260,6 +247,30 @@ impl Shared {
         if uploads.len() < MAX_ABANDONED {
             uploads.push_back((self.requester.clock.now(), upload));
         }
+    }
+}
+
+/// Checks the `found` bytes that a source has provided so far against its announced `size`.
+fn check_size(size: Option<u64>, found: u64, has_source_ended: bool) -> Result<(), ClientError> {
+    if let Some(size) = size
+        && (found > size || (has_source_ended && found < size))
+    {
+        return Err(ClientError::SizeChanged { expected: size, found });
+    }
+    Ok(())
+}
+
+/// Returns the error to report for a failed upload. `chunk_failure` says why a chunk got no answer.
+///
+/// Even if the outcome of a chunk is unknown, the change that needs the upload was never requested,
+/// so it is certainly not done.
+fn upload_error(error: ClientError, chunk_failure: Option<NotDone>) -> ClientError {
+    match error {
+        ClientError::Unknown => ClientError::NotDone(match chunk_failure {
+            Some(full @ NotDone::Refused { refusal: Refusal::DiskFull, .. }) => full,
+            _ => NotDone::UploadLost,
+        }),
+        error => error,
     }
 }
 

@@ -36,6 +36,24 @@ impl Server {
         }
     }
 
+    /// Returns how much the log must have grown for a snapshot to be due now.
+    fn snapshot_threshold(&self, is_idle: bool) -> SnapshotPolicy {
+        // An idle server uses a lower threshold, except on a full disk, where the remaining space
+        // is reserved for deletions.
+        let mut threshold = if is_idle && !self.is_out_of_space() {
+            self.snapshots.due_when_idle()
+        } else {
+            self.snapshots.due()
+        };
+        threshold = self.snapshot_pace().growth(threshold, self.snapshots.state_bytes);
+        if self.snapshots.are_automatic() && !self.is_out_of_space() {
+            // The snapshot may need as much space again as the new entries, so take it while it
+            // still fits on the disk.
+            threshold.bytes = threshold.bytes.min(self.free_space.most_unsaved_bytes());
+        }
+        threshold
+    }
+
     /// Takes a snapshot when the log has grown enough.
     ///
     /// - An idle server needs less growth.
@@ -79,19 +97,7 @@ impl Server {
             entries >= threshold.entries.saturating_mul(factor)
                 || bytes >= threshold.bytes.saturating_mul(factor)
         };
-        // An idle server uses a lower threshold, except on a full disk, where the remaining space
-        // is reserved for deletions.
-        let mut threshold = if is_idle && !self.is_out_of_space() {
-            self.snapshots.due_when_idle()
-        } else {
-            self.snapshots.due()
-        };
-        threshold = self.snapshot_pace().growth(threshold, self.snapshots.state_bytes);
-        if self.snapshots.are_automatic() && !self.is_out_of_space() {
-            // The snapshot may need as much space again as the new entries, so take it while it
-            // still fits on the disk.
-            threshold.bytes = threshold.bytes.min(self.free_space.most_unsaved_bytes());
-        }
+        let threshold = self.snapshot_threshold(is_idle);
         if !has_grown_by(&threshold, 1) && !frees_space {
             self.snapshots.last_check = (applied, now);
             return;
