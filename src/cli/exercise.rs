@@ -184,6 +184,7 @@ pub(crate) fn run(Arguments { verb }: &Arguments) -> Outcome {
 /// Builds the student's program. An invalid directory is a usage error, whereas a failed build is
 /// an ordinary failure.
 fn build(dir: &Path) -> Result<std::sync::Arc<Program>, super::Failure> {
+    // Read the declared stages only to check that the directory's settings are valid.
     Program::stages(dir).map_err(invalid)?;
     Program::build(dir).map_err(failed)
 }
@@ -195,7 +196,8 @@ fn exit_code(has_passed: bool) -> ExitCode {
 /// Saves the scenario of a failed run at `path`, for `jangada exercise show`. `heading` is the
 /// comment in the file's first line. Only warns if the file cannot be written.
 fn save_failure(path: &Path, heading: &str, failure: &Failure) {
-    // The line that selects the exercise's servers goes directly below the heading.
+    // The scenario's `machine` line makes it run on the student's program. Move that line directly
+    // below the heading.
     let machine_line = format!("machine {EXERCISE}\n");
     let other_lines = failure.scenario.to_string().replace(&machine_line, "");
     let text = heading.to_owned() + &machine_line + &other_lines;
@@ -233,8 +235,9 @@ impl CheckArguments {
         let chosen = if !self.stage.is_empty() {
             self.stage.clone()
         } else if let Some(own) = &self.scenario {
-            // A scenario file runs once, under the rules of its own stage, but at least under those
-            // of `figure-8`.
+            // A scenario file runs in only one stage. `Mode::of_scenario` takes that stage from the
+            // comment in the file's first line, or else infers it. A stage before `figure-8` is
+            // raised to `figure-8`, whose rules include those of all earlier stages.
             vec![Mode::of_scenario(&own.text, &declared).stage.max(Stage::Figure8)]
         } else {
             declared
@@ -262,6 +265,7 @@ impl CheckArguments {
         let program = build(dir)?;
         let failure_file = dir.join(FAILURE);
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
+        // The comment in the first line of a scenario file can also ask for a relaxed check.
         let is_scenario_relaxed =
             self.scenario.as_ref().is_some_and(|own| Mode::of_scenario(&own.text, &[]).is_relaxed);
         let is_relaxed = self.strictness.relaxed || is_scenario_relaxed;
@@ -296,8 +300,9 @@ impl CheckArguments {
                 return Ok(Some((stage, failure)));
             }
 
-            // The stage has passed. Remove the saved failure if it came from this same check, or if
-            // all stages are being checked.
+            // The stage has passed, so `show` should not present an outdated failure. The saved
+            // failure is outdated if its heading names this same check, or if all stages are being
+            // checked.
             let checks_all_stages = self.stage.is_empty() && self.scenario.is_none();
             let is_outdated = |text: String| text.starts_with(&heading) || checks_all_stages;
             if failure_file.is_file()

@@ -104,15 +104,16 @@ fn print_verdict(
 ) -> bool {
     let Inspection { identity, damage: corruption, in_use, .. } = inspection;
 
-    // Find out whether a server could start from this directory.
+    // Find out whether a server could start from this directory. A lost chunk of the snapshot does
+    // not prevent that, because the log itself is intact.
     let can_start = match corruption {
         None | Some(StorageError::ChunkLost { .. }) => true,
         Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
     };
 
-    // Files can be corrupted although all checksums are valid, if the corrupted block has been
-    // rewritten since. `verify` looks for such files in an intact directory that no server is
-    // using.
+    // Valid checksums do not prove that all stored files are intact. A file may have lost data
+    // earlier, and the corrupted block may have been rewritten since, with a valid checksum.
+    // `verify` looks for such files if the directory is otherwise intact and no server is using it.
     let earlier = if is_verify && corruption.is_none() && in_use.is_none() {
         earlier_corruption(&DataPath::real(directory), inspection)
     } else {
@@ -126,6 +127,8 @@ fn print_verdict(
     if let Some(next) = next {
         let _ = writeln!(out, "next        {next}");
     }
+    // `must_join_again` means that the directory has lost data: its log is corrupted, or a chunk of
+    // its snapshot is lost. Rejoining recovers that data only if another server has a copy.
     if corruption.as_ref().is_some_and(StorageError::must_join_again) {
         for line in advice_if_alone(directory, inspection, can_start) {
             let _ = writeln!(out, "{line}");
@@ -140,6 +143,7 @@ fn print_verdict(
 
 /// Returns the texts of the report's lines `verdict` and `next`. The latter is `None` if there is
 /// no advice. `can_start` says whether a server could start from the directory.
+/// `has_earlier_corruption` says that stored files have lost data although all checksums are valid.
 fn verdict_and_next_step(
     directory: &Path,
     inspection: &Inspection,
@@ -206,7 +210,14 @@ fn advice_if_alone(directory: &Path, inspection: &Inspection, can_start: bool) -
         }
     };
 
-    // Advise salvaging, unless the server can start and the corruption has a simpler remedy.
+    // Advise salvaging, unless the server can start and the corruption has a simpler remedy. That
+    // remedy covers only files and uploads with corrupted content. It does not help if any of these
+    // is lost:
+    //
+    // - the records of whole files, uploads or parts
+    // - `staged` content, which was uploaded for a write that has not been made yet
+    // - log entries
+    // - the idempotency keys that keep a retried write from being applied twice
     let salvage = "stop the server, and continue with the new directory that `jangada salvage` \
          creates from this one";
     let missing_items = corruption.missing_files

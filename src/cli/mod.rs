@@ -142,7 +142,8 @@ pub(crate) fn main() -> ExitCode {
     }
 
     // Parse the arguments. An empty environment variable counts as unset, and an error about a
-    // variable's value names the variable instead of its flag.
+    // variable's value names the variable instead of its flag. `with_any_name` lets `jangada token`
+    // accept a token whose name equals that of a subcommand.
     let program = token::with_any_name(command());
     let program = help::with_groups(program);
     let program = variables::ignore_empty(program);
@@ -230,8 +231,9 @@ fn run(cli: Cli) -> Outcome {
         return Err(invalid(complaint));
     }
 
-    // A server with a deliberate bug may fail an assertion, which its run reports as a violation.
-    // Print such a panic only if `JANGADA_BUG` is set.
+    // Some commands enable a known bug on purpose. A simulated server with such a bug may fail an
+    // assertion, which the run already reports as a violation. So suppress the panic's message,
+    // unless the user has enabled the bug with `JANGADA_BUG`.
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let has_deliberate_bug =

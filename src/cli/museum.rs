@@ -2,8 +2,13 @@
 //! The *museum* is the collection of those bugs. The command exists only in a build with the
 //! feature `museum`.
 //!
-//! Most bugs are searched for in the simulation of the engine. A bug in HTTP, S3 or the tools needs
-//! the simulation of the whole server, which runs a *plan* instead of a scenario.
+//! There are two simulations. Each derives a run from a *seed*, which determines all random
+//! choices:
+//!
+//! - The simulation of the engine finds most bugs. It expands a seed into a *world*, which is a
+//!   generated scenario. The commands of that scenario, such as `crash 2`, are its *orders*.
+//! - The simulation of the whole server finds the bugs in HTTP, S3 and the tools. It expands a seed
+//!   into a *plan*, which consists of *steps*.
 //!
 //! For each bug, the command tries seeds until a run violates a property, and checks that the same
 //! run passes without the bug. It then *shrinks* the run, which means removing steps for as long as
@@ -83,7 +88,8 @@ struct Caught {
 
 /// Searches for the bugs. Exits with 1 if one was not found.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
-    // By default, leave out the bugs that only a dedicated test can find.
+    // By default, leave out the bugs that only a dedicated test can find. `FOUND_BY_TEST` marks the
+    // bugs that the simulation of the engine misses, but the whole server may still expose them.
     let is_simulated = |bug: &Bug| bug.needs_whole_server() || bug.info().breaks != FOUND_BY_TEST;
     let bugs = match arguments.bugs.as_slice() {
         [] => Bug::ALL.iter().copied().filter(is_simulated).collect(),
@@ -183,6 +189,7 @@ fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<F
             && is_caused_by(bug, &world)?
         {
             let wall = elapsed();
+            // A shorter scenario is evidence of the bug only if it passes without the bug.
             let mut passes_without_bug = |scenario: &Scenario| {
                 run_without(bug, || sim::run_scenario(scenario))
                     .map(|violation| violation.is_none())

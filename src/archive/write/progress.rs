@@ -1,8 +1,12 @@
 //! Shares the archiver's state with the threads that report its status or request a restore point.
 //!
-//! The leader's archiver works in numbered *rounds*, each of which brings the archive up to date. A
-//! request for a restore point waits for a round that begins after the request. If that takes too
-//! long, the response has a *ticket*, `TERM.ROUND`, with which the client continues to wait.
+//! The *archiver* is the task that writes the archive while its server is the leader. It works in
+//! numbered *rounds*, each of which brings the archive up to date.
+//!
+//! A request for a restore point waits for a round that begins after the request, because a round
+//! that is already running may miss the client's latest writes. If the wait takes too long, the
+//! response has a *ticket*, `TERM.ROUND`. The client sends the ticket in its next request, to
+//! continue waiting for the same round.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -143,8 +147,8 @@ impl Progress {
     pub async fn ask(&self, ticket: Option<&str>, wait: Option<Duration>) -> Option<PointProgress> {
         let term = self.0.borrow().leads?;
 
-        // Request the round that the ticket names. Without a ticket of this term, request the next
-        // round that will begin.
+        // Request the round that the ticket names, but at most the next round that will begin.
+        // Without a ticket of this term, `u64::MAX` therefore selects that next round.
         let ticket_round = ticket.and_then(|it| it.strip_prefix(&format!("{term}."))?.parse().ok());
         let mut round = ticket_round.unwrap_or(u64::MAX);
         self.0.send_modify(|state| {

@@ -3,8 +3,10 @@
 //! Each part of a rule is a *tier*, with a *step* and a *span*. The tier `1h for 7d` keeps the
 //! state of every full hour for seven days.
 //!
-//! All times are in milliseconds of the series' *elapsed time*, which is the total time for which
-//! leaders have maintained the series. They are not wall-clock dates.
+//! A *series* is the sequence of restore points that one cluster has written, and its *catalogue*
+//! is the object that lists them. All times here are in milliseconds of the series' *elapsed time*,
+//! which is the total time for which leaders have maintained the series. They are not wall-clock
+//! dates, so a wrong wall clock cannot cause a deletion.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -51,6 +53,7 @@ fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
     let days =
         |days_per_unit| duration(&format!("{number}d")).map(|it| it.saturating_mul(days_per_unit));
     let time = match (trim(number), trim(unit)) {
+        // The smallest possible step keeps every point.
         ("", "all") => duration("1ms"),
         ("", "hourly") => duration("1h"),
         ("", "daily") => duration("1d"),
@@ -65,12 +68,16 @@ fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
 
 impl Retention {
     /// Returns the valid interpretations of a rule, in which the unit `M` may stand for months or
-    /// minutes. The interpretations that keep more restore points come first, and the caller takes
-    /// the first that does not keep too many.
+    /// minutes. The caller takes the first one that does not keep too many restore points, so the
+    /// more generous interpretations come first.
     ///
-    /// For example, `all for 2M` would keep a huge number of points if it meant two months. So the
-    /// result also has variants of that interpretation with longer steps, such as one point per
-    /// hour.
+    /// Read as months, a rule may keep a huge number of points. So the result also has variants
+    /// that keep the long span, but with longer steps. For `all for 2M`, the result is:
+    ///
+    /// 1. `all for 2 months`
+    /// 2. `1h for 2 months, all for 2 minutes`, and then the same with `1d` in place of `1h`
+    /// 3. `all for 2 minutes`
+    /// 4. `1h for 2 months`, and then `1d for 2 months`
     pub fn readings(text: &str) -> Vec<Self> {
         let as_minutes = Self::parse(text, false).ok();
         let as_months = Self::parse(text, true).ok();
@@ -80,7 +87,7 @@ impl Retention {
         };
 
         // Derive two coarser rules from `as_months`: one with steps of at least an hour, and one
-        // with steps of at least a day.
+        // with steps of at least a day. A step never grows beyond the span of its tier.
         let coarser = [HOUR, 24 * HOUR].map(|min_step| {
             let widen = |&Tier { step, span }| Tier { step: step.max(min_step.min(span)), span };
             Self(as_months.0.iter().map(widen).collect())
@@ -146,13 +153,16 @@ impl Retention {
         BTreeSet::from_iter(self.0.iter().map(|it| [it.step, it.span])).into_iter().flatten()
     }
 
-    /// Returns whether the last restore point, which was taken at the time `since`, reaches its
-    /// first multiple of some tier's step between `recorded` and `now`. `recorded` is the elapsed
-    /// time in the last published catalogue.
+    /// Returns whether the leader must publish the elapsed time, because the last restore point has
+    /// just become worth keeping. That point was taken at the time `since`. `recorded` is the
+    /// elapsed time in the last published catalogue.
     ///
-    /// For example, under `1h for 7d`, a point from 0:50 becomes worth keeping at 1:00, if it is
-    /// still the last one. The leader must then publish the elapsed time. Otherwise the next leader
-    /// would resume the clock at `recorded`, and might prune the point.
+    /// For example, under `1h for 7d`, a point from 0:50 that is still the last one at 1:00 holds
+    /// the state of that full hour. If the catalogue still said 0:55, a new leader would resume the
+    /// clock there. It could then take a point at 0:58, and prune the one from 0:50.
+    ///
+    /// So the result is true if, for some tier, the first multiple of the step after `since` was
+    /// still ahead at `recorded`, and has been reached by `now`.
     pub(crate) fn meets_first_step(&self, since: u64, recorded: u64, now: u64) -> bool {
         self.0.iter().any(|Tier { step, .. }| {
             since / step == recorded / step && recorded / step < now / step
@@ -161,6 +171,10 @@ impl Retention {
 
     /// Removes the points that are no longer wanted. A point covers the whole time until the next
     /// point, so the state before a mistake is kept no matter how long it had been unchanged.
+    ///
+    /// For example, take `1h for 7d` and points at 0:20, 0:50 and 3:10. The first point covers no
+    /// full hour, and is removed. The second covers 1:00, 2:00 and 3:00, so it is kept until seven
+    /// days after 3:00.
     pub(crate) fn prune(&self, points: &mut Vec<PointRecord>, now: u64) {
         // The time that a point covers ends when the next point is taken.
         let mut ends = Vec::from_iter(points.iter().skip(1).map(|it| it.elapsed)).into_iter();

@@ -1,13 +1,20 @@
 //! Finds the series that a new leader continues.
 //!
-//! Starting a new series is always safe, and only costs a full upload, so a leader does that
-//! whenever the existing series is corrupted or a clone may have written to it. The name of a
-//! series is random, so that it cannot collide with a series that the object store does not list
-//! yet. The name also contains a fingerprint of the cluster's identity. Only a *clone*, which runs
-//! on copies of this cluster's disks, has the same identity.
+//! A *series* is the sequence of restore points that one cluster has written. Its *catalogues* are
+//! objects that list those points. Each catalogue has a *version*, which is its writer's term and a
+//! sequence number. A new leader normally continues from the catalogue with the highest version.
 //!
-//! Before a leader continues a series, it stores a *claim*: an object that tells such a clone to
-//! stop writing to the series.
+//! The leader recognizes its cluster's series by name. The name contains a fingerprint of the
+//! cluster's identity. It also has a random part, so that a new series cannot collide with one that
+//! the object store does not list yet.
+//!
+//! A *clone* is a second cluster that runs on copies of this cluster's disks. It has the same
+//! identity, so both clusters regard the same series as theirs. Two measures keep them apart:
+//!
+//! - If a clone may have written to the series, the leader starts a new series. That is always
+//!   safe, and only costs a full upload. The leader does the same if the series is corrupted.
+//! - Before the leader continues a series, it stores a *claim*: an object that tells the other
+//!   cluster to stop writing to the series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,8 +29,9 @@ use crate::format::Version;
 use crate::format::catalogue::{Catalogue, SHORT_DIGITS};
 use crate::store::is_store_error;
 
-/// How many archive intervals a leader waits for unreadable catalogues, up to [`LONGEST_WAIT`]. The
-/// wait is long because retention no longer applies to an abandoned series.
+/// How many archive intervals a leader waits for unreadable catalogues, up to [`LONGEST_WAIT`],
+/// before it starts a new series. The wait is long because nothing prunes the old series
+/// afterwards, so that series takes up space until the operator deletes it.
 const WAITING_INTERVALS: u32 = 30;
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 /// The content of a claim object.
@@ -59,11 +67,16 @@ pub(super) async fn find(
     // Try to continue this cluster's series that has the latest catalogue of an earlier term.
     let last_versions =
         own_series.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
+    // The reason to log if no existing series is continued. A corrupted catalogue replaces it.
     let mut reason = RIVAL.to_owned();
     let latest_of_earlier_term = last_versions.filter(|(last, _)| *last < first_of_term).max();
     if let Some((last_listed, name)) = latest_of_earlier_term {
         // The listing may be stale, so probe for later catalogues.
         let mut version = archive.latest(name, term - 1, last_listed).await?;
+
+        // The loop runs at most twice. The first pass checks the catalogue and stores a claim. If a
+        // later catalogue has appeared in the meantime, the second pass checks that one. A `break`
+        // gives up the series.
         let mut is_claimed = false;
         loop {
             // Wait a while for an unreadable catalogue, but give up the series if it is corrupted.
@@ -133,10 +146,12 @@ async fn may_be_from_clone(
 ) -> Result<bool> {
     let archive = &archiver.archive;
 
-    // Only this leader may write catalogues in its term.
+    // Only this leader may write catalogues in its term. If one exists already, a clone's leader
+    // has reached the same term.
     let mut suspects_clone = archive.has(&first_of_term.name_in(name)).await?;
 
-    // If two series were written at the same time, either may be the clone's.
+    // One cluster writes only one series at a time. If another series has a point that is later
+    // than this series' first point, the two overlap, and either may be the clone's.
     let began = catalogue.points.first().map_or(u64::MAX, |it| it.time);
     for (other_name, listed) in own_series.iter().filter(|(other_name, _)| *other_name != name) {
         let other_catalogue = match archive.listed_catalogue(other_name, listed).await {
@@ -146,7 +161,8 @@ async fn may_be_from_clone(
         suspects_clone |= other_catalogue.points.last().is_some_and(|point| point.time > began);
     }
 
-    // A point from beyond this cluster's log must come from a clone.
+    // `confirm` has a majority confirm this leader, and returns a log index that includes all
+    // acknowledged changes. A point with a higher index must come from a clone.
     let own_index = archiver.confirm(first_of_term.term).await?;
     let is_ahead_of_log = catalogue.points.last().is_some_and(|point| point.index > own_index.0);
     Ok(suspects_clone || is_ahead_of_log)

@@ -1,13 +1,18 @@
 //! Prunes old restore points, and deletes the objects that nothing needs any more.
 //!
+//! The chunks of restore points are stored in *packs*. Each pack consists of two objects: the pack
+//! itself, and a *metadata copy* for the case that the pack becomes unreadable. A pack is *open*
+//! while new points may use it, and *closed* afterwards.
+//!
+//! The *catalogue* is the object that lists a cluster's points and packs. The leader edits it in
+//! memory, and then *publishes* it: it stores a new version, and has a majority confirm that it
+//! still leads. `Series::is_dirty` is set while there are unpublished changes.
+//!
 //! The leader works in rounds, each of which may add a restore point. It calls these methods:
 //!
 //! - `survey` compares the stored packs with the catalogue, once an hour and on request.
 //! - `prune` removes the points that the retention rule no longer keeps, in each round.
 //! - `sweep` compacts packs, and deletes unneeded packs and old catalogues, after each round.
-//!
-//! A pack is *open* while new points may use it, and *closed* afterwards. Each pack consists of two
-//! objects: the pack itself, and a *metadata copy* for the case that the pack becomes unreadable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -85,6 +90,7 @@ impl Series<'_> {
         let name = &self.name;
         let mut lost = Vec::new();
         let mut truncated = Vec::new();
+        // The packs that lack their metadata copy, which compaction will write.
         let mut uncopied = Vec::new();
         let Catalogue { points, packs, .. } = &self.catalogue;
         for (&pack, lifetime) in packs {
@@ -121,14 +127,16 @@ impl Series<'_> {
         // already.
         lost.retain(|it| packs[it].end.is_none());
         if !lost.is_empty() {
+            // The inventory of reusable chunks can drop a pack only if none of the pack's chunks is
+            // referenced. The next point counts all references again.
             self.inventory.forget_references();
             for pack in lost {
                 self.note_lost(pack);
             }
         }
 
-        // Schedule unknown packs for deletion. They are left over from failed uploads, unless a
-        // later leader has written them.
+        // Schedule unknown packs for deletion: `Lifetime::OVER` says that no point needs them. They
+        // are left over from failed uploads, unless a later leader has written them.
         let stored_packs = listed_packs.keys().chain(listed_copies.keys());
         for pack in stored_packs.filter(|it| it.term <= self.version.term) {
             self.catalogue.packs.entry(*pack).or_insert(Lifetime::OVER);
@@ -137,6 +145,8 @@ impl Series<'_> {
         self.obsolete_series = self.find_obsolete_series().await?;
         self.report_trouble(None);
         if is_due {
+            // Have the catalogue published even if nothing else has changed, so that an idle leader
+            // also records the time that has passed.
             self.surveyed = Some(Instant::now());
             self.is_dirty = true;
         }
@@ -184,9 +194,9 @@ impl Series<'_> {
         let rule = &self.archiver.plan.retention;
         let Catalogue { points, elapsed: recorded, checksum, .. } = &mut self.catalogue;
         let before = points.len();
-        // The catalogue has no checksum if the last point lacks some data, because of a lost pack
-        // or a corrupted file. Prune nothing then, because an earlier point may still have that
-        // data.
+        // `checksum` is that of the last point's state. It is `None` if that point lacks some data,
+        // because of a lost pack or a corrupted file. Prune nothing then, because an earlier point
+        // may still have that data.
         if self.is_retention_agreed && checksum.is_some() {
             rule.prune(points, now);
         }
@@ -210,8 +220,9 @@ impl Series<'_> {
         } else if let Some(last) = points.last()
             && rule.meets_first_step(last.elapsed, *recorded, now)
         {
-            // The last point has just become the state of a full step, such as a full hour. Publish
-            // the elapsed time, so that the next leader also retains the point for that step.
+            // The last point has just become worth keeping. Under `1h for 7d`, for example, a point
+            // from 0:50 becomes the state of a full hour at 1:00. Publish the series' clock, so
+            // that the next leader also knows that 1:00 has passed, and retains the point.
             self.is_dirty = true;
         }
     }
@@ -220,6 +231,8 @@ impl Series<'_> {
     /// that have been unneeded for the grace period, and updates the warning in the archive's
     /// status.
     pub(super) async fn sweep(&mut self, may_work: impl Fn() -> bool) {
+        // Do nothing if this leader has given up the series, or has not read the indexes of the
+        // existing packs yet.
         if self.is_abandoned || !self.is_taken_over {
             return;
         }
@@ -337,7 +350,8 @@ impl Series<'_> {
         }
 
         // Reduce `listed` to the catalogues to delete: those of earlier terms, and those that no
-        // search needs in order to find `oldest_spare` or a later catalogue.
+        // search needs in order to find `oldest_spare` or a later catalogue. Delete nothing while
+        // this term has fewer than `SPARE_CATALOGUES`.
         let Version { term, sequence } = self.version;
         let oldest_spare = sequence.checked_sub(SPARE_CATALOGUES)?;
         self.listed.retain(|version| version.term < term || !version.leads_to(oldest_spare));

@@ -1,5 +1,8 @@
 //! `jangada cert renew` and `cert rotate` replace certificates, and say where to copy them.
 //!
+//! A *renewal* issues new certificates from the same certificate authority (CA). A *rotation*
+//! replaces the CA itself, in the three steps `begin`, `switch` and `finish`.
+//!
 //! The files are written by `Holdings`, which represents a CA's directory together with all
 //! certificates that were found for it. This module adds the arguments and the messages. Before a
 //! step of a rotation, it also asks the running servers whether they have loaded the previous
@@ -92,6 +95,8 @@ impl Rotate {
         // `cluster create` puts the CA's directory, `home`, directly inside the cluster's
         // directory.
         let cluster_dir = holdings.home.join("..");
+        // `switch` and `finish` call this, and fail unless the servers have loaded the files of the
+        // previous step.
         let servers = || self.ask_servers(&cluster_dir);
 
         let command = |step| format!("run `jangada cert rotate {step} --dir {}`", quote_path(dir));

@@ -1,5 +1,12 @@
 //! Sets up the archive for `jangada cluster`: finds or generates the encryption key, checks access
 //! to the object store, and saves the credentials next to the key.
+//!
+//! There are two entry points. `Arguments::turn_on` configures a local cluster, and
+//! `Arguments::for_machines` prepares the files that `cluster create` writes for other hosts.
+//!
+//! A cluster that serves S3 has one more secret, in the file `s3-secret`. The S3 access keys in an
+//! archive work only with the secret of the cluster that wrote it. So if the user passes the key of
+//! an existing archive, the new cluster also takes over the `s3-secret` next to that key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -77,6 +84,9 @@ impl Arguments {
 
     /// Configures the archive of the local cluster. Each server uses it from its next start on. A
     /// new cluster is bootstrapped only if the archive works.
+    ///
+    /// `shape` holds the cluster's other options, such as `--s3`. `program` is the jangada binary
+    /// that creates the data directories of a new cluster.
     pub(super) fn turn_on(&self, dir: &Path, shape: Shape, program: &Path) -> Result {
         let Some(url) = self.archive.as_deref().map(jangada_text::trim) else { return Ok(()) };
 
@@ -198,9 +208,12 @@ impl Setup {
         let mut settings =
             ArchiveSettings::new(url, key.unwrap_or_else(|| draft.path().join(ARCHIVE_KEY)));
         settings.credentials = std::env::var_os("JANGADA_ARCHIVE_CREDENTIALS").map(PathBuf::from);
+        // `true` allows credentials from environment variables if there is no credentials file.
         let opened = settings.open(&Environment::system(), true).map_err(|it| it.to_string())?;
 
-        // Warn if a credentials file overrides different values in the environment.
+        // Warn if a credentials file overrides different values in the environment. Both sets of
+        // credentials are compared as text. `relative_to` makes the path in `AWS_CA_BUNDLE`
+        // absolute, starting from the working directory.
         let from_environment = Credentials::from_variables(|name| std::env::var(name).ok())
             .relative_to(Path::new(""))
             .to_string();
@@ -227,8 +240,9 @@ impl Setup {
     /// Returns the `s3-secret` of the archived cluster, whose access keys work only with that
     /// secret.
     ///
-    /// Returns `None` unless that secret was saved and the new cluster `serves_s3`. Prints a
-    /// warning if only one of the two is the case.
+    /// Returns `None` if the archive's key is new, if no secret lies next to the key, or if the new
+    /// cluster does not serve S3. With an existing key, prints a warning if there is a secret but
+    /// no S3 port, or an S3 port but no secret.
     pub(super) fn saved_s3_secret(&self, serves_s3: bool) -> Result<Option<String>> {
         let Some(path) = &self.saved_secret else { return Ok(None) };
         let why = match (path.exists(), serves_s3) {

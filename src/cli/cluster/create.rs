@@ -144,7 +144,7 @@ pub(super) fn run(
     };
 
     // Write into a temporary directory first, so that a failure leaves no files that would block
-    // the next attempt.
+    // the next attempt. `publish` then moves the finished files into `dir`.
     fs::create_dir_all(dir).map_err(at(dir))?;
     let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
     plan.write(draft.path())?;
@@ -179,6 +179,7 @@ impl Plan<'_> {
             let url = |it: &Machine| format!("{scheme}://{}", it.address(&it.host, offset));
             write(&dir.join(CLIENT), name, &(joined(self.machines.iter().map(url), ",") + "\n"))
         };
+        // The offset is counted from a server's HTTP port, so 0 selects that port itself.
         write_endpoints(ENDPOINTS, scheme, 0)?;
 
         // Each server gets the archive's files, and the operator keeps a copy for restores.

@@ -191,8 +191,9 @@ impl Folder {
             .map(|it| (it.settings.tls, it.s3, it.archive))
             .unwrap_or_default();
 
-        // Always pass the archive's settings as flags. The shell may have `JANGADA_ARCHIVE` set for
-        // another cluster. Such a variable overrides the file, but a flag overrides the variable.
+        // The shell may have `JANGADA_ARCHIVE` set for another cluster, and such a variable
+        // overrides the file. Only a flag overrides the variable, so always pass the archive's
+        // settings as flags. A server without an archive gets `--archive=off` for the same reason.
         if let Some(ArchiveSettings { url, key, .. }) = archive {
             let local_key = self.path.join(layout::ARCHIVE_KEY);
             let uses_local_key = key.ends_with(layout::ARCHIVE_KEY) && local_key.exists();
@@ -259,8 +260,9 @@ pub(super) fn url(server: &ServerFolder) -> Result<String> {
 /// Returns the URL of a server's `port`, which is `"http"` or `"s3"`. `configured` is that port's
 /// address in the configuration file.
 ///
-/// A variable such as `JANGADA_S3` overrides the file. So the address that the server printed at
-/// its start takes precedence, unless the file has changed since.
+/// The server may listen elsewhere, because a variable such as `JANGADA_S3` overrides the file. So
+/// this prefers the address that the server printed at its last start. It falls back to
+/// `configured` if there is no such address, or if the file has changed since that start.
 pub(super) fn url_at(server: &ServerFolder, port: &str, configured: &str) -> String {
     // At its start, a server prints one line of JSON with its addresses to its standard output,
     // which is saved in the file `server.out()`.
@@ -279,6 +281,7 @@ pub(super) fn url_at(server: &ServerFolder, port: &str, configured: &str) -> Str
 
 /// Reads a server's configuration file, and ignores flags and environment variables.
 pub(super) fn read_settings(server: &ServerFolder) -> Result<Config> {
+    // `Layers` merges three sources of settings: flags, environment variables and a file.
     let layers = Layers::new(&BTreeMap::new(), |_| None, Some(&server.config()));
     layers.and_then(|layers| layers.config()).map_err(|error| error.to_string())
 }

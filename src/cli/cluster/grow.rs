@@ -9,6 +9,10 @@
 //! 3. Make the new server a voter. `replace` removes the old server in the same membership change.
 //! 4. Update the clients' lists of endpoints, and *retire* the directory of each server that has
 //!    left, by renaming it to `N.replaced`.
+//!
+//! In this file, `dir` is the operator's directory from `cluster create`, which has a subdirectory
+//! for each server. A `Template` is one such subdirectory, with its settings. A `Machine` is a
+//! server's ID, host and HTTP port.
 
 use std::fs::{self, File, TryLockError};
 use std::net::{IpAddr, ToSocketAddrs};
@@ -99,6 +103,7 @@ impl Arguments {
             say(format_args!("  jangada serve --config {id}/{id}.toml"));
         }
         let client = client_of(dir, token_file, Some(&new))?;
+        // Record in the cluster that this command is in progress.
         Procedure::new(&client, PROCEDURE).begin().await;
         self.wait_for_vote(&client, &new, old).await?;
 
@@ -106,6 +111,8 @@ impl Arguments {
         let endpoints = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
         let has_left = |machine: &&Machine| {
             let is_replaced = Some(machine.id.0) == old;
+            // A server that is among the clients' endpoints has been a member. If it is none now,
+            // it has been removed. `status` may predate the new server, so that one is exempt.
             let was_removed_earlier = machine.id != new.id
                 && is_among(machine, &endpoints)
                 && membership(&status, machine.id.0).is_none();
@@ -142,7 +149,8 @@ impl Arguments {
             ));
         }
 
-        // Finish the procedure, and warn of the problems that remain.
+        // Record that this command has finished, and warn of the problems that `jangada doctor`
+        // still finds.
         Procedure::new(&updated_client, PROCEDURE).finish().await;
         let findings = updated_client.diagnose().await.unwrap_or_default();
         // These findings are expected just after a membership change.
@@ -175,6 +183,8 @@ impl Arguments {
         let is_removal_pending = old.is_some_and(|old| {
             matches!(membership(status, old), Some(Membership::Voter | Membership::Joining))
         });
+        // Fail if the old server is running while another voter is down. The operator has then
+        // probably given the wrong ID.
         if is_removal_pending {
             Client::check_replacement(status, old).map_err(|it| it.to_string())?;
         }
@@ -188,7 +198,8 @@ impl Arguments {
         };
         if let Some(id) = earlier_id {
             // One membership change adds the new server and removes the old one. So an interrupted
-            // replacement has done either both or neither.
+            // replacement has done either both or neither. In any other state, or if no server has
+            // ever had the old ID, the directory does not come from this replacement.
             let is_member = membership(status, id).is_some();
             let has_done_both = is_member && !is_removal_pending;
             let has_done_neither = !is_member && is_removal_pending;
@@ -247,6 +258,7 @@ impl Arguments {
                 status.members.iter().any(|member| member.id == id.0 && member.connected);
             let was_added_but_is_gone = is_among(&folder.machine, &endpoints) && !is_connected;
 
+            // The directory of an initial member was written by `cluster create`.
             let is_founder =
                 jangada_text::list(&folder.founders()).any(|it| it.parse() == Ok(id.0));
             let is_being_replaced = Some(id.0) == old;
@@ -315,6 +327,8 @@ impl Arguments {
         let began = Instant::now();
         let mut last_reason = String::new();
         loop {
+            // `admit` takes the next step of the change. It returns what the change is waiting for,
+            // or `None` once the change is complete.
             let reason = match client.admit(new.id.0, old).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(reason)) => reason,
@@ -374,8 +388,9 @@ fn retire_directory(dir: &Path, machine: &Machine) -> Result {
 
 /// Returns a client that is configured from the files in `dir`.
 ///
-/// If the files list only one endpoint, the client also gets the endpoint of the `newest` server.
-/// When a cluster's only server is replaced, the listed endpoint stops being a member.
+/// When a cluster's only server is replaced, the only listed endpoint stops being a member, and the
+/// client would lose contact with the cluster. So if the files list just one endpoint, the client
+/// also gets the endpoint of the `newest` server.
 pub(in crate::cli) fn client_of(
     dir: &Path,
     token_file: Option<&Path>,

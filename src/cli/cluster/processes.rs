@@ -184,8 +184,8 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
     })
 }
 
-/// Returns the servers' error message if the cluster is waiting for a restore. Only a cluster with
-/// an archive can be in that state.
+/// Returns the servers' error message if the cluster's data is missing, so that the cluster is
+/// waiting for a restore. Only a cluster with an archive can be in that state.
 async fn missing_data(folder: &Folder) -> Option<String> {
     let server = folder.servers.first()?;
     let has_archive = read_settings(server).ok()?.archive.is_some();
@@ -214,6 +214,8 @@ fn lock_up_file(path: &Path) -> Result<File> {
             Err(TryLockError::Error(error)) => return Err(at(path)(error)),
             // The previous `up` has removed the file since it was opened, so try again.
             Ok(()) if file.metadata().map_err(at(path))?.nlink() == 0 => {}
+            // An old version of `scripts/cluster` writes its PID to the file without locking it. So
+            // the lock suffices only if the recorded process is not such a script.
             Ok(()) if !is_old_script(owner_pid.trim()) => {
                 let written =
                     file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));

@@ -5,6 +5,9 @@
 //!
 //! The command does not touch the survivor's data. It prints the `jangada salvage` command with
 //! which the operator does that, on the survivor's host.
+//!
+//! The operator's directory has a subdirectory for each server. A `Template` is one such
+//! subdirectory, with its settings, and a `Machine` is a server's ID, host and HTTP port.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -79,6 +82,7 @@ impl Arguments {
     /// Returns the servers of `--add`. They get IDs that the old cluster has never used, so their
     /// directories and ports are free even on the old hosts.
     fn newcomers(&self, old: &Path, survivor: &Template) -> Result<Vec<Machine>> {
+        // A server that has left the old cluster has a retired directory, `N.replaced`.
         let is_used =
             |id: &u64| old.join(id.to_string()).exists() || grow::retired(old, *id).exists();
         let first_unused = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
@@ -100,12 +104,13 @@ impl Arguments {
         let folders = Template::all(&self.new).ok()?;
         let survivor = folders.iter().find(|it| it.machine == old.machine)?;
         let cluster = survivor.setting("cluster")?;
+        // A directory with the old UUID still belongs to the old cluster.
         if Some(cluster) == old.setting("cluster") {
             return None;
         }
 
-        // This command removes `founders` from the survivor's settings, and writes a client
-        // directory.
+        // Make sure that this command has written the directory. Its output has a client directory,
+        // and the survivor's settings lack `founders`, the list of initial members.
         let is_salvaged = survivor.setting("founders").is_none() && self.new.join(CLIENT).is_dir();
         if !is_salvaged {
             return None;
@@ -135,7 +140,8 @@ impl Arguments {
             );
         }
 
-        // Assemble the directory as a draft, so that a failure leaves no partial result.
+        // Assemble the files in a temporary directory, so that a failure leaves no partial result.
+        // At the end, `publish` moves them into place.
         fs::create_dir_all(new).map_err(at(new))?;
         let draft = tempfile::tempdir_in(new).map_err(at(new))?;
         let ca_dir = draft.path().join(AUTHORITY);

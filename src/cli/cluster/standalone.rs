@@ -105,7 +105,11 @@ impl Standalone {
     }
 
     /// Returns the settings `s3-cert` and `s3-key` that keep the S3 port's TLS unchanged for its
-    /// clients. An empty result means that the port uses the server's own certificate.
+    /// clients. The result has one of three forms:
+    ///
+    /// - Both settings: the port has a certificate of its own.
+    /// - Only `s3-cert = "off"`: the port uses plain HTTP.
+    /// - No setting: the port uses the server's own certificate.
     fn s3_certificate(&self) -> Vec<(&'static str, &str)> {
         let setting = |name| self.settings.get(name).map(String::as_str);
 
@@ -161,6 +165,7 @@ impl Standalone {
     /// Returns warnings about what changes for the server's clients. `s3` is the new S3 address.
     pub(super) fn changes(&self, s3: &str) -> Vec<String> {
         let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
+        // The fallback is a standalone server's default S3 address.
         let old = self.settings.get("s3").map_or("127.0.0.1:9000", String::as_str);
         let mut changes = Vec::new();
         if self.serves_s3() && port(old) != port(s3) {
@@ -191,6 +196,7 @@ fn read_settings(data: &Path) -> Result<BTreeMap<&'static str, String>> {
     }
 
     // Parse the file as a configuration file, and collect the settings that are set explicitly.
+    // Override `standalone`, which would add the defaults of a standalone server.
     let layers = Layers::new(&[("standalone", "false".to_owned())].into(), |_| None, Some(&file));
     let layers = layers.map_err(|it| it.to_string())?;
     let given = |name| Some((name, layers.given(name)?.to_owned()));

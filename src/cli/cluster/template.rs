@@ -62,6 +62,7 @@ impl Template {
             )
         })?;
         Ok(Self {
+            // The address includes its port, so the base for a default port, 0, is not used.
             machine: Machine::parse(address, number, 0)?,
             folder: file.with_file_name(""),
             settings,
@@ -91,7 +92,8 @@ impl Template {
         let settings = self.settings_for(new, peers);
         write(&folder, &format!("{}.toml", new.id.0), &settings)?;
 
-        // The operator's token file and the template's copy must agree.
+        // The operator's token file and the template's copy must agree. Otherwise it is unclear
+        // which tokens the new server should accept.
         let [master, copy] = [&ca_dir, &self.folder].map(|it| it.join(TOKENS));
         if let (Ok(master_tokens), Ok(copied_tokens)) = (fs::read(&master), fs::read(&copy))
             && master_tokens != copied_tokens
@@ -104,6 +106,8 @@ impl Template {
             ));
         }
 
+        // `true` asks for warnings about the files that the new host will lack. `publish` then
+        // moves the finished directory into `dir`.
         self.copy_files(&folder, true)?;
         self.certify(&ca_dir, new, &folder).map_err(|it| it.to_string())?;
         publish(draft.path(), dir)
@@ -119,6 +123,7 @@ impl Template {
         let settings = self.settings_with(overrides.into(), &OUTDATED);
         write(&folder, &format!("{}.toml", survivor.id.0), &settings)?;
 
+        // The survivor stays on its host, so `false` turns off the warnings about uncopied files.
         self.copy_files(&folder, false)?;
         self.certify(&dir.join(AUTHORITY), survivor, &folder).map_err(|it| it.to_string())
     }
@@ -148,6 +153,7 @@ impl Template {
                 )),
                 // Each server writes its own audit log.
                 "audit-log" if is_in_folder => {}
+                // `off` is not a path, but selects plain HTTP for the S3 port.
                 "s3-cert" if path == "off" => {}
                 _ if is_in_folder && from.is_file() => {
                     write(to, path, &fs::read_to_string(&from).map_err(at(&from))?)?;
@@ -235,6 +241,8 @@ impl Template {
     /// Formats the template's settings as TOML, with `overrides` taking precedence, and
     /// without the settings in `left_out`.
     fn settings_with(&self, mut overrides: BTreeMap<&str, String>, left_out: &[&str]) -> String {
+        // `read` has turned `portable` off. Turn it on again, so that the server resolves paths
+        // relative to the new file.
         overrides.insert("portable", "true".to_owned());
         let lines = KEYS.iter().filter(|key| !left_out.contains(&key.name)).filter_map(|key| {
             let value =

@@ -1,14 +1,18 @@
 //! Removes deleted data from packs that retained restore points still need, and writes missing
 //! metadata copies.
 //!
+//! The archive stores the chunks of restore points in *packs*, which are objects with many chunks
+//! each. A pack is *kept* while a retained restore point needs any of its chunks, so it can hold
+//! the data of files that were deleted long ago.
+//!
 //! From time to time, the leader searches the whole series for *garbage*: chunks that no retained
 //! restore point needs. It then rewrites each pack that contains garbage, in the pauses between
 //! restore points. The new pack serves the same restore points as the old one, which is deleted
 //! after the grace period (`archive-grace`).
 //!
-//! A pack's *metadata copy* is a second object with the pack's index, lists and blocks. Readers
-//! fall back to it if the pack is unreadable. A pack is *kept* while a retained restore point needs
-//! it.
+//! A pack's *metadata copy* is a second object with the pack's index and the chunks that describe
+//! files, but without the contents of large files. Readers fall back to it if the pack is
+//! unreadable.
 
 use std::time::Duration;
 
@@ -40,7 +44,8 @@ pub(crate) struct Compaction {
     /// The result of the last search. A pack is removed from it once it has been rewritten or
     /// skipped.
     garbage: Garbage,
-    /// The elapsed time of the series at the last search.
+    /// The elapsed time of the series at the last search, in milliseconds. That clock counts the
+    /// total time for which leaders have maintained the series.
     searched_at: u64,
     /// The earliest time of the next search.
     paused_until: Instant,
@@ -72,7 +77,8 @@ impl Series<'_> {
     /// Writes the missing metadata copies, and then rewrites the packs that contain garbage.
     /// Processes at least one pending pack, and continues while `may_work` returns true.
     ///
-    /// The caller must have published all points of the catalogue.
+    /// The catalogue lists the points and packs of the series. The caller must have published it
+    /// with all of its points, which means storing it and having a majority confirm this leader.
     pub(crate) async fn compact(&mut self, may_work: impl Fn() -> bool) -> Result {
         if self.is_search_due() {
             self.search().await?;
@@ -136,7 +142,8 @@ impl Series<'_> {
             };
 
         // The inventory lists the stored chunks that a new point may reuse. Remove the garbage from
-        // it, so that a later point that needs such a chunk uploads it again.
+        // it, so that a later point that needs such a chunk uploads it again. A chunk to which the
+        // inventory still counts a reference stays there, and is not treated as garbage.
         garbage.chunks.retain(|id| self.inventory.forget_unless_referenced(id));
 
         let pause = began.elapsed().saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
@@ -144,6 +151,7 @@ impl Series<'_> {
             garbage,
             searched_at: elapsed,
             paused_until: Instant::now() + pause,
+            // A search that corruption has stopped must be repeated.
             may_have_garbage: obstacle.is_some(),
             uncopied: std::mem::take(&mut self.compaction.uncopied),
             obstacle,
@@ -226,9 +234,12 @@ impl Series<'_> {
     /// Skips a corrupted pack. If later points could still use the pack, they upload its chunks
     /// again instead.
     fn give_up_on(&mut self, pack: PackId, fault: String) {
+        // A lifetime has no end as long as new points may use the pack.
         let is_usable_by_new_points =
             self.lifetime_if_kept(pack).is_some_and(|lifetime| lifetime.end.is_none());
         if is_usable_by_new_points {
+            // The inventory can drop a pack only if none of the pack's chunks is referenced. The
+            // next point counts all references again.
             self.inventory.forget_references();
             self.note_lost(pack);
         }

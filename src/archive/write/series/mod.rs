@@ -1,11 +1,19 @@
 //! A leader takes over the series of its cluster, and publishes its catalogues.
 //!
-//! To *publish* a catalogue is to store it, and then to have a majority confirm that this server is
-//! still the leader. A *rival* is a clone of the cluster that writes to the same series. A leader
-//! that suspects a rival, or a replaced object store, *abandons* the series, and opens the archive
-//! again.
+//! A *series* is the sequence of restore points that one cluster has written. The chunks of those
+//! points are stored in objects called *packs*. A *catalogue* is an object that lists the points
+//! and the packs. The leader records changes by storing a new catalogue under the next *version*,
+//! which consists of its term and a sequence number.
 //!
-//! In each archiving round, the leader calls these methods of `Series`, among others:
+//! To *publish* a catalogue is to store it, and then to have a majority confirm that this server is
+//! still the leader.
+//!
+//! A *rival* is a second cluster that runs on copies of this cluster's disks, and so writes to the
+//! same series. A leader that suspects a rival, or a replaced object store, *abandons* the series:
+//! it stops writing to it, and opens the archive again.
+//!
+//! The leader works in *rounds*, each of which brings the archive up to date. In each round, it
+//! calls these methods of `Series`, among others:
 //!
 //! 1. `resume` checks that the last catalogue is still stored.
 //! 2. `take_over` reads the indexes of the existing packs, in the first round only.
@@ -59,26 +67,28 @@ pub(super) struct Series<'a> {
     pub(super) version: Version,
     /// The encrypted bytes of the catalogue with that `version`; `None` before the first attempt.
     sealed: Option<Bytes>,
-    /// Whether `sealed` is known to be stored.
+    /// Whether `sealed` is known to be stored. Also true while there is nothing to store.
     is_stored: bool,
     /// The names and the salts of the first and the last catalogue that this leader has stored.
     /// Finding one of these *witnesses* shows that the object store has not been replaced.
     witnesses: Vec<(String, Vec<u8>)>,
     /// Since when the store has failed to return the witnesses.
     unreadable_since: Option<Instant>,
-    /// The catalogues that the object store listed at the last `publish`. The sweep deletes the
-    /// outdated ones.
+    /// The catalogues that the object store listed at the last `publish`. After the round, `sweep`
+    /// deletes the outdated ones.
     pub(super) listed: BTreeSet<Version>,
     /// The stored chunks that the next point may reuse, and the pack that holds each.
     pub(super) inventory: Inventory,
     pub(super) compaction: Compaction,
+    /// The state of the checks in which the leader reads back what it has written.
     read_backs: ReadBack,
     next_pack: PackId,
     /// Measures for how long this server has been the leader.
     stopwatch: &'a Stopwatch,
     /// The reading of the stopwatch when the series was opened.
     opened_at: Duration,
-    /// The elapsed time of the series when it was opened, in milliseconds.
+    /// The elapsed time of the series when it was opened, in milliseconds. That clock counts the
+    /// total time for which leaders have maintained the series.
     elapsed_when_opened: u64,
     /// Whether a majority had this leader's retention settings when points were last pruned.
     pub(super) is_retention_agreed: bool,
@@ -89,7 +99,8 @@ pub(super) struct Series<'a> {
     pub(super) missing: Vec<PackId>,
     /// The log index up to which a custom state machine is known to be archived.
     pub(super) exported: Option<Index>,
-    /// Whether the custom state machine has exported its state in the current archiving round.
+    /// Whether the custom state machine has exported its state in the current archiving round. An
+    /// export may make commands wait, so such a round is not retried early if it fails.
     pub(super) has_exported: bool,
     /// The name of another series of this cluster, which the operator is advised to delete. It is
     /// set only once this series is older than the longest span of the retention rule.
@@ -125,6 +136,7 @@ impl<'a> Series<'a> {
             catalogue,
             is_dirty: true,
             is_taken_over: false,
+            // No catalogue of this term exists yet. The first gets the sequence number 1.
             version: Version { term, sequence: 0 },
             sealed: None,
             is_stored: true,
@@ -240,8 +252,11 @@ impl<'a> Series<'a> {
         Ok(found.is_some_and(|it| it == expected))
     }
 
-    /// Stores the last catalogue, unless it is already stored. A failed attempt may still take
-    /// effect, so the catalogue's name can be neither skipped nor reused for different content.
+    /// Stores the last catalogue, unless it is already stored.
+    ///
+    /// After a failure, the next call sends the same bytes under the same name. The name cannot be
+    /// reused for different content, because the failed request may still take effect. Nor can it
+    /// be skipped, because readers rely on sequence numbers without gaps.
     async fn store(&mut self) -> Result {
         let sealed = match &self.sealed {
             Some(sealed) if !self.is_stored => sealed.clone(),
@@ -257,10 +272,11 @@ impl<'a> Series<'a> {
 
         let name = self.version.name_in(&self.name);
         let salt = sealed[..SALT_BYTES].to_vec();
+        // `put_outside` stores the object, and fails if the archive turns out to be inside this
+        // cluster's own file store.
         let stored = self.archiver.put_outside(&name, sealed).await;
-        // If the archive turns out to be inside this cluster's own file store, the operator will
-        // switch to another object store. A leader that has no witness catalogue yet could not
-        // detect that switch, so it abandons the series.
+        // In that case, the operator will switch to another object store. A leader that has no
+        // witness catalogue yet could not detect that switch, so it abandons the series.
         if self.archiver.is_own_store() && self.witnesses.is_empty() {
             self.is_abandoned = true;
         }
@@ -273,13 +289,12 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
-    /// Checks that the object store still has one of the witness catalogues, and returns `None` if
-    /// it does or if there are no witnesses yet. Otherwise returns the reason to abandon the
-    /// series.
+    /// Returns the reason to abandon the series if the object store seems to have been replaced,
+    /// for example by a disk that was mounted late. The new store may hold restore points that this
+    /// leader does not know, and this leader's next catalogue would drop them.
     ///
-    /// The store may have been replaced, for example by a disk that was mounted late. The new store
-    /// may hold restore points that this leader does not know, and its next catalogue would drop
-    /// them.
+    /// Returns `None` if the store still has one of the `witnesses`, which are catalogues that this
+    /// leader has stored, or if there are no witnesses yet.
     ///
     /// # Errors
     /// Fails while the witnesses are unreadable, so that the leader tries again later. Abandoning
@@ -342,7 +357,9 @@ impl<'a> Series<'a> {
             self.store().await?;
         }
 
-        // Look for a later catalogue, or for the claim with which a later leader announces itself.
+        // Look for a rival. A later version in the listing is either a catalogue or a *claim*, the
+        // object with which a new leader announces that it continues the series.
+        //
         // The listing must come before the confirmation: if this server is still the leader after
         // the listing, then it has no successor, and only a rival can have written such an object.
         let listed = archive.bucket.list(&format!("catalogues/{}", self.name)).await?;
@@ -384,7 +401,8 @@ impl<'a> Series<'a> {
     }
 
     /// Records that a pack is lost, so that the next point uploads its chunks again. The caller
-    /// must first call `Inventory::forget_references`.
+    /// must first call `Inventory::forget_references`, because the inventory can drop a pack only
+    /// if none of the pack's chunks is referenced.
     pub(super) fn note_lost(&mut self, pack: PackId) {
         let name = pack.name_in(&self.name);
         // Finding: archive_warning

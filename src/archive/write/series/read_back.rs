@@ -1,10 +1,16 @@
 //! The leader reads back what it has written, with the code that a restore uses. An object store
 //! may accept objects that it cannot or will not return, and such an archive must not look healthy.
 //!
-//! After each restore point, the leader checks that the catalogue exists, and reads the point's
-//! root list. A *thorough* read-back also finds the latest catalogue as a restore does, and reads
-//! *samples*, which are small parts of packs. The samples go round-robin through all packs that
-//! retained points need. The leader is thorough once an hour, on request, and after a failure.
+//! A restore begins with the *catalogue*, the object that lists the restore points. Each point is a
+//! tree of chunks, whose top chunk is its *root list*. The chunks are stored in objects called
+//! *packs*. Reading all packs would be too expensive, so the leader reads *samples*, which are
+//! small parts of packs. There are two kinds of read-back:
+//!
+//! - After each restore point, the leader checks that the catalogue exists, and reads the point's
+//!   root list.
+//! - Once an hour, on request, and after a failure, the read-back is *thorough*. The leader then
+//!   also finds the latest catalogue as a restore does, and samples a few packs. These samples go
+//!   round-robin through all packs that retained points need.
 //!
 //! If a pack of the last point is faulty, the leader uploads its data again in a new point. A
 //! faulty pack that only earlier points need causes a warning.
@@ -49,7 +55,8 @@ pub(crate) struct ReadBack {
     /// The faulty packs, each with the sample that revealed the fault.
     faults: BTreeMap<PackId, Fault>,
     /// The first pack that was written to replace faulty packs. All packs from this ID on count as
-    /// replacements, until a successful read-back resets the field.
+    /// replacements, until a successful read-back resets the field. A faulty replacement is not
+    /// replaced again at once, so that a broken store does not cause endless uploads.
     first_replacement: Option<PackId>,
 }
 
@@ -88,6 +95,7 @@ impl Series<'_> {
     /// Performs one read-back, and fails if a restore of the last point would fail.
     async fn read_last_point(&mut self, is_thorough: bool) -> Result {
         let Some(&point) = self.catalogue.points.last() else { return Ok(()) };
+        // `passed` stays `None` unless this read-back succeeds.
         let passed = self.read_backs.passed.take();
         let is_new_point = passed != Some(point.number);
         let catalogue_name = self.version.name_in(&self.name);
@@ -162,9 +170,11 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Reads a sample of `pack`, and returns the number of bytes read. If the sample is faulty,
-    /// adds the pack to `faults`, provided that the last `point` uses the pack or that no other
-    /// pack has the lost data.
+    /// Reads a sample of `pack`, and returns the number of bytes read. Adds the pack to `faults` if
+    /// the sample is faulty. `point` is the last restore point.
+    ///
+    /// One kind of fault is ignored as harmless: only earlier points need the pack, and a restore
+    /// would find the lost chunks in other packs.
     async fn read_sample(
         &self,
         pack: PackId,
@@ -173,7 +183,8 @@ impl Series<'_> {
         faults: &mut BTreeMap<PackId, Fault>,
     ) -> Result<usize> {
         // Skip the read once enough faults are known. The packs of the last point and those of
-        // earlier points have separate limits.
+        // earlier points have separate limits. For earlier points, one fault is enough, because it
+        // only serves to raise a warning.
         let is_in_last_point = self.is_used_by(point, pack);
         let known_faults =
             faults.keys().filter(|it| self.is_used_by(point, **it) == is_in_last_point).count();
@@ -245,6 +256,8 @@ impl Series<'_> {
 
         let packs = Vec::from_iter(usable_faulty.into_iter().map(|(pack, _)| *pack));
         self.read_backs.first_replacement.get_or_insert(self.next_pack);
+        // The inventory of reusable chunks can drop a pack only if none of the pack's chunks is
+        // referenced. The next point counts all references again.
         self.inventory.forget_references();
         for pack in packs {
             self.note_lost(pack);

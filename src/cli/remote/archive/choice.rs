@@ -5,6 +5,10 @@
 //! "The latest point" is then ambiguous: the new series may hold only an empty or half-restored
 //! cluster. `by_time` picks a series only if the choice is clear, and otherwise asks the user to
 //! choose.
+//!
+//! `Points::series` has the points of each series, oldest first, and no series is empty.
+//! `Points::faults` names the series whose latest *catalogue*, the object that lists their points,
+//! is corrupted. The newest points of such a series may be missing.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -25,8 +29,8 @@ use crate::cli::bootstrap::file;
 const FIRST_CONTACT: Duration = Duration::from_secs(5);
 /// Without `--timeout`, how long to retry an object store that has responded before.
 const LONGEST_OUTAGE: Duration = Duration::from_secs(15 * 60);
-/// For one day after its first restore point, a cluster counts as being rebuilt from its
-/// predecessor. The unit is milliseconds.
+/// For how long after its first restore point a cluster is assumed to be still restoring the data
+/// of its predecessor: one day, in milliseconds.
 const REBUILD_MS: i64 = 24 * 3600 * 1000;
 /// The minimum interval between two messages about a failing object store.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -89,6 +93,7 @@ impl Source {
         environment.archive_timeouts = retry_timeouts(screen);
         environment.buckets =
             Arc::new(move |location, credentials| open_bucket(location, credentials, timeout));
+        // `true` allows credentials from environment variables if there is no credentials file.
         let opened = settings.open(&environment, true);
         Ok(opened.map_err(|it| Failure::Usage(it.to_string()))?.archive)
     }
@@ -207,9 +212,12 @@ impl Choice {
     }
 }
 
-/// Returns the last restore point of the predecessor of a cluster that is being rebuilt. That is
-/// the point that a restore would have chosen before the cluster's series, `own`, began. Returns
-/// `None` if that series is a day old or older, or if the choice would have been ambiguous.
+/// Returns the last restore point of the predecessor of a cluster that is being rebuilt. `own`
+/// names the series of the rebuilt cluster. The result is the point that a restore would choose if
+/// that series did not exist.
+///
+/// Returns `None` if `own` is a day old or older, if the choice among the other series is unclear,
+/// or if the chosen point does not predate `own`.
 pub(super) fn recent_predecessor<'a>(points: &'a Points, own: &str) -> Option<&'a Point> {
     let began = points.iter().find(|point| point.series() == own)?.summary.time_ms;
     let is_recent = jiff::Timestamp::now().as_millisecond() - began < REBUILD_MS;
@@ -255,14 +263,22 @@ fn check_order(points: &Points, chosen: &Point, time: i64) -> Result<(), Failure
 /// Returns the last restore point at or before `time`, which is in milliseconds of Unix time, or
 /// the latest point if `time` is `None`. `own` describes the target cluster of a restore.
 ///
-/// Each series has its own candidate. With several candidates, this chooses as follows:
+/// Each series offers one *candidate*: its last point up to that time. A wrong guess among them
+/// would restore the wrong cluster's data, so this function chooses only in clear cases. Otherwise
+/// it fails with a list of the candidates.
 ///
-/// - If the target cluster has a candidate, that is chosen if a time was given, or if only a file
-///   or a folder is restored and the cluster's series has taken over from all others.
-/// - If it has none, the latest series is chosen, if it has taken over from all others and has
-///   ended before the target cluster's series, if any, began.
+/// Some of those cases require that the latest series has *taken over* from the others. That means
+/// that it began after they ended, and has at some time been as large as their candidates.
 ///
-/// In all other cases, this fails with a list of the candidates.
+/// If the target cluster has a candidate of its own, that one is chosen in three cases:
+///
+/// - It is the only candidate.
+/// - The user has given a time.
+/// - The user restores only a file or a folder, and the cluster's series has taken over.
+///
+/// If the target cluster has no candidate, or there is no target cluster, the candidate of the
+/// latest series is chosen. That series must have taken over. If the target cluster has a series,
+/// the latest series must also have ended before that one began.
 fn by_time<'a>(
     points: &'a Points,
     time: Option<i64>,
@@ -300,10 +316,12 @@ fn by_time<'a>(
         .any(|(_, it)| it.summary.files > peak_files || it.summary.bytes > peak_bytes);
     let has_taken_over = have_earlier_ended && !is_latest_smaller;
 
-    // If the target cluster's own series has taken over, the user probably wants to undo a recent
-    // change. But sizes do not prove that the rebuild is complete, so assume this only for a file
-    // or a folder. After a wrong guess, a full restore would succeed without the predecessor's
-    // files or credentials that it was meant to bring back.
+    // If the target cluster's own series has taken over, its rebuild looks complete, and the user
+    // probably wants to undo a recent change from that series.
+    //
+    // Sizes do not prove that the rebuild is complete, though, so assume an undo only for a file or
+    // a folder. A full restore may be meant to bring back the predecessor's files or credentials.
+    // From the cluster's own series, it would report success without restoring them.
     let is_undo = has_taken_over
         && own.is_some_and(|it| it.wants_part && it.series == latest_candidate.series());
 

@@ -2,6 +2,9 @@
 //! subcommands read the object store directly. Only `archive now` and a restore into a cluster need
 //! a running server.
 //!
+//! An archive holds one *series* of restore points for each cluster that has written to it. The
+//! chunks of the points are stored in objects called *packs*.
+//!
 //! The messages distinguish two kinds of corruption. If an object in the archive is corrupted, the
 //! points that need it are *damaged*. If a file was already corrupted on the server when a point
 //! was taken, the archive is intact, but that point is *incomplete*: it lacks the file's content.
@@ -100,6 +103,8 @@ impl ClientCommand for List {
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
         let points = self.source.open(screen)?.points().await?;
         if points.series.is_empty() {
+            // `check_complete` fails if corruption may be hiding points. Here that error explains
+            // the empty list. Below, it follows the points that could be listed.
             choice::check_complete(&points)?;
             return Err(self.source.no_point());
         }
@@ -143,8 +148,8 @@ impl ClientCommand for Now {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bar = screen.files("chunks");
 
-        // Request the restore point. `changes` is notified whenever the number of sent chunks
-        // changes.
+        // Request a restore point that does not use the corrupted objects of `--resend`. `changes`
+        // is notified whenever the number of sent chunks changes.
         let (progress, mut changes) = watch::channel(0);
         let request = client.archive_now_without(self.resend.clone(), |sent, total| {
             progress.send_if_modified(|last_sent| {
@@ -224,13 +229,16 @@ impl ClientCommand for Ls {
         }
         out.flush()?;
 
-        // Name the files that cannot be restored, and fail if there are any.
+        // Name the files that cannot be restored, and fail if there are any. They are the files
+        // that were already corrupted on the server, and those in `found.lost`, whose records in
+        // the archive are corrupted.
         let mut lost = found.corrupted_on_server().await?;
         lost.extend(found.lost);
         for (name, why) in &lost {
             print_error(&format!("jangada: `{name}` cannot be restored: {why}"));
         }
-        // `loss` covers what `lost` cannot list, such as lost files whose names are unknown.
+        // `found.loss` is a message about the losses that cannot be listed by name, such as files
+        // whose names are lost, too.
         fail_for(found.loss)?;
         if lost.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
     }
@@ -263,7 +271,9 @@ impl ClientCommand for Verify {
         bar.finish_and_clear();
         let verdict = verdict?;
 
-        // Report each problem on its own line.
+        // Report each problem on its own line. `faults` are corrupted or unreadable objects, which
+        // fail the verification, whereas `warnings` are harmless. `corrupted_on_server` lists the
+        // files that make the last point incomplete.
         for fault in &verdict.faults {
             print_error(&format!("jangada: {fault}"));
         }
@@ -405,6 +415,7 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
 }
 
 /// Parses the name of a pack or of its metadata copy, with or without the prefix of the archive.
+/// The metadata copy is a second object that repeats everything in the pack except file contents.
 fn parse_object(text: &str) -> Result<String, String> {
     let parts = Vec::from_iter(jangada_text::trim(text).split('/'));
     match parts.last_chunk() {
