@@ -64,7 +64,9 @@ impl Client {
         change: impl Future<Output = Result<T, Error>>,
         revoked: Option<&str>,
     ) -> Result<T, Error> {
-        // The members are looked up first, because the change may revoke the token of this client.
+        // Build `members`, a client whose endpoints are the cluster's members. Do so before the
+        // change, which may revoke the token of this client. The *roster* has the list of members,
+        // and the endpoint of each member that this client knows how to reach.
         let members = match self.roster().await {
             Ok(roster) => {
                 let members_without_endpoint = roster

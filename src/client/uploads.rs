@@ -67,8 +67,8 @@ impl Client {
     }
 
     /// Sends a part, and replaces any earlier part with that number. `at` is the part's offset in
-    /// the final file. If the offsets are wrong for more than 64 MiB of data, the file gets no
-    /// hash.
+    /// the final file, which the server needs to compute the file's hash from its parts. If the
+    /// offsets are wrong for more than 64 MiB of data, the file gets no hash.
     pub async fn put_part(
         &self,
         upload: &Upload,
@@ -99,6 +99,8 @@ impl Client {
         ];
         let request =
             self.change_request(Method::PUT, with_query(&upload_path(upload)?, &parameters));
+        // `pinned` hashes a local file in advance, so that the request fails if the file changes
+        // while it is sent. `Content::explain` turns that failure into `Error::Conflict`.
         let request = request.content(&content.pinned().await?, meter);
         let answer = self.call_recent_route(request).await.map_err(Content::explain)?;
 
@@ -130,8 +132,8 @@ impl Client {
     ) -> Result<FileInfo, Error> {
         let request = self.create_request(Method::POST, &upload_path(upload)?, precondition)?;
 
-        // The server verifies the stored parts before it responds. Record their total size, so
-        // that the request allows time for that.
+        // The server verifies the stored parts before it responds. Record their total size as
+        // `reused_bytes`, which makes the client wait longer for the response.
         let size = parts.iter().fold(0, |sum, part| part.size.saturating_add(sum));
         request.reused_bytes.store(size, Ordering::Relaxed);
 
@@ -153,6 +155,8 @@ impl Client {
     pub async fn uploads(&self, prefix: &str) -> Result<Vec<Upload>, Error> {
         let mut all = Vec::<Upload>::new();
         loop {
+            // Continue after the last upload received. Several uploads can have the same name, so
+            // the cursor includes the ID.
             let cursor = all.last().map(|last| (last.name.clone(), last.id));
             let parameters = [
                 ("prefix", Some(prefix.to_owned())),

@@ -3,7 +3,9 @@
 //!
 //! The position of a watch is a log index. One log entry can change many files, so the connection
 //! may break in the middle of an entry. The watch then resumes at the start of that entry, and
-//! skips the changes that it has already returned.
+//! skips the changes that it has already returned. For example, suppose that entry 8 has five
+//! changes, and the connection breaks after two. The watch asks for everything after index 7, and
+//! drops the first two changes that arrive.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -35,11 +37,11 @@ pub struct Watch<'a> {
     events: EventParser,
     /// The log index up to which all changes have been returned.
     pub(super) last_index: u64,
-    /// The changes that have been returned from an entry that has more changes to come. The count
-    /// is 0 between entries.
+    /// How many changes of the current, incomplete entry have been returned to the caller. The
+    /// count is 0 between entries.
     returned: EntryProgress,
-    /// The changes that the server will send again after a reconnection, and that must be skipped.
-    /// It starts as a copy of `returned`, and counts down.
+    /// How many of those changes the server has yet to repeat after a reconnection. They must be
+    /// skipped. This starts as a copy of `returned`, and counts down.
     to_skip: EntryProgress,
     /// The author of the change that was returned last.
     author: Option<Author>,
@@ -76,6 +78,7 @@ struct ServerSentEvent {
 /// The data of a `gone` event, which a server sends if it no longer retains the next changes.
 #[derive(Deserialize)]
 struct Gone {
+    /// The log index after which the server still has the changes.
     first: u64,
 }
 
@@ -191,6 +194,8 @@ impl Watch<'_> {
                     let from = Some(self.last_index.to_string());
                     let prefix = Some(self.prefix.clone()).filter(|prefix| !prefix.is_empty());
                     let target = with_query("/v1/watch", &[("from", from), ("prefix", prefix)]);
+                    // `continuing` makes a reconnection retry even while no server is reachable,
+                    // because the previous server may be restarting.
                     let request =
                         Request::read(Media::Events, target).continuing(self.has_connected);
                     let answer = self.client.call(request).await?;
@@ -206,8 +211,8 @@ impl Watch<'_> {
                     self.events.buffer.extend_from_slice(&bytes);
                 }
                 Ok(_) => {
-                    // The server is stopping or no longer up to date, or it sent an oversized
-                    // event.
+                    // Either the event is too large, or the response has ended because the server
+                    // is stopping or no longer up to date. Continue on the next server.
                     self.answer = None;
                     self.client.skip_server();
                     sleep(RECONNECT_DELAY).await;
@@ -243,8 +248,9 @@ impl Watch<'_> {
             return Err(Error::Gone { first: gone.first });
         }
 
-        // A change is an event without a name. Any other event, including kinds that later servers
-        // may add, only advances the position.
+        // A change is an event that has data and the default kind, which is empty or `message`. Any
+        // other event, including kinds that later servers may add, only advances the position. An
+        // event's ID is a log index.
         if event.data.is_empty() || !matches!(event.kind.as_str(), "" | "message") {
             let Some(id) = event.id else { return Ok(None) };
             self.last_index = self.last_index.max(id);

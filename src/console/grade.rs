@@ -27,6 +27,7 @@ const MAX_SECONDS: u64 = 20 * 60;
 /// # Errors
 /// A message that says why the submission cannot be graded.
 pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
+    // `work` is the parsed submission. It `needs_prompt` if it has interactive commands.
     let work = lesson.read(text)?;
     if !work.needs_prompt {
         return lesson.grade(text);
@@ -92,11 +93,12 @@ fn check_solution(lesson: &Lesson) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs the lines of a student's work. Returns the session after the first `check` that passes, or
-/// else after the last line.
+/// Runs the lines of a parsed submission in a new session. Returns the session after the first
+/// `check` that passes, or else after the last line. Its `attempt` then holds the verdict.
 fn replay(lesson: &Lesson, work: Work) -> Result<Session, String> {
     // `charge` adds simulated seconds to the submission's total, and returns whether the total
-    // exceeds the limit. The session calls it for every simulated second, through the transcript.
+    // exceeds the limit. The transcript, which stands in for a terminal, calls its closure after
+    // every simulated second. A result of `true` interrupts the running line, as Ctrl-C would.
     let total_seconds = Rc::new(Cell::new(0));
     let charge = move |seconds: u64| {
         total_seconds.set(total_seconds.get() + seconds);
@@ -105,7 +107,8 @@ fn replay(lesson: &Lesson, work: Work) -> Result<Session, String> {
     let charge_from_session = charge.clone();
     let transcript = Rc::new(Transcript::new(move || charge_from_session(1)));
 
-    // Start an attempt at the lesson.
+    // Start a session on an empty scenario, and begin the lesson in it. The `Attempt` handles the
+    // lesson's own commands, such as `check`. The session's `debugger` runs the cluster.
     let timeline = Timeline::new(&Scenario::default(), Path::new(""));
     let mut session = Session::transcribed(timeline, transcript).map_err(|it| it.to_string())?;
     let attempt = Attempt::begin(lesson.clone(), &mut session.debugger);

@@ -61,6 +61,7 @@ impl LineHelper {
         if completion.paths {
             pairs.extend(paths(partial));
         }
+        // A single candidate completes the word, so add the space before the next word.
         if let [only] = pairs.as_mut_slice()
             && is_finished(&only.replacement)
         {
@@ -153,7 +154,8 @@ fn remaining_usage(usage: &str, arguments: usize) -> Option<String> {
 
     let words: Vec<&str> = usage.split(' ').skip(1 + arguments).collect();
     let mut rest = words.join(" ");
-    // Remove a closing bracket whose opening bracket was in the skipped part.
+    // Remove a closing bracket whose opening bracket was in the skipped part. For example, after
+    // one argument, the usage `cmd [A B]` leaves `B]`, which is shown as `B`.
     if let Some(closed) = rest.find(']')
         && rest.find('[').is_none_or(|opened| closed < opened)
     {

@@ -1,13 +1,20 @@
 //! The console is the prompt at which a user sends commands to a cluster, such as `crash leader`,
 //! and sees what happens. The cluster is a sandbox in this process, or a set of server processes.
 //!
-//! In real time the actors run on the main thread. Lines are read on a separate thread and executed
-//! one by one ([`script::Runner`](jangada_lab::run::Runner)); notices are printed on another, above
-//! the line that is being typed. Piped standard input works the same way, without prompt, colours
-//! and notices; it ends at the first error, which names its line.
+//! In real time, the cluster keeps running while the user types. The console uses three threads:
 //!
-//! In virtual time (`--virtual`, `jangada replay`) nothing happens while a line is typed or read: a
-//! [`Debugger`](jangada_lab::replay) advances the cluster as the lines say, and all output is in order.
+//! - The main thread runs the actors, and a [`Runner`](jangada_lab::run::Runner) that executes the
+//!   input lines one by one.
+//! - A second thread reads those lines.
+//! - A third thread prints *notices*, which are short lines about events such as elections. They
+//!   appear above the line that is being typed.
+//!
+//! Piped standard input works the same way, but without prompt, colours and notices. The session
+//! ends at the first error, and reports the number of the line that failed.
+//!
+//! In virtual time (`--virtual`, `jangada replay`), the cluster has a simulated clock, and nothing
+//! happens while a line is typed or read. A [`Debugger`](jangada_lab::replay) advances the cluster
+//! as the lines say, and all output is in order.
 //!
 //! [`prompt()`] is the same console in virtual time, for a custom state machine.
 //!

@@ -1,5 +1,8 @@
-//! Formats the logs of several servers side by side, as in figure 7 of the Raft paper: a line for
-//! each entry, with its term below each server that has it.
+//! Formats the logs of several servers side by side, as in figure 7 of the Raft paper.
+//!
+//! The table has a row for each entry, and a column for each server. A cell shows the entry's term
+//! if the server has that entry. If servers have different entries at one index, each of those
+//! entries gets a row of its own.
 
 use std::cmp::Reverse;
 use std::iter::once;
@@ -49,6 +52,7 @@ const MARKS: [(&str, &str); 5] = [
 /// A row of the table: one entry, or a range of indexes at which no log shows an entry.
 struct Row<'a> {
     kind: RowKind,
+    /// The first index of the range. For an entry, `first` and `last` are both its index.
     first: Index,
     last: Index,
     /// A cell for each server.
@@ -110,7 +114,7 @@ impl Row<'_> {
 
 /// Returns the rows of the table for the indexes above `after`.
 fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
-    // An entry is committed if any server that has it knows it to be.
+    // An entry is committed if it lies in the committed part of any server's log.
     let commit_indexes = commit_indexes(logs);
     let is_committed = |entry: &LogLine| {
         logs.iter()
@@ -128,7 +132,8 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
         entries.sort_by_key(|(committed, entry)| Reverse((*committed, entry.term)));
         entries.dedup();
 
-        // No server shows an entry here. Consecutive indexes that look alike share one row.
+        // If no server shows an entry here, as when all have compacted it into a snapshot, the row
+        // has only marks. Consecutive indexes with the same marks share one row.
         if entries.is_empty() {
             let cells: Vec<_> = logs.iter().map(|log| placeholder(log, index).to_owned()).collect();
             match rows.last_mut() {
@@ -143,7 +148,8 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
             }
         }
 
-        // The first entry gets the main row, and each other entry a row as a conflict.
+        // Add a row for each entry. The first row shows the index, and any further rows are marked
+        // as conflicts.
         for (rank, (committed, entry)) in entries.into_iter().enumerate() {
             let kind = match (rank, committed) {
                 (0, true) => RowKind::Committed,
@@ -172,7 +178,9 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
 ///
 /// This can exceed the server's own commit index. If any server knows that an entry is committed,
 /// then every log that contains the entry is committed up to it, by the Log Matching Property
-/// (section 5.3 of the Raft paper).
+/// (section 5.3 of the Raft paper). For example, suppose that S1 has the commit index 7, and S2
+/// only
+/// 4. If S2's log contains S1's entry 7, the result for S2 is 7.
 fn commit_indexes(logs: &[Log]) -> Vec<Index> {
     let is_known_committed = |entry: &LogLine| {
         let knows =

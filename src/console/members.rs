@@ -21,6 +21,8 @@ pub(crate) fn members(cluster: &ClusterStatus, paint: Paint) -> String {
     let mut text = format!("{}\n", summary(cluster));
     let Some(configuration) = cluster.configuration() else { return text };
 
+    // List the servers that exist, the members, and the `target`: the servers that will be the
+    // voters after the current membership change.
     let mut ids: Vec<ServerId> = cluster.servers.iter().map(|server| server.id).collect();
     ids.extend(configuration.members());
     ids.extend(configuration.target());
@@ -59,6 +61,7 @@ fn row(
         _ => configuration.priority(id).to_string(),
     };
     let mut state = cluster.server(id).map_or_else(|| "not there".to_owned(), state);
+    // A peer is `alive` if the leader has heard from it within the maximum election timeout.
     if peer.is_some_and(|peer| !peer.alive) {
         state.push_str(", not heard");
     }
@@ -76,6 +79,8 @@ fn summary(cluster: &ClusterStatus) -> String {
         );
     };
 
+    // `configured_at` is the index of the log entry that holds the configuration. It is 0 for the
+    // initial members.
     let pending = if raft.configured_at > raft.commit_index {
         ", not committed yet"
     } else if latest.is_changing() {
@@ -89,7 +94,8 @@ fn summary(cluster: &ClusterStatus) -> String {
     }
 }
 
-/// Returns notes on what is unusual about a server's membership.
+/// Returns notes on what is unusual about a server, for the status table: it is not a voter, it is
+/// recovering after a start with an empty disk, or it is handing over its leadership.
 pub(crate) fn notes(server: &ServerStatus, cluster: &ClusterStatus) -> Vec<String> {
     let mut notes = Vec::new();
     let membership = cluster.membership(server.id);
@@ -140,6 +146,7 @@ fn state(server: &ServerStatus) -> String {
         (Condition::Stopped, _) => "stopped".to_owned(),
         (Condition::Failed, _) => "failed".to_owned(),
         (Condition::Paused, _) => "paused".to_owned(),
+        // A stale leader believes that it leads, while another server leads a later term.
         (Condition::Running, Some(RoleKind::Leader)) if server.stale => "stale leader".to_owned(),
         (Condition::Running, Some(role)) => {
             let recovering = server.raft.as_ref().is_some_and(|raft| raft.recovering);

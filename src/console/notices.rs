@@ -78,9 +78,12 @@ impl NoticeSender {
 }
 
 impl NoticeFilter {
-    /// Returns the notice about an event, if it deserves one. There is none for an order (the user
-    /// gave it), for the chunks of an upload, for a server's first start, or for a server that
-    /// becomes a follower without having led.
+    /// Returns the notice about an event, if it deserves one. These events get none:
+    ///
+    /// - an order such as `crash 2`, because the user has just typed it;
+    /// - a client's bookkeeping, such as the chunks of an upload;
+    /// - a server's first start;
+    /// - a server that becomes a follower without having led.
     pub(crate) fn notice(&mut self, event: &Event, paint: Paint) -> Option<Notice> {
         // Update the sets `leading` and `ended`. Most role changes, starts and stops are shown only
         // if they change one of the sets, which `insert` and `remove` report by returning `true`.
@@ -131,6 +134,7 @@ impl NoticeFilter {
 fn in_plain_words(kind: &EventKind) -> Option<String> {
     let list = |ids: &[ServerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     match kind {
+        // During joint consensus, `outgoing` has the old voters, and `incoming` the new ones.
         EventKind::Configured { configuration, .. } if !configuration.outgoing().is_empty() => {
             Some(format!(
                 "joint consensus: decisions need a majority of the old voters ({}) and of the new \
@@ -152,8 +156,8 @@ fn in_plain_words(kind: &EventKind) -> Option<String> {
     }
 }
 
-/// Returns whether a command is only client bookkeeping: it stages a chunk, opens or closes a
-/// session, or renews a lock.
+/// Returns whether a command is only client bookkeeping: it stores one chunk of an unfinished
+/// upload (`stage`), opens or closes a session, or renews a lock.
 fn is_routine(command: &str) -> bool {
     ["stage ", "open session", "close session", "renew lock "]
         .iter()

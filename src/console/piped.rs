@@ -20,8 +20,10 @@ pub(super) const NAME: &str = "standard input";
 pub(super) async fn is_scenario(lines: &mut Lines) -> io::Result<bool> {
     while let Some(line) = lines.next().await? {
         match parse(&line.text, &Variables::new()) {
-            // Skip blank lines and comments.
+            // Skip blank lines and comments. `done` lets the reading thread fetch the next line.
             Ok(None) => lines.done(),
+            // Leave the first statement in the input. A line that names a custom state machine
+            // counts as a setting, too.
             first => {
                 lines.put_back(line);
                 return Ok(matches!(
@@ -44,6 +46,7 @@ pub(super) async fn read_scenario(
 ) -> io::Result<Result<Scenario, ScenarioError>> {
     let mut text = String::new();
     let mut last_number = 0;
+    // Stop once the text is too long for a scenario. Parsing it then reports the error.
     while text.len() <= MAX_BYTES
         && let Some(line) = lines.next().await?
     {

@@ -55,6 +55,7 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
     if let Some(titles) = lines.next() {
         text.push_str(&format!("{}\n", paint.paint(Color::Bold, titles)));
     }
+    // The log holds the entries from `base + 1` on, and the table shows those from `first` on.
     match base.map(|base| first.index.previous() - base) {
         Some(0) => {}
         Some(hidden) => text.push_str(&format!("  ... {hidden} before these\n")),
@@ -62,7 +63,8 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
         None => {}
     }
 
-    // A server that is down has no commit index, so none of its entries is marked.
+    // Mark the entries after the commit index. A server that is down has no role and no commit
+    // index, so none of its entries is marked.
     let mut is_past_commit = false;
     for (line, entry) in lines.zip(entries) {
         let committed = server.role.is_none() || entry.index <= server.commit_index;
@@ -184,7 +186,8 @@ pub(crate) fn wrapped(text: &str, width: usize) -> String {
 }
 
 fn wrapped_line(line: &str, width: usize) -> String {
-    // Two spaces separate table columns. Use a small indent if the last one starts too far right.
+    // Two spaces separate table columns, so the last column begins after the last such pair. If it
+    // begins in the right half of the screen, too little room is left, so indent by 4 instead.
     let column = line.rfind("  ").map_or(0, |at| at + 2);
     let indent = if column <= width / 2 { column } else { 4 };
 

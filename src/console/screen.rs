@@ -255,11 +255,14 @@ impl Screen for Terminal {
         }
     }
 
+    /// Toggles live notices, for the command `watch`. Returns whether they are now on.
     fn watch(&self) -> bool {
         self.watching.set(!self.watching.get());
         self.watching.get()
     }
 
+    /// Echoes a line of a scenario, with its comment, before the line runs. A real-time session in
+    /// a pipe, whose notices go to standard error, echoes nothing.
     fn step(&self, step: &Step) {
         if self.echoes && !matches!(self.notice_sink, NoticeSink::Stderr) {
             for line in step.comment.lines().chain([step.text.as_str()]) {

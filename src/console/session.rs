@@ -37,6 +37,7 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A console session in real time, on a sandbox or on a remote cluster.
 struct Session<C: Explain> {
+    /// Owns the cluster, executes lines on it, and records them for `save`.
     runner: Runner<C>,
     screen: Rc<Terminal>,
     /// The names that tab completion offers.
@@ -63,9 +64,9 @@ trait Explain: Cluster {
 
 /// Runs the console until the end of the input or `quit`.
 ///
-/// Errors at an interactive prompt do not count. For piped input, the exit status is 2 after a line
-/// that does not parse, and 1 after one that could not be carried out. If the session continues
-/// after errors, it is 1 after either.
+/// A line that fails at an interactive prompt does not affect the exit status. For piped input, the
+/// status is 2 after a line that does not parse, and 1 after a line that could not be carried out.
+/// With `--keep-going`, the session continues after such lines, and the status is 1 for both kinds.
 pub fn main(options: &Options) -> ExitCode {
     if options.virtual_time {
         return virtual_prompt::open(options, None);
@@ -193,6 +194,7 @@ impl<C: Explain> Session<C> {
             self.context.update(|context| {
                 context.variables = variables;
                 context.servers = servers;
+                // Holders are the names of the clients that have asked for locks.
                 context.holders = self.runner.known_holders();
             });
             if may_write {
@@ -228,6 +230,7 @@ impl<C: Explain> Session<C> {
     async fn save(&self, path: &str) -> Result<(), Failure> {
         let file = jangada_text::expand_home(Path::new(path));
         let text = self.runner.recorded_scenario(file.parent().unwrap_or(Path::new("")))?;
+        // `passing` does the replay. It returns the adjusted text, and how many lines have failed.
         let (text, failed_lines) = on_another_thread(move |_| passing(text, &file)).await??;
         self.runner.save_with(path, |_| Ok(text))?;
         if failed_lines > 0 {
@@ -261,6 +264,8 @@ impl Explain for Sandbox {
     async fn explain(runner: &Runner, inquiry: AnyInquiry) -> Result<String, Failure> {
         let sandbox = runner.cluster();
         let status = sandbox.status().await?;
+        // Copy what has happened so far, so that another thread can work out the answer. The
+        // `founders` are the initial members.
         let live = LiveRun {
             settings: (runner.founders(), sandbox.seed(), sandbox.disks()),
             lines: runner.recorded_lines(),
@@ -304,6 +309,8 @@ impl Explain for RemoteCluster {
     /// Checks over HTTP whether a failed call was caused by a rejected token, and says so if it
     /// was. On the native port, a rejected token looks the same as an outage.
     async fn diagnose(runner: &Runner<Self>, failure: Failure) -> Failure {
+        // The message begins with what is known about the call's outcome. Omit the claim that a
+        // server is down, because the token may be the real cause.
         let outcome = match &failure {
             Failure::File(ClientError::NotDone(NotDone::Down(_))) => "not done:".to_owned(),
             Failure::File(ClientError::NotDone(_) | ClientError::Unknown) => format!("{failure}."),

@@ -36,11 +36,12 @@ const COLUMNS: [Column<'static>; 14] = [
 /// injected fault, that fault is listed below the table instead.
 const DISPENSABLE: [&str; 7] = ["links", "apply", "disk", "speed", "vote", "timer", "applied"];
 
-/// The columns that show an injected delay, or `fast` if there is none.
+/// The columns that show an injected delay, or `fast` if there is none. `speed` delays every
+/// message that the server handles, `disk` its disk, and `apply` its state machine.
 const DELAY_COLUMNS: [&str; 3] = ["speed", "disk", "apply"];
 
-/// How many of the [`DISPENSABLE`] columns are always dropped for real server processes. A process
-/// does not report the first six: its faults, its vote and its timer.
+/// For real server processes, the first this many [`DISPENSABLE`] columns are always dropped. A
+/// process does not report their values: the four kinds of fault, its vote and its timer.
 const UNREPORTED: usize = 6;
 
 /// The title of a column that is left out if no server has a snapshot.
@@ -55,9 +56,9 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
     let cells: Vec<[String; COLUMNS.len()]> =
         cluster.servers.iter().map(|server| cells(server, cluster)).collect();
 
-    // Leave out the columns that a server process does not report. A process is recognized by the
-    // Raft deadline of zero in its status. A sandbox server always has a real deadline, even while
-    // an order has suspended its timer.
+    // Leave out the columns that a server process does not report. The status of a process has no
+    // `timer`, but neither has that of a sandbox server after `timer 1 hold`. The Raft deadline
+    // tells them apart: it is a placeholder of zero for a process, and a real time in a sandbox.
     let is_process = |server: &ServerStatus| {
         server.timer.is_none()
             && server.raft.as_ref().is_some_and(|raft| raft.deadline.as_nanos() == 0)
@@ -156,6 +157,7 @@ fn summary(cluster: &ClusterStatus) -> String {
 /// Returns the cells of a server's row, in the order of `COLUMNS`.
 fn cells(server: &ServerStatus, cluster: &ClusterStatus) -> [String; COLUMNS.len()] {
     let id_or_dash = |id: Option<ServerId>| id.map_or("-".to_owned(), |id| id.to_string());
+    // A server that is down has no `role`, and no `raft` status either.
     let is_running = server.role.is_some();
     let if_running = |value: String| if is_running { value } else { "-".to_owned() };
     let last = server.last_log.index;
@@ -167,6 +169,8 @@ fn cells(server: &ServerStatus, cluster: &ClusterStatus) -> [String; COLUMNS.len
         if has_lost_log { "-".to_owned() } else { server.term.to_string() },
         id_or_dash(server.voted_for),
         id_or_dash(server.leader),
+        // The range of the log. `log_base` is the index just before its first entry, which only a
+        // running server reports.
         match &server.raft {
             _ if has_lost_log => "lost".to_owned(),
             _ if last.0 == 0 => "empty".to_owned(),
@@ -194,7 +198,8 @@ fn snapshot(server: &ServerStatus) -> Index {
     server.raft.as_ref().map_or(Index(0), |raft| raft.snapshot)
 }
 
-/// Formats the role of a server, with any notes in parentheses, as in `leader (stale, paused)`.
+/// Formats the role of a server, with any notes in parentheses, as in `leader (stale, paused)`. A
+/// leader is *stale* if another server leads a later term.
 fn role(server: &ServerStatus, cluster: &ClusterStatus) -> String {
     let mut notes = members::notes(server, cluster);
     let role = match server.condition {
@@ -236,6 +241,7 @@ fn links(server: &ServerStatus, cluster: &ClusterStatus) -> String {
     let groups: Vec<String> = groups
         .iter()
         .map(|(rule, group)| {
+            // A server has no link to itself, so a group of all the others lacks one server.
             let everyone = group.len() + 1 == cluster.servers.len();
             let numbers: Vec<String> = group.iter().map(|id| id.0.to_string()).collect();
             let to = if everyone { "all".to_owned() } else { numbers.join(",") };

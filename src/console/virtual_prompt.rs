@@ -1,5 +1,12 @@
 //! Connects a [`Session`] in virtual time to a terminal or a pipe. `jangada --virtual`, `replay`
 //! and `lesson` begin here.
+//!
+//! A session starts from a `Timeline`: the settings of a simulated cluster, and the lines to run on
+//! it, which are called *steps*. The timeline of a new cluster has no steps, and that of a scenario
+//! has the scenario's lines. The session's `Debugger` runs the timeline, and can rewind it.
+//!
+//! The cluster's clock is simulated, so everything that needs real time goes through a `WallClock`:
+//! waiting for input, noticing Ctrl-C, and slowing `play` down to a speed that a person can follow.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -48,6 +55,7 @@ pub(super) fn open_at_end(
         format!("{} has run until {end} s; `timeline` shows its lines.", path.display());
     let greeting = greeting(&timeline, &situation);
     exit_code(run_with(timeline, &greeting, end, options, |session| {
+        // Run the scenario without output, up to its end or its first failure.
         session.debugger.skip_to_end();
         Ok(())
     }))
@@ -81,6 +89,8 @@ pub(super) fn run_piped(
     options: &Options,
     machine: Option<&Blueprint>,
 ) -> io::Result<u8> {
+    // Set up a screen and a clock for a session that is not interactive (the two `false`
+    // arguments). The screen does not echo the lines of a scenario.
     let paint = |terminal| options.session.color.paint(terminal);
     let output = paint(io::stdout().is_terminal());
     let errors = paint(io::stderr().is_terminal());
@@ -108,7 +118,8 @@ pub(super) fn run_piped(
         new_timeline(options)
     };
 
-    // Play the scenario to its end. Without `--keep-going`, the first failure ends the session.
+    // Play the scenario to its end. `play` stops at a step that fails. With `--keep-going`, the
+    // loop resumes after that step. Otherwise the first failure ends the session.
     let timeline = with_machine(timeline, machine);
     let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
     let mut status = 0;
@@ -137,6 +148,8 @@ pub fn lesson(lesson: Lesson, options: SessionOptions) -> ExitCode {
 
 /// Runs a session on a lesson, and returns the exit status.
 fn run_lesson(lesson: Lesson, options: SessionOptions) -> io::Result<u8> {
+    // Start with an empty timeline, because `Attempt::begin` sets the cluster up for the lesson.
+    // The first prompt needs the time at which that set-up ends, which a trial run provides.
     let timeline = Timeline::new(&Scenario::default(), Path::new(""));
     let introduction = lesson.introduction();
     let start_time = lesson.try_setup().map_err(io::Error::other)?;
@@ -181,6 +194,7 @@ fn run_with(
     let wall_clock = Rc::new(WallClock::new(screen.terminal)?);
     let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
     set_up(&mut session)?;
+    // The set-up may have printed something, so finish it like a line, and report any write error.
     screen.end_line()?;
 
     run_lines(session, lines, &screen, &wall_clock, options, |debugger| {
@@ -188,6 +202,7 @@ fn run_with(
         context.update(|context| {
             context.variables = debugger.variables().keys().cloned().collect();
             context.files = debugger.known_files();
+            // Holders are the names of the clients that have asked for locks.
             context.holders = debugger.known_holders();
         });
     })

@@ -42,7 +42,8 @@ pub impl Client {
     }
 
     /// Returns a message for each limit or quota that would be exceeded if the store grew by
-    /// `growth`. `is_planned` returns whether a name is among the files to be written.
+    /// `growth`: the numbers of files and bytes that the writes add. A plan calls these messages
+    /// *obstacles*. `is_planned` returns whether a name is among the files to be written.
     async fn obstacles_to(
         &self,
         growth: Growth,
@@ -72,11 +73,12 @@ pub impl Client {
     }
 
     /// Returns what the rules do to a stored file, or to the files in a folder. Returns `None` if
-    /// the file does not exist, or if this client may not list the folder.
+    /// the bucket has rules, but the file does not exist or this client may not list the folder.
     async fn effects_on(&self, name: &str, now: Timestamp) -> Result<Option<RuleEffects>, Error> {
         let request = PlanRequest { stored: Some(name.to_owned()), ..PlanRequest::default() };
         let plan = self.plan(&request, now).await?;
         let mut effects = RuleEffects::default();
+        // The bucket has no rules, so none of its files is affected.
         if plan.rules.is_empty() {
             return Ok(Some(effects));
         }
@@ -124,6 +126,8 @@ impl Client {
         let buckets = self.configured_buckets(Consistency::Linearizable).await;
         facts.buckets = if_available(buckets)?.unwrap_or_default();
 
+        // Read the store's limits only if the request is to be checked against them, and if the
+        // token is not restricted to a `scope` of name prefixes.
         let needs_limits = request.is_upload || request.growth.is_some();
         let may_use_all_names = facts.scope.is_empty();
         if needs_limits && may_use_all_names {

@@ -33,7 +33,8 @@ pub(crate) struct AttemptState {
     pub(crate) endpoint: Endpoint,
     /// When a piece of the body was last sent, or when the attempt began if none has been sent.
     last_activity: Mutex<Instant>,
-    /// The hash of the bytes that have been sent.
+    /// Hashes the bytes that have been sent. Its byte count is also the upload's position in the
+    /// content.
     hasher: Mutex<blake3::Hasher>,
     /// The error, if the content cannot be read.
     failure: Mutex<Option<io::Error>>,
@@ -43,8 +44,10 @@ pub(crate) struct AttemptState {
 /// progress closure, which would keep the request from being `Send`.
 #[derive(Clone, Default)]
 pub(crate) struct Meter {
+    /// How many bytes of the whole content have been sent.
     total: Arc<AtomicU64>,
-    /// The offset of the part that this meter counts, within the whole content.
+    /// Where this meter's part begins in the whole content. A multipart upload has one meter for
+    /// each of its parts. For any other upload, the offset is 0.
     offset: u64,
 }
 
@@ -160,9 +163,10 @@ impl UploadBody {
         let piece = content.read(state.sent(), PIECE).and_then(|piece| {
             let mut hasher = locked(&state.hasher);
             if content.is_pinned() && hasher.count() + piece.len() as u64 == content.size() {
-                // This is the last piece of a pinned content, which was hashed before the upload.
-                // Send the piece only if the hash is still the same. Otherwise the local file has
-                // changed, and the upload must stay incomplete.
+                // A *pinned* content is a local file that was hashed before the upload, and this is
+                // its last piece. `check_pass` fails if the bytes that the upload has read have a
+                // different hash, which means that the file has changed. The last piece is then
+                // withheld, so that the upload stays incomplete.
                 content.check_pass(hasher.clone().update(&piece).finalize())?;
             }
             hasher.update(&piece);

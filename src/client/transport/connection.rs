@@ -46,8 +46,9 @@ pub struct Connection {
 pub struct ResponseBody {
     incoming: Incoming,
     driver: Driver,
-    /// Returns the connection to its pool at the end of the body. `None` if the connection does
-    /// not belong to a pool, or once the body has ended.
+    /// The pool's permit to use this connection. At the end of the body, the connection is given
+    /// back through it. `None` if the connection does not belong to a pool, or once the body has
+    /// ended.
     pub(super) lease: Option<Lease>,
 }
 
@@ -113,7 +114,9 @@ impl Connection {
         request: Request<impl Into<RequestBody>>,
     ) -> hyper::Result<Response<ResponseBody>> {
         let request = request.map(Into::into);
-        // Bytes in hyper's write buffer already count as sent, so keep it small for an upload.
+        // An upload counts bytes as sent as soon as hyper takes them into its write buffer. Keep
+        // that buffer small, so that the upload's progress and idle timeout follow the real
+        // transfer.
         let is_upload = matches!(request.body(), RequestBody::Upload(_));
         let buffer_size = if is_upload { PIECE } else { BUFFER };
         let mut builder = http1::Builder::new();

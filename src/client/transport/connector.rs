@@ -98,14 +98,18 @@ impl Connector {
     ) -> io::Result<Box<dyn Socket>> {
         let addresses = addresses.await?;
 
-        // Give up before the timeout if the host appears to be down: it ignores connections while
-        // another server responds. This future completes only in that case.
+        // A host that is down neither accepts nor refuses the connection, so the attempt would last
+        // until the timeout. To give up sooner, first wait for as long as a healthy server needs
+        // (`PROMPT`). Then check whether this host ignores connections while another server
+        // responds (`is_off`). This future completes only if it does.
         let host_is_down = async {
             sleep(probe::PROMPT).await;
             if !Prober(self.environment.clone()).is_off(to, &self.endpoints).await {
                 pending::<()>().await;
             }
         };
+        // The second branch fails the attempt when the host appears to be down, or when the
+        // connect timeout expires, whichever comes first.
         tokio::select! {
             biased;
             socket = self.environment.connect(addresses) => socket,

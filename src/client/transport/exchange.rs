@@ -62,7 +62,9 @@ impl OtherServer {
         head.headers.entry(HOST).or_insert(host);
         head.uri = head.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
 
-        // Send it. The timeout restarts whenever the upload makes progress.
+        // Wait for the pool's permit to use a connection, and send the request. Stream the body as
+        // an upload, which records in `state` when it last made progress. The timeout counts from
+        // that moment.
         let lease = self.pool.lease(&self.endpoint).await;
         let state = AttemptState::new(self.endpoint.clone());
         let body = UploadBody::new(Content::from_bytes(body), state.clone(), Meter::default());

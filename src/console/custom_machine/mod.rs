@@ -98,6 +98,8 @@ pub fn prompt_with<M: AnyMachine>(simulation: &Simulation<M>) -> ExitCode {
     main(&Arguments::parse(), &simulation.blueprint())
 }
 
+/// Opens a prompt or runs a scenario, as `arguments` say. `machine` is the state machine with its
+/// type erased: a `Blueprint` builds copies of it, and converts its values from and to JSON.
 fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
     let Arguments { seed, servers, disks, session, .. } = *arguments;
 
@@ -143,6 +145,8 @@ fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
     let result = jangada_engine::run(ClockKind::Virtual, run(arguments, &scenario, path, machine));
     match result.flatten() {
         Ok((end, _)) if arguments.open => {
+            // The prompt runs the scenario again from a `Timeline`, which holds its settings and
+            // lines in a form that can be rewound.
             let timeline = Timeline::new(&scenario, path).with_machine(machine.clone());
             virtual_prompt::open_at_end(timeline, path, end, session)
         }
@@ -161,6 +165,7 @@ async fn run(
     path: &Path,
     machine: &Blueprint,
 ) -> io::Result<(Time, u8)> {
+    // Start a sandbox with the scenario's settings, and with `machine` in place of the file store.
     let sandbox = Sandbox::start(machine.install(scenario.sandbox())).map_err(io::Error::other)?;
     let finish_trace = match &arguments.trace {
         Some(file) => Some(record_trace(&sandbox, file, &header(scenario, path))?),

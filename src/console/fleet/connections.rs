@@ -24,6 +24,7 @@ use super::view;
 /// The connections to the servers, and the status that each reported last.
 pub(super) struct Connections {
     clock: Clock,
+    /// Collects the events that the console shows, such as the orders that it has carried out.
     pub(super) recorder: Recorder,
     /// The connection to the native ports of all servers.
     connection: Connection,
@@ -87,10 +88,12 @@ impl Connections {
         let mut config = PeersConfig::new(cluster, Role::Client(NAME.to_owned()), security);
         config.max_backoff = MAX_BACKOFF;
         config.token = credentials.token.clone();
+        // Use a random seed, because it determines the UUIDs of the files that this client creates.
         config.seed = Uuid::new_v4().as_u64_pair().0;
         let connection = Connection::open(config).await.map_err(process_error)?;
 
         let clock = Clock::start();
+        // The recorder does not record applied commands, and has no trace and no invariant monitor.
         let recorder = Recorder::new(clock, false, None, None);
         Ok(Self {
             clock,
@@ -135,6 +138,7 @@ impl Connections {
         let statuses = servers.values().filter_map(|known| known.status.as_ref());
         let latest = statuses.max_by_key(|status| status.configuration_index);
         let Some(latest) = latest else { return true };
+        // A `Leaving` member still votes until the current membership change is complete.
         let is_this_voter = |member: &Member| {
             member.id == id.0
                 && matches!(member.membership, Membership::Voter | Membership::Leaving)

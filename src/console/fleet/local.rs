@@ -1,5 +1,11 @@
-//! Runs a scenario's cluster as child processes, for `jangada run --cluster`. Each command sends a
-//! signal, starts a process, or makes a request to the servers.
+//! Runs a scenario's cluster as child processes, for `jangada run --cluster`.
+//!
+//! An *order* is a command that acts on the cluster itself. It is carried out in one of three ways:
+//!
+//! - Orders such as `crash`, `pause` and `start` signal or spawn a process.
+//! - Administrative orders, such as `snapshot` and `add`, become HTTP requests to the server
+//!   concerned, or to the leader.
+//! - A *fault*, such as a partition, is sent to all servers, which simulate it themselves.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -52,6 +58,7 @@ pub struct LocalCluster {
     snapshots: Snapshots,
     connections: Connections,
     processes: RefCell<BTreeMap<ServerId, Process>>,
+    /// The election timeout and the heartbeat interval, as the scenario has last set them.
     timing: Cell<Timing>,
     /// The injected faults that are still in force, oldest first. A process keeps its faults only
     /// in memory, so this list is replayed to every server that starts.
@@ -109,9 +116,10 @@ impl LocalCluster {
 
     /// Waits until all servers are able to vote.
     ///
-    /// A server with a new data directory that missed the first election can vote only after the
-    /// leader has contacted it. If the scenario's first order crashed the leader before that, the
-    /// remaining servers might be unable to elect a new one.
+    /// A server with a new data directory starts as `recovering`, and may vote only in the
+    /// cluster's first election. If it misses that election, it can vote only after the leader has
+    /// contacted it. If the scenario's first order crashed the leader before that, the remaining
+    /// servers might be unable to elect a new one.
     async fn wait_for_votes(&self, ids: &[ServerId]) {
         let deadline = self.clock().now() + START_TIMEOUT;
         let can_vote = |id: &ServerId| {
@@ -201,7 +209,8 @@ impl LocalCluster {
     }
 
     /// Returns the command-line flags for the current timing. Values that `jangada serve` would
-    /// refuse are adjusted to the nearest valid ones.
+    /// refuse are adjusted to the nearest valid ones. `start` sends the exact values as orders once
+    /// the server is running.
     fn flags(&self) -> Vec<String> {
         let Timing { election_timeout_min: min, election_timeout_max: max, heartbeat } =
             self.timing.get();
@@ -290,6 +299,7 @@ impl LocalCluster {
         servers.select(self.resolve(servers)?, down, OrderError::Running)
     }
 
+    /// Carries out an order. Any order that has no arm of its own here is a fault.
     async fn execute(&self, order: &Order) -> Result<(), OrderError> {
         if let Some(why) = unsupported_reason(order) {
             return Err(OrderError::Process(why.to_owned()));
@@ -384,9 +394,11 @@ impl LocalCluster {
     /// the fault for servers that are resumed or started later.
     async fn inject_fault(&self, order: &Order) -> Result<(), OrderError> {
         if let Order::Timeout(servers) = order {
-            // `timeout` starts an election, so it is sent once and not recorded. Each server gets
-            // the whole list of servers, not only its own ID. A server that cannot become leader
-            // would refuse the order, unless the list contains another server that can.
+            // `timeout` starts an election and has no lasting effect, so it is not recorded.
+            //
+            // The order should fail only if none of its servers can become leader. Each server
+            // therefore gets the whole list. For example, if S1 may never lead, it refuses
+            // `timeout 1`, but accepts `timeout 1,2`.
             let text = Order::Timeout(Servers::Only(self.running(servers)?)).to_string();
             for id in self.unpaused(servers)? {
                 self.connections.inject_fault(id, &text).await?;
@@ -413,7 +425,7 @@ impl LocalCluster {
             Order::ElectionTimeout { .. } | Order::Heartbeat(_) => {
                 self.timing.set(order.change_timing(self.timing.get())?);
             }
-            // `heal` repairs only the links: other faults stay active.
+            // `heal` repairs only the links, so keep the faults that slow down a server itself.
             Order::Heal => self.active_faults.borrow_mut().retain(|fault| {
                 matches!(
                     fault,
@@ -422,6 +434,8 @@ impl LocalCluster {
             }),
             _ => {
                 let active_faults = &mut *self.active_faults.borrow_mut();
+                // Keep a repeated fault only once, at the end, because later faults override
+                // earlier ones when the list is replayed.
                 active_faults.retain(|earlier| *earlier != order);
                 active_faults.push(order);
             }

@@ -2,14 +2,20 @@
 //!
 //! A [`LocalCluster`] creates servers in a local directory and runs them as child processes: a
 //! crash is `kill -9`, a pause is `SIGSTOP`. A [`RemoteCluster`] is an existing cluster, whose
-//! processes it does not control. In both, clients use the native port, the servers themselves
-//! inject faults into their links (`POST /v1/chaos`), administrative commands go to the leader over
-//! HTTP, and the status of the servers comes from `/v1/cluster` of each.
+//! processes the console does not control. Both talk to their servers in the same way:
 //!
-//! A scenario runs a little differently on processes than in a sandbox. A leader is elected before
-//! the first line runs. Messages held back by `delay` are lost if their sender crashes, and wait
-//! while it is paused. `speed` does not delay client requests. Clients consider a server down once
-//! it has been paused for 2 s.
+//! - Client requests use the native port, which carries jangada's binary protocol.
+//! - A fault is sent to the servers with `POST /v1/chaos`. Each injects it into its own links.
+//! - Administrative commands go to the leader over HTTP.
+//! - Each server reports its status at `/v1/cluster`.
+//!
+//! A scenario runs a little differently on processes than in a sandbox:
+//!
+//! - A leader is elected before the first line runs.
+//! - The fault `delay` holds messages back in their sender. They are lost if the sender crashes,
+//!   and wait while it is paused.
+//! - The fault `speed`, which slows a server down, does not delay client requests.
+//! - Clients consider a server down once it has been paused for 2 s.
 
 mod connections;
 pub(crate) mod folder;

@@ -37,6 +37,7 @@ impl Connections {
             *servers = Servers::Only(self.resolve(servers, up)?);
         }
 
+        // A partition still has an effect if one of its groups is empty, so drop only that group.
         if let Order::Partition(groups) = &mut order {
             groups.retain(|group| *group != no_servers);
             if groups.is_empty() {
@@ -45,6 +46,7 @@ impl Connections {
             }
         }
 
+        // Any other order has no effect if one of its selections is empty.
         let has_effect = order.servers_mut().iter().all(|servers| **servers != no_servers);
         Ok(has_effect.then_some(order))
     }
@@ -88,6 +90,7 @@ impl Connections {
                 let result = leader_client()?.transfer(to.map(|id| id.0)).await;
                 return result.map_err(process_error);
             }
+            // Callers pass only the orders that `is_for_leader` accepts.
             _ => return Ok(()),
         };
         leader_client()?.change_members(&change).await.map_err(process_error)

@@ -31,8 +31,11 @@ pub struct RemoteClusterOptions {
     /// The credentials for the HTTP API.
     pub credentials: Credentials,
     /// The directory with the CA certificate and the client certificate `client-console`, as
-    /// created by `jangada cert`. Without it, servers with TLS require a token, and the native port
-    /// is used in plain text unless the endpoints are `https`.
+    /// created by `jangada cert`.
+    ///
+    /// Without it, the console has no client certificate, so servers with TLS require a token
+    /// instead. The console then uses TLS on the native port only if the endpoints are `https` and
+    /// `credentials` has a CA certificate.
     pub tls: Option<PathBuf>,
 }
 
@@ -285,14 +288,17 @@ impl Cluster for RemoteCluster {
         &self.connections.recorder
     }
 
+    /// Returns a placeholder, because the console has not seeded this cluster.
     fn seed(&self) -> u64 {
         0
     }
 
+    /// Returns the default policy, because the console does not know the servers' own.
     fn snapshots(&self) -> Snapshots {
         Snapshots::default()
     }
 
+    /// Returns `true`: the cluster may already hold files, and other clients may change them.
     fn is_shared(&self) -> bool {
         true
     }

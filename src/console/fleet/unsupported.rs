@@ -15,6 +15,8 @@ use jangada_storage::DiskKind;
 /// The most levels of nested `submit` that are checked.
 const MAX_DEPTH: usize = 8;
 
+// The reasons for which an order is unsupported. `LOST` is for the orders that bring a server back
+// after the loss of a disk.
 const DISK: &str =
     "the disks of processes are real: a scenario cannot make them fail, stall or lose data";
 const CLOCK: &str = "processes use the clock of this host, which a scenario cannot change";
@@ -68,12 +70,15 @@ fn check(
     }
 
     for (step, statement) in scenario.statements() {
+        // For `try for TIME LINE`, check the inner line.
         let statement = match statement {
             Statement::TryFor { line, .. } => *line,
             statement => statement,
         };
         let why = match &statement {
             Statement::Order(order) | Statement::Try(order) => unsupported_reason(order),
+            // A line such as `cut 1 <-> 2` has the same order for each direction. Check one of
+            // them.
             Statement::BothWays { there, .. } => unsupported_reason(there),
             _ if statement.needs_sandbox() => Some(ONLY_IN_A_SANDBOX),
             Statement::Submit(other) if depth > 0 => {

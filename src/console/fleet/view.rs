@@ -13,6 +13,7 @@ pub fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> Se
     let mut server = ServerStatus::new(id, condition);
     let Some(status) = status else { return server };
     let raft = raft_status(status);
+    // For a server that is down, the status is outdated. Keep only what survives on its disk.
     if server.is_down() {
         server.term = raft.term;
         server.last_log = raft.last_log;
@@ -46,6 +47,7 @@ fn raft_status(status: &Status) -> jangada_raft::Status {
         no_commit_before: None,
         durable_index: last_log.index,
         commit_index: Index(status.commit_index),
+        // The status table recognizes a server process by this deadline of zero.
         deadline: Time::default(),
         peers: status.members.iter().filter_map(peer).collect(),
     }
@@ -58,7 +60,8 @@ fn peer(member: &Member) -> Option<PeerStatus> {
         id: ServerId(member.id),
         next_index: Index(match_index + 1),
         match_index: Index(match_index),
-        // The API does not say how much of the snapshot was fetched.
+        // `snapshot` says that the member is fetching a snapshot. The API does not say how far it
+        // has got, so both counts are 0.
         fetched: snapshot.then_some(Fetched { chunks: 0, of: 0 }),
         alive,
     })
@@ -68,8 +71,11 @@ fn role(word: &str) -> RoleKind {
     RoleKind::parse(word).unwrap_or(RoleKind::Follower)
 }
 
-/// Rebuilds the Raft configuration. A joining member is still a learner, and a leaving member still
-/// a voter. During a change, the target is the set of voters after it.
+/// Rebuilds the Raft configuration from the list of members.
+///
+/// During a membership change, a `Joining` member is a learner that will become a voter, and a
+/// `Leaving` member is a voter that will lose its vote. The configuration's *target* is the set of
+/// voters after the change. It is empty if no change is in progress.
 fn configuration(status: &Status) -> Configuration {
     let ids_of = |kinds: &[Membership]| {
         let members = status.members.iter().filter(|member| kinds.contains(&member.membership));

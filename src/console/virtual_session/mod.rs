@@ -6,9 +6,18 @@
 //! rewind, the later steps remain as the *recorded future*, which `play` runs again. A new command
 //! that changes the cluster *forks* the timeline: it discards the recorded future.
 //!
-//! The command `step` is unrelated to those steps: it shows the cluster's messages one at a time.
-//! For that, the `Debugger` can queue a line of output for each message and event. `keep_output`
-//! starts the queue, and `skip_output` discards it.
+//! `Debugger::go` advances the cluster until one of these conditions holds, or a step fails:
+//!
+//! | field of `Until` | condition | `StopReason` |
+//! |---|---|---|
+//! | `time` | the clock reaches this time | `Reached` |
+//! | `finished` | if set, the last step has ended | `Finished` |
+//! | `seen` | if given, this function returns `true` | `Seen` |
+//!
+//! The command `step` is unrelated to the steps of a timeline: it shows the cluster's messages one
+//! at a time. For that, the `Debugger` can hold its output back in a queue, with an item for each
+//! message, event and result. `keep_output` starts queueing. `skip_output` stops it, shows the
+//! queued results, and drops the queued messages and events.
 
 pub(crate) mod transcript;
 
@@ -47,7 +56,8 @@ pub(super) const OUTCOME_UNKNOWN: &str =
 /// The message after a proposal to a user's own state machine was interrupted.
 const PROPOSAL_UNKNOWN: &str = "interrupted: outcome unknown; check with `query`";
 
-/// What a session shows besides the results of statements.
+/// What a session shows besides the results of statements. That includes *notices*, which are short
+/// lines about events in the cluster, such as elections.
 pub(crate) trait SessionScreen: Screen {
     /// Returns whether the session is interactive, so that the user can interrupt an endless
     /// `play`.
@@ -70,8 +80,9 @@ pub(crate) trait SessionScreen: Screen {
 pub(crate) trait RealTime {
     /// Returns whether the user has interrupted the session since the last call.
     fn take_interrupt(&self) -> bool;
-    /// Returns a function that sleeps until the next time slice is due at this pace, and returns
-    /// how much virtual time that slice covers. Returns `None` if time passes as fast as possible.
+    /// Returns a function that slows `play` down to `pace` virtual seconds per real second. `play`
+    /// advances in short slices. Each call of the function sleeps until the next slice is due, and
+    /// returns the virtual length of that slice. Returns `None` if time passes as fast as possible.
     fn pacer(&self, pace: Option<f64>) -> Option<Box<dyn FnMut() -> Duration + '_>>;
 }
 
@@ -104,8 +115,10 @@ impl Session {
         screen: Rc<dyn SessionScreen>,
         wall_clock: Rc<dyn RealTime>,
     ) -> io::Result<Self> {
-        // A rewind replays the run from its start, with a new watcher. The filter must see the
-        // replayed events too, because it tracks the servers' roles, but they are not shown again.
+        // A watcher is the callback that receives the cluster's events, and turns them into
+        // notices. A rewind replays the run from its start, with a new watcher. The replayed events
+        // have `is_shown` unset, and are not shown again. The filter must still see them, because
+        // it tracks the servers' roles.
         let notice_screen = screen.clone();
         let new_watcher = move || -> Watcher {
             let filter = RefCell::new(NoticeFilter::default());
@@ -183,6 +196,8 @@ impl Session {
     /// in the run.
     fn explain(&self, inquiry: Option<&AnyInquiry>) -> io::Result<()> {
         let is_interrupted = || self.wall_clock.take_interrupt();
+        // The answer comes from replaying the timeline, which Ctrl-C can interrupt. `present` is
+        // the run as it stands now.
         let timeline = &self.debugger.shown_timeline();
         let present = self.debugger.present();
         let answer = match inquiry {
@@ -203,6 +218,7 @@ impl Session {
     /// Executes a command that moves through virtual time, such as `play`, `step` or `rewind`.
     fn travel(&mut self, travel: TimeTravel) -> io::Result<Result<(), Failure>> {
         let now = self.debugger.now();
+        // These commands move on from the messages that are still queued for `step`.
         if matches!(travel, TimeTravel::Play(_) | TimeTravel::Fork) {
             self.debugger.skip_output();
         }
@@ -218,6 +234,7 @@ impl Session {
             TimeTravel::Goto(time) => return self.goto(Time::default() + time),
             TimeTravel::Fork => {
                 let discarded_steps = self.debugger.fork();
+                // Run whatever is due at this moment, without advancing the clock.
                 self.debugger.go(Until::time(now));
                 self.report_fork(discarded_steps);
             }
@@ -234,9 +251,12 @@ impl Session {
         let discarded_steps = match self.debugger.submit(text, statement)? {
             // A read-only statement is done at once, and is not recorded.
             Ok(Submitted::Inspected) => return Ok(Ok(())),
+            // Any other statement becomes a step. `forgotten` counts the steps of the recorded
+            // future that it has discarded.
             Ok(Submitted::Scheduled { forgotten }) => forgotten,
             Err(failure) => return Ok(Err(failure)),
         };
+        // Drop the messages that an earlier line has left in the queue.
         self.debugger.skip_output();
         if discarded_steps > 0 {
             self.report_fork(discarded_steps);
@@ -258,13 +278,16 @@ impl Session {
         Ok(outcome)
     }
 
-    /// Lets time pass until this line is done, or until Ctrl-C.
+    /// Lets time pass until this line is done, or until Ctrl-C. If `waits` is off, only starts the
+    /// line, without advancing the clock.
     fn finish(&mut self, text: &str) -> Result<(), Failure> {
         loop {
             let time = self.debugger.now() + if self.waits { SLICE } else { Duration::ZERO };
             match self.debugger.go(Until { time, finished: true, seen: None }) {
+                // The browser page shows this failure, a bug in a student's Raft, separately.
                 StopReason::Failed { failure, .. } if is_shown_anyway(&failure) => {}
                 StopReason::Failed { failure, .. } => return Err(failure),
+                // The slice is over, but the line is still running.
                 StopReason::Reached if self.waits => {}
                 StopReason::Reached | StopReason::Finished | StopReason::Seen => return Ok(()),
             }
@@ -285,7 +308,8 @@ impl Session {
     /// Lets time pass until the moment `until`, or until Ctrl-C.
     ///
     /// If `until` is `None`, plays the recorded future to its end. If there is no recorded future
-    /// either, only Ctrl-C can stop it, so it fails unless the session is interactive.
+    /// either, time passes until Ctrl-C. A session that is not interactive has no Ctrl-C, so it
+    /// gets an error instead.
     fn play(&mut self, until: Option<Time>) -> Result<(), Failure> {
         let plays_recording = until.is_none() && self.debugger.has_future();
         if until.is_none() && !plays_recording && !self.screen.is_terminal() {
@@ -302,8 +326,10 @@ impl Session {
             let slice = pacer.as_mut().map_or(SLICE, |wait| wait());
             let now = self.debugger.now();
 
-            // To play the recording, first run until its steps have finished, and then until its
-            // end time.
+            // Decide where this slice ends. A recording is played in two phases. While steps
+            // remain, there is no time limit, and the run stops when the last step ends. After
+            // that, the run continues to `timeline().end()`, the latest time that it has ever
+            // reached.
             let has_steps = self.debugger.has_steps();
             let end = match until {
                 None if plays_recording && !has_steps => Some(self.debugger.timeline().end()),
@@ -374,6 +400,7 @@ impl Session {
                 ReplayOutput::Delivered(line) => self.screen.info(&line),
                 ReplayOutput::Lost(line) => self.screen.show(&paint.paint(Color::Red, line)),
                 ReplayOutput::Event(line) => self.screen.show(&paint.paint(Color::Yellow, line)),
+                // The result of a statement, queued as a function that prints it.
                 ReplayOutput::Screen(show) => show(&*self.screen),
             }
         }
@@ -390,7 +417,8 @@ impl Session {
         Ok(self.step_result(reason, &timeout_message))
     }
 
-    /// Lets time pass until the next event.
+    /// Lets time pass until the next event, and prints it. As in `step`, live notices are off
+    /// meanwhile, because the event is printed from the queue.
     fn step_event(&mut self) -> io::Result<Result<(), Failure>> {
         let was_watching = self.screen.set_watching(false);
         let is_event = |output: &ReplayOutput| matches!(output, ReplayOutput::Event(_));
@@ -412,6 +440,7 @@ impl Session {
     fn step_result(&self, reason: StopReason, timeout_message: &str) -> Result<(), Failure> {
         match reason {
             StopReason::Failed { step, failure } => Err(self.debugger.placed(step, failure)),
+            // The timeout has expired, and the debugger has rewound to where the command began.
             StopReason::Reached => {
                 let seconds = STEP_TIMEOUT.as_secs();
                 let now = self.debugger.now();
@@ -488,6 +517,7 @@ fn timeline(debugger: &Debugger, paint: Paint) -> String {
         if index == steps_begun {
             text.push_str(&paint.paint(Color::Green, &here));
         }
+        // A line of a scenario has no time until it has run.
         let moment = match step.moment() {
             Some(moment) => format!("{moment:>8} s"),
             None => "      then".to_owned(),

@@ -15,7 +15,8 @@ use crate::paint::Paint;
 use crate::render;
 use crate::render::COLUMNS;
 
-/// The most bytes that are kept until they are taken; further output is only counted.
+/// The most bytes of output that are kept between two calls of `take`. Further output is only
+/// counted.
 const MAX_BYTES: usize = 256 << 10;
 
 /// Collects what a terminal would show, without colours.
@@ -29,6 +30,7 @@ pub struct Transcript {
     columns: Cell<usize>,
     /// Whether notices about events in the cluster are collected.
     watching: Cell<bool>,
+    /// Replaces Ctrl-C: it returns `true` to interrupt the running line.
     must_stop: Box<dyn Fn() -> bool>,
 }
 

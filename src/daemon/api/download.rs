@@ -1,6 +1,11 @@
-//! The response bodies for file downloads. `PagedBody` streams a [`Download`] unchanged.
-//! `BlockBody` wraps a body and inserts a hash after each block, so that the client can verify the
-//! data as it arrives. Each hash covers all content sent so far.
+//! The response bodies for file downloads.
+//!
+//! `PagedBody` streams a [`Download`] unchanged. A download fetches the file's content from the
+//! store in portions, which are called *pages*.
+//!
+//! `BlockBody` lets the client verify the data as it arrives. It wraps another body, cuts it into
+//! *blocks* of `BLOCK_BYTES`, and inserts a hash after each block. Each hash covers all content
+//! sent so far.
 
 use std::io;
 use std::pin::Pin;
@@ -20,8 +25,9 @@ pub(crate) struct PagedBody {
     pub(crate) length: u64,
     /// Keeps the download's memory reserved until the body is dropped.
     pub(crate) _memory: Reservation,
-    /// Counts the request as in flight, so that pipelined requests stay in the socket. Otherwise
-    /// actix-web would buffer them, and busy-poll the connection once its buffer is full.
+    /// Marks the request as unfinished until the body is dropped. Meanwhile, any further requests
+    /// that the client has pipelined on this connection stay in the socket. Otherwise actix-web
+    /// would buffer them, and busy-poll the connection once its buffer is full.
     pub(crate) _in_flight: Option<InFlight>,
 }
 

@@ -3,16 +3,25 @@
 //! A retry with the same idempotency key must get the response of the first attempt. For commands,
 //! the file store guarantees that by looking up the key first. However, the HTTP server makes some
 //! checks earlier, and their results can vary with the cluster's state or this server's settings.
-//! Such a rejection must pass through this module, for two reasons. An earlier attempt may have
-//! succeeded, and then its response must be replayed. Otherwise the rejection must be recorded, so
-//! that a later attempt cannot succeed.
+//! A rejection by such a check must pass through this module, for two reasons:
 //!
-//! A key is stored with a *fingerprint* of its request, to detect reuse for a different request. An
-//! upload's fingerprint includes the hash of its content, which is unknown if the upload is
-//! rejected before the content is read. Such a rejection is recorded with a placeholder that is
-//! derived from the announced length. Two attempts at the same upload can therefore have different
-//! fingerprints: one with the placeholder, and one with the real hash. The file store reports that
-//! as "key reused". The server then repeats the lookup with the fingerprint that it has not tried.
+//! - If an earlier attempt has succeeded, its response must be replayed instead.
+//! - Otherwise the rejection must be recorded, so that a later attempt cannot succeed.
+//!
+//! # Uploads
+//!
+//! A key is stored with a *fingerprint* of its request. If the same key arrives with a different
+//! fingerprint, the file store answers "key reused".
+//!
+//! An upload's fingerprint includes the hash of its content. That hash is unknown if the upload is
+//! rejected before its content is read, so the rejection is recorded with a *placeholder* hash,
+//! which is derived from the announced length. Two attempts at the same upload can therefore have
+//! different fingerprints, and get a false "key reused". The server then tries the other one:
+//!
+//! - The first attempt was read, but the retry is rejected unread. `refuse_content_or_replay` reads
+//!   the content after all, and looks the key up with the real hash.
+//! - The first attempt was rejected unread, but the retry is read. `or_earlier_refusal` looks the
+//!   key up with the placeholder.
 
 use blake3::Hash;
 use jangada_engine::internal::prelude::*;
@@ -38,12 +47,14 @@ pub(crate) async fn refuse_or_replay(
 ) -> Result<ClientResponse, Problem> {
     let Some(key) = key else { return Err(problem) };
     let client = client.with_key(key);
+    // Tests can switch on this known bug, which rejects a retry whose first attempt has succeeded.
     if is_on(Bug::HttpRefusesOwnRetry) {
         return Err(problem);
     }
 
-    // Box the futures of these calls. They are rarely needed, and would otherwise be inlined into
-    // the future of every request.
+    // `decline` saves the refusal under the key, or returns the response that is already saved.
+    // `recall` only looks that response up. Box both futures, because they are rarely needed, and
+    // would otherwise be inlined into the future of every request.
     if problem.is_final() {
         return Ok(Box::pin(client.decline(to_refusal(&problem))).await?);
     }

@@ -1,4 +1,13 @@
 //! These handlers read and change the settings of buckets, and the tags of files.
+//!
+//! They share three helpers with the other handlers:
+//!
+//! - `with_wait` applies the header `Prefer: wait=SECONDS`. It limits how long a read is retried,
+//!   for example while there is no leader.
+//! - A `Sender` holds the two optional safeguards of a change: its idempotency key, and the fencing
+//!   token with which the client proves that it still holds a lock.
+//! - `change_as_requested` executes a command. It recognizes a retry by the idempotency key and a
+//!   hash of the HTTP request, which is why it takes the body.
 
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{BucketPage, NewTags};
@@ -68,13 +77,16 @@ impl FileApi {
         let (body, _memory) =
             self.large_body(request, payload, auth.token.as_deref(), MAX_BODY).await?;
 
+        // Without `create`, the command applies only on the condition that the bucket exists.
         let conditions =
             if create { Vec::new() } else { vec![Condition::Bucket { name: name.clone() }] };
         let change = parse_json(&body)?;
 
-        // A bucket's settings keep a mark if its public access has been removed. Compare the change
-        // with the current settings, and extend it to set or clear that mark. A refused lookup, as
-        // for a bucket that does not exist yet, counts as the default settings.
+        // The servers' configuration can declare a bucket public, but it must not undo a command
+        // that has made the bucket private. Such a command therefore leaves a mark in the bucket's
+        // settings. `with_private_mark` compares the change with the current settings, and extends
+        // it to set or clear that mark. If the lookup is refused, as for a bucket that does not
+        // exist yet, compare with the default settings.
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         let change = match reader.bucket_details(&name).await {
             Err(ClientError::Refused(_)) => BucketSettings::default().with_private_mark(change),

@@ -1,5 +1,13 @@
-//! These handlers create, list and revoke the access keys of S3 clients. The store replicates the
-//! id and the rights of a key, and each server derives its secret from the setting `s3-secret`.
+//! These handlers create, list and revoke the access keys of S3 clients.
+//!
+//! An access key has an ID, a name (its `label`), rights (its `grants`) and a secret. There are two
+//! kinds of keys:
+//!
+//! - A *replicated* key is created through this API. The store replicates everything but the key's
+//!   secret, which each server derives from the ID and the setting `s3-secret`.
+//! - A *chosen* key is written in a server's settings. The API cannot create or revoke it.
+//!
+//! The `S3Port` is the part of a server that speaks S3. It holds `s3-secret` and the chosen keys.
 
 use actix_web::dev::Payload;
 use actix_web::http::header::CACHE_CONTROL;
@@ -24,6 +32,7 @@ impl FileApi {
         payload: Payload,
         auth: &AuthContext,
     ) -> Result<HttpResponse, Problem> {
+        // `sender.request_id` is the request's `Idempotency-Key`, if it has one.
         let sender = Sender::of(request, auth, None)?;
         let body = self.worker.small_body(request, payload).await?;
         let wanted: KeyRequest = parse_json(&body)?;
@@ -35,9 +44,10 @@ impl FileApi {
         let port = self.port_for(&keys);
         let new_uuid = || self.shared.config.environment.new_uuid();
 
-        // A retry recognizes the key of an earlier attempt by the prefix of its ID, which is
-        // derived from the request. The rest of the ID is random, so that no request can recreate a
-        // revoked key.
+        // A retry must find the key that an earlier attempt has created. The first half of the
+        // key's ID is therefore a hash of the `Idempotency-Key` and the body. (`uuid_for_lock`
+        // computes such a hash; no lock is involved.) The second half is random, so that no request
+        // can recreate a revoked key.
         let request_uuid =
             sender.request_id.map_or_else(new_uuid, |id| id.uuid_for_lock("", &body));
         let id_prefix = format!("JG{}", letters(request_uuid));
@@ -81,6 +91,8 @@ impl FileApi {
             keys = reader.access_keys().await.map_err(unknown)?;
         }
 
+        // The key can be missing if the store has only replayed the response of an earlier attempt.
+        // Either that attempt's key was revoked, or its body, and so its ID prefix, was different.
         let key = keys.into_iter().find(is_from_this_request).ok_or_else(|| {
             let detail = "the access key that was created with this `Idempotency-Key` has been \
                           revoked since, or was created with other rights";
@@ -111,7 +123,9 @@ impl FileApi {
                           as `jangada cluster up --s3` does";
             return Err(Problem::new(Code::Refused, detail));
         };
-        // If keys were derived from two different secrets, no server would accept all of them.
+        // `foreign` selects the keys that were created with an `s3-secret` that this server does
+        // not have. It cannot derive their secrets. Nor should it add a key of its own beside them,
+        // because no server would then accept all keys.
         if let Some(mismatch) = port.secret.mismatch(&port.foreign(keys)) {
             let detail = format!("{}: {mismatch}", self.shared.config.server);
             return Err(Problem::new(Code::Refused, detail));

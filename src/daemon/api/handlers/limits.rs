@@ -1,6 +1,9 @@
 //! These handlers read and set the limits of the store. Other handlers use the checks here to
 //! refuse a write before its body is sent, if it would exceed a limit or needs a higher feature
 //! level.
+//!
+//! The cluster's *feature level* determines which features it may use. It only ever rises, so the
+//! API caches it in `FileApi::level`, and looks it up again only if the cached level is too low.
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
@@ -80,8 +83,9 @@ impl FileApi {
     /// Replaces `problem` with a `StoreFull` that lists the full disks, if full disks may have
     /// caused the problem. Otherwise returns `problem` unchanged.
     ///
-    /// This also applies to `UploadLost`. A chunk that waits for free space is not acknowledged, so
-    /// its upload fails as lost. That error would suggest a retry, which cannot help while the
+    /// Full disks can cause two problems. One is a `StoreFull` that mentions a full disk. The other
+    /// is `UploadLost`: a chunk of an upload that waits for free space is not acknowledged, so the
+    /// upload appears to be lost. That error would suggest a retry, which cannot help while the
     /// disks are full.
     pub(crate) async fn with_full_disks(&self, problem: Problem) -> Problem {
         let may_be_due_to_full_disk = problem.code == Code::UploadLost
@@ -112,6 +116,9 @@ impl FileApi {
     }
 
     /// Refreshes the cached feature level, and returns whether it is now at least `needed`.
+    ///
+    /// There are two sources, and either can lag behind. The *recorded* level is what this server
+    /// knows locally. The *applied* level is what the leader's file store reports.
     async fn has_reached_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
         self.level.set(self.recorded_level().await?);
         if self.level.get() < needed {
@@ -177,7 +184,8 @@ async fn exceeded_limit(
         Growth::Append => (length.saturating_add(old_size?), bytes),
     };
 
-    // Check the limits of the store first, and the quota of the bucket last.
+    // Check the limits of the store first, and the quota of the bucket last. `Problem::by_store`
+    // marks a `StoreFull` as an exceeded limit, which is final, unlike a temporarily full disk.
     let (code, what) = if size > capacity.file_bytes {
         let limit = ByteSize(capacity.file_bytes);
         (
@@ -194,6 +202,8 @@ async fn exceeded_limit(
     } else if old_size.is_none() && files >= capacity.files {
         (Code::StoreFull, format!("the store has {files} files; its limit is {}", capacity.files))
     } else {
+        // `file` is a name if it begins with `/`, and only a name tells the bucket. Either `?`
+        // means that there is no problem to report.
         let refusal = client.excess_over_quota(file.strip_prefix('/')?, size).await?;
         return Some(Problem::by_store(Code::StoreFull, refusal.to_string()));
     };
