@@ -1,4 +1,8 @@
-//! The calls that read and change the settings of buckets, and the tags of files.
+//! The calls that read and change the settings of buckets, and the tags of files. A bucket is a
+//! top-level folder.
+//!
+//! Older servers lack these routes. The requests therefore go through `call_recent_route`, which
+//! reports the refusal of such a server as `needs_upgrade`.
 
 use http::Method;
 use jangada_engine::Consistency;
@@ -64,6 +68,7 @@ impl Client {
         bucket: &str,
         change: &BucketChange,
     ) -> Result<(), Error> {
+        // Apply the settings first, so that no bucket is created if they are rejected.
         let has_settings = *change != BucketChange::default();
         if has_settings {
             self.configure_new_bucket(bucket, change).await?;

@@ -42,7 +42,8 @@ impl Client {
             }
         }
 
-        // If a follower has answered, prefer the leader's view.
+        // If a follower has answered, prefer the leader's view. `sibling` builds the leader's
+        // endpoint from its address, unless the client reaches the cluster through a proxy.
         if status.leader != Some(status.id)
             && let Some(address) = &status.leader_address
             && let Some(leader) = source.sibling(address)

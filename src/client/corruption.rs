@@ -27,6 +27,7 @@ pub impl Client {
 impl Client {
     /// Asks a server to read a whole file from its disk, and returns whether it found corruption.
     pub(crate) async fn finds_corruption(&self, file: &FileInfo) -> Result<bool, Error> {
+        // One request verifies only `VERIFIED_BYTES`, so a large file takes several.
         for offset in (0..file.size).step_by(VERIFIED_BYTES as usize) {
             match self.verify_from(&file.name, offset).await {
                 Ok(()) => {}

@@ -1,10 +1,16 @@
 //! Reads the content of a file as a stream, verifies it, and resumes at another server if the
 //! connection breaks.
 //!
-//! A download of a whole, current file is verified at its end, against the hash in the file store.
-//! A range, an earlier version, or a file without a stored hash arrives in
-//! [blocks](crate::api::blocks), each of which is verified before it is returned. Older servers do
-//! not send blocks. They read all of the data first, and send its hash in a header.
+//! The file store knows only the hash of a file's whole, current content, and for some files from
+//! multipart uploads not even that. The bytes are therefore verified in one of three ways:
+//!
+//! - If the stored hash covers the download, the client compares it with the hash of all received
+//!   bytes at the end.
+//! - A range, an earlier version, or a file without a stored hash arrives in
+//!   [blocks](crate::api::blocks). A hash follows each block, and the client verifies the block
+//!   before it returns it.
+//! - An older server does not send blocks. It reads all of the requested data first, and sends the
+//!   hash of that data in a header.
 
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -51,7 +57,7 @@ pub struct Download<'a> {
     name: String,
     options: ReadOptions,
     /// The file's modification time. Like `mode` and `is_joined`, it is saved from the first
-    /// response, because a resumed download may get its remaining bytes from a later revision.
+    /// response. Later responses may describe a later revision of the file: see `resume`.
     modified: Option<Timestamp>,
     /// The file's Unix permissions.
     mode: Option<u32>,
@@ -136,7 +142,9 @@ impl Client {
             return Err(missing("X-Jangada-Hash"));
         }
 
-        // Choose how to verify the bytes: by a hash of the whole download, or response by response.
+        // Choose how to verify the bytes. If a header has the hash of the whole download, that hash
+        // is `expected` at the end. Otherwise each response needs a `proof` of its own. Warn if
+        // there is neither, unless the file has no hash in the first place.
         let expected = answer.header(if needs_body_hash { BODY_HASH } else { HASH });
         let proof = Proof::of(&answer, expected.is_some());
         if expected.is_none() && !is_unhashed && matches!(proof, Proof::Nothing) {
@@ -178,9 +186,10 @@ impl Client {
         if is_on(Bug::AppendHidesMissingHash) {
             return Ok(answer.number(PARTS).is_some_and(|parts| parts > 0));
         }
-        // A server sends the `PARTS` header for every file whose hash it does not know. However, an
-        // older server omits that header once the file has been appended to. So if the header is
-        // missing, check the file's metadata.
+        // A file that was assembled from a multipart upload may have no hash. A server sends the
+        // `PARTS` header, with the number of parts, for every file whose hash it does not know.
+        // However, an older server omits that header once the file has been appended to. So if the
+        // header is missing, check the file's metadata.
         Ok(answer.header(PARTS).is_some()
             || self.stat(name, None, consistency).await?.hash.is_none())
     }
@@ -251,9 +260,10 @@ impl Download<'_> {
                 }
                 Err(Fault::Length(reason)) => reason.to_owned(),
                 Err(Fault::Broken(reason)) => {
-                    // The server may hang, so resume at the next server. The retry loop would move
-                    // on only after a wait. A caller that cancels `next` sooner than that each time
-                    // would stay with the hanging server forever.
+                    // The server may hang, so resume at the next server. `Client::call` would leave
+                    // a hanging server by itself, but only after a wait. If the caller kept
+                    // cancelling `next` before that wait ends, the download would stay with the
+                    // hanging server forever.
                     self.client.skip_server();
                     reason
                 }
@@ -299,6 +309,7 @@ impl Download<'_> {
     /// Returns the next bytes of the current response. The result may be empty.
     async fn receive(&mut self) -> Result<Bytes, Fault> {
         let left = self.left.end - self.left.start;
+        // `silence` is how long the server may send nothing before it counts as hanging.
         let silence = self.client.silence();
         let mut read = async |enough| match self.answer.chunks(silence, enough).await {
             Ok(bytes) => bytes.ok_or(Fault::Length("it ended early")),
@@ -362,6 +373,7 @@ impl Download<'_> {
         // While a file keeps its UUID, it can only be appended to. A later revision therefore
         // contains the remaining bytes, too. An ETag has the form `"UUID.REVISION"`.
         let uuid_of = |tag: &str| Some(tag.trim_start_matches("W/").split_once('.')?.0.to_owned());
+        // Request the rest from the file's current version, whichever that is.
         if let Ok(later) = self.request_rest(None, None).await
             && later.header("etag").and_then(uuid_of) == uuid_of(&self.tag)
         {
@@ -381,6 +393,8 @@ impl Download<'_> {
     async fn request_rest(&self, at: Option<u64>, tag: Option<&str>) -> Result<Answer, Error> {
         // If the download is verified response by response, the next response needs a hash, too.
         let needs_hash = self.expected_hash.is_none() && !matches!(self.proof, Proof::Nothing);
+        // `continuing` keeps the retries going even while no server can be reached, because the
+        // server that began the download may be restarting.
         let build_request = |consistency| {
             let options = ReadOptions { at, consistency, ..self.options.clone() };
             let request = request(&self.name, &options, Some(&self.left), tag)?.continuing(true);
@@ -388,7 +402,8 @@ impl Download<'_> {
         };
 
         let answer = match self.client.call(build_request(self.options.consistency)?).await {
-            // A stale read may resume at a server that lags behind the first one.
+            // A stale read may resume at a server that has not reached the log index `at` yet. A
+            // linearizable read makes the server catch up first.
             Err(error) if error.code() == "not_yet" => {
                 self.client.call(build_request(Consistency::Linearizable)?).await?
             }

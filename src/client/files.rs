@@ -1,6 +1,9 @@
 //! The calls that act on existing files: append, copy, rename, delete, and reading or setting
 //! metadata. The helpers that build their requests, with preconditions and fencing tokens, are here
 //! too.
+//!
+//! A request that an older server may not know goes through `call_recent_route` instead of `call`.
+//! That method reports the refusal of such a server as `needs_upgrade`.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -53,7 +56,9 @@ impl Client {
         let request = self.action_request(name, "/append").await?;
         let request = self.with_precondition(request, name, precondition).await?;
 
-        // Pinning hashes a local file first, so that the upload fails if the file changes.
+        // `pinned` hashes a local file first, so that the upload fails if the file changes.
+        // `Content::explain` turns that failure into `Error::Conflict`. The meter counts the bytes
+        // sent, for `progress`.
         let meter = Meter::default();
         let request = request.content(&content.pinned().await?, &meter);
         let answer = meter.report(progress, self.call(request)).await.map_err(Content::explain)?;
@@ -98,6 +103,8 @@ impl Client {
         let parameters = [
             ("from", Some(valid_name(from)?.to_owned())),
             ("from_version", version),
+            // `given` keeps the server from copying the source's attributes, even if the caller's
+            // attributes are empty.
             ("attributes", attributes.map(|_| "given".to_owned())),
         ];
         let target = with_query(&format!("{COPY}{}", encode_path(valid_name(to)?)), &parameters);
@@ -117,6 +124,8 @@ impl Client {
     /// If a copy takes long, looks up the size of its source and stores it in `size`. The server
     /// verifies the whole source first, so the size determines how long to wait. Never returns.
     async fn look_up_size_later(&self, name: &str, size: &AtomicU64) -> Infallible {
+        // Most copies finish during this pause, which saves the lookup. The pause is a quarter of
+        // the time after which the copy's attempt would time out.
         sleep(self.silence() / 4).await;
         if let Ok(file) = self.stat(name, None, Consistency::Linearizable).await {
             size.store(file.size, Ordering::Relaxed);
@@ -231,10 +240,14 @@ impl Client {
     /// Deletes up to 1,000 files from a listing in one step. A file that has changed since it was
     /// listed is kept.
     ///
-    /// The files are normally compared by the S3 ETags that derive from their versions. However, a
-    /// file can have an explicit S3 ETag, which stays the same when the file is uploaded again. If
-    /// any of the files has one, their versions are compared instead. In that case there may be at
-    /// most [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and none is deleted if one has changed.
+    /// How a change is detected depends on the S3 ETags of the files:
+    ///
+    /// - Normally, a file's S3 ETag derives from its version, so the server compares the ETags. It
+    ///   decides about each file separately.
+    /// - A file can also have an explicit S3 ETag, which stays the same when the file is uploaded
+    ///   again. If any of the files has one, the server compares only their versions. In that case
+    ///   there may be at most [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and none is deleted if
+    ///   one has changed.
     ///
     /// # Errors
     /// Fails for the same reasons as [`delete_each`](Self::delete_each). Servers up to release

@@ -2,7 +2,8 @@
 //!
 //! A background task, the `Keeper`, renews the lock and tells the guard when it is lost. The lock
 //! is lost when the cluster reports that it is gone, or when its deadline passes without a
-//! confirmed renewal. The engine's `Tenure` computes that deadline and the times of the renewals.
+//! confirmed renewal. The engine's `Tenure` says how long the lock is certain to be held. It
+//! computes that deadline and the times of the renewals from the lock's time to live (TTL).
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -179,8 +180,9 @@ impl Keeper {
     /// The body of the renewal task. `abandoned` receives a message if the guard is abandoned, and
     /// closes if the guard is dropped.
     async fn run(self: Arc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
-        // A renewal waits `hedge_delay` for one server before it asks the next server, too. Keep
-        // the delay short, so that several servers can be tried before the deadline.
+        // A renewal waits `hedge_delay` for one server before it asks the next server, too. The
+        // delay is the time within which a healthy server answers (`probe::PROMPT`). With a short
+        // TTL it is less, so that six servers can be tried before the deadline.
         let time_for_renewal = tenure.deadline().duration_since(tenure.renew_at());
         let hedge_delay = probe::PROMPT.min(time_for_renewal / 6);
         let on_renewed = |new: Tenure| self.state.send_modify(|it| it.extend(new.deadline()));
@@ -189,8 +191,11 @@ impl Keeper {
         let keep = async {
             let loss = tokio::select! {
                 biased;
+                // `keep` calls `renew` whenever a renewal is due, until it finds the lock lost.
                 loss = tenure.keep(|| self.renew(hedge_delay), on_renewed) => loss,
+                // The cluster reports between two renewals that the lock is gone.
                 () = self.until_gone() => Loss::Gone,
+                // The deadline that the guard sees has passed.
                 loss = self.lost() => loss,
             };
             self.state.send_modify(|it| it.loss = Some(loss));
@@ -245,7 +250,8 @@ impl Keeper {
                 Err(error) => log::debug!("the lock `{}` was not renewed: {error}", self.name),
             }
 
-            // Give up once no other attempt is running. The next renewal starts at the next server.
+            // This attempt has failed. If no other attempt is running, so has the renewal, and
+            // `Tenure::keep` starts another one. That one begins at the next server.
             idle.push_back(server);
             if attempts.is_empty() {
                 self.client.prefer_server(idle[0]);

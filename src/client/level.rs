@@ -87,5 +87,6 @@ fn of_old_server(status: &Status) -> ClusterLevel {
         let level = if member.id == status.id { Some(1) } else { None };
         MemberLevel::new(member.id, level, member.connected)
     });
+    // Both the cluster's level and the highest level that this server supports are 1.
     ClusterLevel::new(1, 1, members.collect())
 }

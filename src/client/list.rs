@@ -49,8 +49,8 @@ impl Client {
             prefix: prefix.to_owned(),
             is_one_level: false,
             consistency,
-            // Start just before the prefix, and filter in the client. Unlike the parameter
-            // `prefix`, this works with servers of every release.
+            // Older servers do not know the query parameter `prefix`. So start the listing just
+            // before the prefix, and filter the names in the client.
             after: lower_bound(prefix),
             is_finished: false,
             indices: None,
@@ -80,9 +80,9 @@ impl FileList<'_> {
     pub async fn next_page(&mut self) -> Result<Option<ListPage>, Error> {
         while !self.is_finished {
             let mut page = self.request_page(self.consistency).await?;
-            // A stale listing may continue at a server that lags behind the previous one, or is
-            // still empty. Repeat the request as a linearizable read in that case, so that the
-            // listing does not go back in time.
+            // With stale reads, this page may come from a server that lags behind the server of the
+            // previous page, or that has no data yet. Repeat the request as a linearizable read in
+            // that case, so that the listing does not go back in time.
             if self.consistency == Consistency::Stale
                 && self.indices.is_some_and(|(_, latest)| page.index < latest)
             {

@@ -96,6 +96,7 @@ impl Client {
     /// Waits until a lock has a holder other than the `known` one, for example to observe an
     /// election. A holder that releases the lock before this call reads it is missed.
     pub async fn next_holder(&self, name: &str, known: Option<LockToken>) -> Result<Holder, Error> {
+        // Use the connections that are reserved for locks, because the wait may be long.
         let client = self.for_locks();
         if let Some(known) = known {
             client.until_gone(name, known).await?;
@@ -116,6 +117,7 @@ impl Client {
     /// Waits until the lock `name` is no longer held with this token.
     pub(super) async fn until_gone(&self, name: &str, token: LockToken) -> Result<(), Error> {
         loop {
+            // The server delays its response for up to `LONG_POLL` while the token holds the lock.
             let request = Request::get(target(name)?).if_lock(token).waiting(LONG_POLL);
             match self.ask_holder(name, request.continuing(true)).await {
                 Err(error) if error.code() == "lock_lost" => return Ok(()),
@@ -150,10 +152,12 @@ impl Client {
             let left = wait.saturating_sub(began.elapsed());
             let mut request =
                 Request::keyed(Method::PUT, &target).text(value).continuing(was_answered);
+            // A client from `if_lock` acquires this lock only while it holds that other lock.
             if let Some(fence) = self.fence {
                 request = request.if_lock(fence);
             }
             match client.ask_holder(name, request.waiting(left.min(LONG_POLL))).await {
+                // The lock was granted. Check that it has not expired since.
                 Ok(Holder { token, .. }) => {
                     let confirmed = client.confirm_tenure(token, ttl, sent).await;
                     if let Some(tenure) = confirmed.map_err(outage_as_unknown)? {
@@ -183,6 +187,7 @@ impl Client {
         sent: Instant,
     ) -> Result<Option<Tenure>, Error> {
         let mut tenure = Tenure::new(ttl, sent);
+        // A tenure is fresh until its first renewal is due.
         let mut is_usable = tenure.is_fresh();
         while !is_usable {
             let renewal_sent = Instant::now();

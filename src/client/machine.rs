@@ -1,5 +1,5 @@
 //! The calls that read and raise the version of a custom state machine. They go to the admin port
-//! of a node, not to a file server.
+//! of a *node*, which is a server that runs such a state machine instead of the file store.
 
 use super::api::{MACHINE, MACHINE_UPGRADE, MachineVersions, NewVersion};
 use super::call::Client;
@@ -31,6 +31,7 @@ impl Client {
     /// Sends a request to the first server that is new enough to know its route.
     pub(super) async fn call_node(&self, request: impl Fn() -> Request) -> Result<Answer, Error> {
         for _ in self.endpoints() {
+            // `slow` lets a server that is alive take the whole timeout before it responds.
             match self.call(request().slow()).await {
                 Err(error) if error.code() == "no_such_route" => self.skip_server(),
                 answer => return answer,

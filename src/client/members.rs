@@ -85,9 +85,14 @@ impl Client {
     }
 }
 
-/// Sorts the most reliable status first. The least reliable comes from a server that has started
-/// with an empty disk (`recovering`) and knows no leader, because such a server knows only the
-/// initial members.
+/// Sorts the most reliable status first. The criteria are, in order of priority:
+///
+/// 1. The server is informed. A server that has started with an empty disk (`recovering`) and knows
+///    no leader is not, because it knows only the initial members.
+/// 2. It has a higher term.
+/// 3. It knows a leader.
+/// 4. It is the leader.
+/// 5. It has a later configuration of the members.
 fn sort_by_reliability(answers: &mut [(Endpoint, Status)]) {
     answers.sort_by_key(|(_, status)| {
         let knows_leader = status.leader.is_some();
@@ -200,7 +205,7 @@ pub impl Client {
             return Ok(Some(format!("S{new} is catching up")));
         }
 
-        // Wait until the new server is connected.
+        // Check that `old` is plausible, and wait until the new server is connected.
         Self::check_replacement(&status, old)?;
         let checkup = self.checkup().await?;
         if !checkup.connected.contains(&new) {

@@ -39,8 +39,9 @@ impl Procedure {
     }
 
     /// Returns the procedure for restoring `backup`. `point` is the ID of its restore point, if it
-    /// comes from the archive. The procedure's name depends only on the file names, so any later
-    /// restore of the same names finishes it.
+    /// comes from the archive. The procedure's name depends only on the names of the backup's
+    /// files. So a later restore of the same files finishes the procedure, even from another
+    /// backup.
     pub fn of_restore(client: &Client, backup: &Backup, point: Option<&str>) -> Self {
         let mut hasher = blake3::Hasher::new();
         for file in &backup.files {
@@ -71,6 +72,8 @@ impl Procedure {
 
     /// Writes the record. If the cluster refuses it, creates a marker unless one exists. Errors are
     /// ignored, because they must not stop the command.
+    ///
+    /// `failures` is the number of failures that the command has had, which is 0 when it starts.
     async fn record(&self, failures: u64) {
         let mut procedure = self.record.clone();
         procedure.failures = failures;
@@ -80,6 +83,7 @@ impl Procedure {
             return;
         }
 
+        // The cluster has refused the record, so fall back to a marker.
         let lacks_marker = self.client.uploads(&self.marker()).await.is_ok_and(|it| it.is_empty());
         if lacks_marker {
             let mut marker = self.marker();
@@ -109,6 +113,7 @@ impl Procedure {
     }
 
     async fn send(&self, update: ProcedureUpdate) -> Result<(), Error> {
+        // Restores have a route of their own, which does not require the role `admin`.
         let is_restore = self.record.name.starts_with(RESTORE_PROCEDURE);
         let request = Request::idempotent(if is_restore { RESTORES } else { PROCEDURES });
         self.client.call_recent_route(request.json(&update)).await?.without_content()

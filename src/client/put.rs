@@ -1,11 +1,17 @@
 //! Stores files, either in one request or as a multipart upload that can be resumed.
 //!
-//! Resuming needs no local state. The client recognizes an interrupted upload by its name, its
-//! attributes and the hash of its first part. If the upload has no part yet, the client looks for
-//! its *mark*: a fingerprint of the content that is embedded in the upload ID. An uploaded part is
-//! reused only if its hash matches the current content at that offset.
+//! A multipart upload splits the content into *pieces*, and sends each in a request of its own. The
+//! cluster stores each piece as a *part*, and joins the parts when the upload is completed.
 //!
-//! Any other upload is left alone, because its client may still be running.
+//! Resuming needs no local state. The client lists the unfinished uploads that have the same name
+//! and attributes, and recognizes its own in one of two ways:
+//!
+//! - If the upload has parts, the first part has the same hash as the first piece.
+//! - If it has no part yet, its ID contains the expected *mark*. The mark is a fingerprint of the
+//!   content, which the client supplies when it begins an upload.
+//!
+//! Any other upload is left alone, because its client may still be running. Within a resumed
+//! upload, a part is reused only if its hash matches that of the corresponding piece.
 
 use http::Method;
 use http::header::CONTENT_TYPE;
@@ -144,8 +150,9 @@ impl Client {
             }
         }
 
-        // Send the content in a single request. Pinning hashes a local file first, so that the
-        // upload fails if the file changes.
+        // Send the content in a single request. `pinned` hashes a local file first, so that the
+        // upload fails if the file changes. `Content::explain` turns that failure into
+        // `Error::Conflict`.
         if let Some(content_type) = &options.guessed_type {
             request = request.header(CONTENT_TYPE, content_type);
         }
@@ -158,7 +165,8 @@ impl Client {
         };
         let answer = answer.map_err(Content::explain)?;
 
-        // Verify that the server has stored these bytes under this name.
+        // Verify that the server has stored these bytes under this name. `answer.sent` is the hash
+        // of the request body.
         let stored: FileInfo = answer.json()?;
         check_name(&answer, &stored.name, name)?;
         if stored.hash != Some(answer.sent.to_string()) {
@@ -193,6 +201,7 @@ impl Client {
         // Sends the parts that are not among those already `sent`, and completes the upload.
         let send_and_complete = async |upload: &Upload, sent: &[Part], precondition| {
             // Hash all pieces before sending any, so that the parts are of one version of the file.
+            // A pinned piece remembers its hash, and cannot be sent if its bytes have changed.
             let mut pinned = Vec::new();
             for piece in &pieces {
                 pinned.push(piece.pinned().await?);
@@ -241,7 +250,8 @@ impl Client {
             }
             // A reused part's hash shows what was sent, not that the stored data is still intact,
             // so have the server verify the file. An error from that check is ignored, because the
-            // token may lack read access.
+            // token may lack read access. If the file is corrupted, upload it again, and replace
+            // only the version that was just stored.
             Ok(file) if has_old_parts && self.finds_corruption(&file).await.unwrap_or(false) => {
                 start_over(Precondition::Version(file.uuid, file.revision)).await
             }

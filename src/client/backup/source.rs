@@ -58,9 +58,10 @@ impl BackupSource {
         &self.manifest.backup
     }
 
-    /// Disables the backup's expiry rules under which one of its files has expired at the time
-    /// `now`. Otherwise those rules would delete the files right after the restore. Returns the
-    /// names of the affected buckets.
+    /// Keeps old files from being deleted right after the restore. A backup includes the expiry
+    /// rules of its buckets, and some of its files may be past their expiry date at the time `now`.
+    /// This method disables the rules that would delete such a file, and returns the names of the
+    /// affected buckets.
     pub fn keep_expired_files(&mut self, now: Timestamp) -> Vec<String> {
         Vec::from_iter(self.manifest.disable_due_rules(now))
     }

@@ -1,10 +1,18 @@
 //! Writes and reads a backup as a tar file, which can go through a pipe.
 //!
-//! Format 1 has these entries, in this order: `format` with the line `jangada-archive-1`, each
-//! content as `contents/HASH`, and `manifest.json`. So `tar -x` extracts it to a backup directory,
-//! and a truncated tar file has no manifest. A backup makes another pass over the files if they
-//! change while it runs. The output is append-only, so it may include contents from earlier passes
-//! that the manifest does not list. The manifest has its own format version.
+//! Format 1 has these entries, in this order:
+//!
+//! 1. `format`, with the line `jangada-archive-1`.
+//! 2. `contents/HASH` for each *content*, which is the data of a saved file. Files with the same
+//!    data share one entry.
+//! 3. `manifest.json`, the *manifest*, which lists the saved files with the hashes of their
+//!    contents. It has its own format version.
+//!
+//! A backup directory uses the same paths, so `tar -x` turns the tar file into one. The manifest
+//! comes last, so a truncated tar file has none, and cannot pass for a complete backup.
+//!
+//! A backup makes another pass over the files if they change while it runs. The output is
+//! append-only, so it may include contents from earlier passes that the manifest does not list.
 //!
 //! In this file, "archive" means the tar file, not the cluster's continuous archive.
 
@@ -85,8 +93,9 @@ impl Client {
         };
         thread::Builder::new().name("jangada-archive".to_owned()).spawn(write).map_err(failed)?;
 
-        // Download and queue the contents, and then the manifest. Dropping `writer` at the end
-        // closes the queue, which ends the thread.
+        // `Client::gather` downloads the contents, passes each to `writer`, and returns the
+        // manifest, which is queued last. Dropping `writer` at the end closes the queue, which ends
+        // the thread.
         let gather = async {
             let writer = Writer { entries, written: Mutex::default() };
             let gathered = self.gather(&writer, consistency, progress).await?;
@@ -153,6 +162,7 @@ fn write_archive(mut out: impl Write, entries: impl Iterator<Item = Entry>) -> i
         bytes.rewind()?;
         write_entry(&mut out, &path, size, bytes)?;
         if path == MANIFEST {
+            // The end-of-archive marker is two blocks of zeros.
             out.write_all(&[0; 2 * BLOCK as usize])?;
         }
     }
@@ -213,7 +223,8 @@ pub impl BackupSource {
         let failed = |error| Error::Local { what: what.to_owned(), error };
 
         // Get a file that can be read again: the input itself, or a copy if the input is a pipe.
-        // `start` is the offset at which the archive begins in that file.
+        // `start` is the offset at which the archive begins in that file. `Tee` makes the copy
+        // while `check` reads the pipe.
         let (file, start, found) = if file.metadata().map_err(failed)?.is_file() {
             let start = (&file).stream_position().map_err(failed)?;
             let found = check(&file, what);
@@ -267,9 +278,11 @@ fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error>
     Ok((manifest, contents))
 }
 
-/// Reads an archive to its end. After a corrupted header, the scan resumes at the next valid
-/// header. That header may be inside a backed-up file that is itself a tar file, so end-of-archive
-/// markers are ignored from then on.
+/// Reads an archive to its end, and collects its manifest and the locations of its contents.
+///
+/// One corrupted header should not make all later entries unreadable, so the scan resumes at the
+/// next valid header. That header may be inside a backed-up file that is itself a tar file, and has
+/// an end-of-archive marker of its own. Such markers are therefore ignored after a corruption.
 fn scan(input: impl Read) -> io::Result<Found> {
     let mut input =
         Counted { from: BufReader::with_capacity(64 << 10, input), at: 0, has_ended: false };
@@ -277,7 +290,8 @@ fn scan(input: impl Read) -> io::Result<Found> {
 
     // Each iteration reads entries up to the next block that is not a valid header. After a
     // corrupted header, that entry's data is thus skipped one block per iteration. The search for a
-    // valid header gives up once it has skipped more bytes than the largest file can have.
+    // valid header begins at the offset `valid_until`, and gives up once it has skipped more bytes
+    // than the largest file can have.
     let mut valid_until = 0;
     while input.at - valid_until <= Capacity::default().file_bytes {
         let start = input.at;
@@ -329,8 +343,8 @@ impl Found {
         // At worst, each pass of a backup writes a new content for every file of a full store.
         let most_entries = Capacity::default().files as usize * PASSES as usize;
 
-        // The entries are read raw, because the library would read a long name of any size into
-        // memory.
+        // A tar file stores a long name in an extra entry, which the `tar` crate would read into
+        // memory whatever its size. `raw` makes the crate return such entries uninterpreted.
         for entry in tar::Archive::new(input).entries()?.raw(true) {
             let mut entry = entry?;
             self.entries += 1;

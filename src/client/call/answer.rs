@@ -97,6 +97,7 @@ impl Answer {
         };
         match self.header("content-type").and_then(|it| it.split(';').next()).map(str::trim) {
             Some(found) if found.eq_ignore_ascii_case(expected) => Ok(()),
+            // A file's content may also arrive as blocks, each followed by a hash.
             Some(blocks::MEDIA_TYPE) if wanted == Media::Content => Ok(()),
             None if may_be_missing => Ok(()),
             found => {
@@ -167,6 +168,8 @@ impl Answer {
                 return Err(format!("the response has more than {MAX_ANSWER} bytes"));
             }
             body.extend_from_slice(&bytes);
+
+            // Enforce `MIN_RATE`, with a grace period of one idle timeout.
             let time_allowed =
                 self.idle_timeout + Duration::from_secs(body.len() as u64 / MIN_RATE);
             if began.elapsed() > time_allowed {
@@ -210,8 +213,10 @@ impl Answer {
         let mut refusal =
             Refusal::with_headers(self.status.as_u16(), self.response.headers(), &self.body);
 
-        // Replace the messages of two errors whose real cause the server cannot know: a path prefix
-        // in the endpoint that no proxy has stripped, and a fenced request to an old server.
+        // The server cannot know the real cause of two errors, so replace their messages:
+        // - The endpoint has a path prefix, and no proxy has stripped it from the request.
+        // - The change is conditional on a lock, and so has the parameter `fenced`. A server that
+        //   predates locks rejects that parameter as unknown.
         let path = self.endpoint.path();
         if refusal.code == "no_such_route" && !path.is_empty() {
             refusal.detail = format!(

@@ -1,6 +1,9 @@
 //! Checks that the cluster's bootstrap ID stays the same during an operation that takes several
 //! requests. Log indexes, and therefore the positions of listings and watches, are meaningless once
 //! the cluster has been bootstrapped again.
+//!
+//! The *bootstrap ID*, which the code calls `founding`, distinguishes two clusters that were
+//! started from the same configuration. Servers send it in a response header.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,7 +27,7 @@ const BOOTSTRAP_ID: &str = "x-jangada-founding";
 
 /// Returns whether a response comes from a server that has not joined a cluster yet. Such a server
 /// is empty, which is the initial state of every cluster, so it is compatible with any bootstrap
-/// ID.
+/// ID. Its responses have no bootstrap ID, and report the log index 0.
 pub(super) fn is_before_bootstrap(answer: &Answer) -> bool {
     answer.header(BOOTSTRAP_ID).is_none() && answer.number("x-jangada-index") == Some(0)
 }

@@ -45,6 +45,7 @@ impl Directory {
     /// is discarded if `from` has never appeared in such a list: the client then reaches the
     /// cluster through a tunnel or a load balancer, and cannot use the members' own addresses.
     pub(super) fn learn(&mut self, from: &Endpoint, addresses: &str) {
+        // `sibling` turns an address into an endpoint with the same scheme as `from`.
         let members: Vec<_> =
             addresses.split(',').take(MAX_MEMBERS).filter_map(|it| from.sibling(it)).collect();
         for (endpoint, was_member) in self.current.iter().zip(&mut self.was_member) {

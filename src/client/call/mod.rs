@@ -4,7 +4,8 @@
 //!
 //! A *change* is a request that modifies the cluster. A change is *in doubt* if a server may have
 //! received it, but no response has told its outcome. A *probe* is a `GET /livez` over a new
-//! connection, which shows whether a server still responds at all.
+//! connection, which shows whether a server still responds at all. A *long poll* is a request that
+//! the server answers only after an event or a time limit, such as a request that waits for a lock.
 //!
 //! A request passes through these methods, from the outermost to the innermost:
 //!
@@ -156,7 +157,8 @@ struct Activity {
 struct PendingRequest {
     request: Request,
     began: Instant,
-    /// The progress of the current attempt, or `None` between attempts.
+    /// The progress of the current attempt, or `None` between attempts. Its *last activity* is the
+    /// time at which the attempt began, or last sent a piece of an upload.
     state: Mutex<Option<Arc<AttemptState>>>,
     /// Why an earlier attempt failed.
     retry_reason: Mutex<Option<String>>,
@@ -177,8 +179,11 @@ struct PendingGuard<'a> {
 /// ends earlier if a probe shows that the server hangs.
 const SILENCE: Duration = Duration::from_secs(8);
 /// The lowest rate, in bytes per second, at which a server that answers probes is expected to
-/// replicate an upload. Kernels and proxies buffer megabytes of the upload, so the client sees no
-/// progress in the meantime. If replication really stalls, the server reports an error.
+/// replicate an upload.
+///
+/// Kernels and proxies buffer megabytes of an upload, so the client sees no progress while the
+/// server works through them. This rate determines how long the client tolerates that: for example,
+/// 256 s once it has sent 1 MiB. If replication really stalls, the server reports an error.
 const SLOWEST_CLUSTER: u64 = 4096;
 /// The lowest rate, in bytes per second, at which a server is expected to verify stored bytes.
 const SLOWEST_DISK: u64 = 1 << 20;
@@ -264,8 +269,8 @@ impl Client {
         Self { fence: Some(token), ..self.clone() }
     }
 
-    /// Returns a clone whose requests are marked as part of a restore. A cluster whose data is
-    /// missing serves only such requests.
+    /// Returns a clone whose requests are marked as part of a restore. A cluster that has started
+    /// empty, although its archive has data, waits for a restore and serves only such requests.
     pub(super) fn for_restore(&self) -> Self {
         Self { is_restoring: true, ..self.clone() }
     }
@@ -410,7 +415,8 @@ impl Client {
                 }
             }
 
-            // Count the failure, and give up if no retry can help.
+            // Count the failure, and give up if no retry can help. Otherwise update `pending`, from
+            // which `is_in_doubt` and `waiting_for` read the state of this request.
             tries.record_failure(failure.kind, state.last_activity().elapsed());
             if tries.is_permanent(failure.kind) {
                 return Err(tries.give_up(endpoint, failure.error));
@@ -419,6 +425,7 @@ impl Client {
             *locked(&pending.state) = None;
 
             // Move on to the next server, with a pause after each round over all servers.
+            // `check_retry` ends the loop if another attempt is useless, or the time is up.
             next_server = self.server_after(next_server);
             next_server = self.choose_server(&pending.request, next_server).await;
             let pause =
@@ -470,9 +477,11 @@ impl Client {
         self.next_server.store(server, Relaxed);
     }
 
-    /// Chooses the server for an attempt, which is normally `server`. A request that is unsafe to
-    /// repeat cannot be retried elsewhere if its server hangs. It therefore goes to the first
-    /// server, from `server` on, that answers a probe.
+    /// Chooses the server for an attempt, which is normally `server`.
+    ///
+    /// The exception is an `Unkeyed` request, which has no idempotency key and is unsafe to repeat.
+    /// It cannot be retried elsewhere if its server hangs. It therefore goes to the first server,
+    /// from `server` on, that answers a probe within the short timeout `probe::PROMPT`.
     async fn choose_server(&self, request: &Request, mut server: usize) -> usize {
         if request.idempotency == Idempotency::Unkeyed && self.endpoints.len() > 1 {
             for _ in self.endpoints() {
@@ -513,8 +522,8 @@ impl Client {
             locked(&self.directory).learn(endpoint, members);
         }
 
-        // If the body of an error cannot be read, its status decides whether the change may have
-        // been applied.
+        // Turn an error response into a refusal. If its body cannot be read, the status alone
+        // decides whether the change may have been applied.
         if !answer.status.is_success() {
             let status = answer.status.as_u16();
             let refusal = answer.refusal().await.map_err(|reason| {
@@ -594,7 +603,8 @@ impl Client {
                 (FailureKind::MaybeApplied, reason)
             }
             () = self.until_silent(endpoint, request, state, deadline) => {
-                // If the whole request was sent, the server may have applied it.
+                // A request is "cut short" if part of its upload is still unsent. Any other request
+                // may have reached the server in full, so the server may have applied it.
                 if !request.is_cut_short(state) {
                     let endpoint = endpoint.clone();
                     let within = began.elapsed();
@@ -602,9 +612,10 @@ impl Client {
                     return Err(AttemptError::new(FailureKind::MaybeApplied, error));
                 }
 
-                // The upload has stalled. Some proxies never send `100 Continue` (RFC 9110, section
-                // 10.1.1). If the upload was waiting for that and the server is alive, the next
-                // attempt sends the content without waiting.
+                // The upload has stalled. A large upload "asks first": it holds its content back
+                // until the server responds with `100 Continue`. Some proxies never send that
+                // response (RFC 9110, section 10.1.1). So if nothing was sent although the server
+                // is alive, the next attempt sends the content without asking.
                 let awaits_continue = request.asks_first() && state.sent() == 0;
                 if awaits_continue && self.prober().answers(endpoint, probe::PROMPT).await {
                     request.stop_asking();
@@ -629,8 +640,8 @@ impl Client {
         // Most responses arrive within this time, so most requests cause no probe.
         sleep(probe::PROMPT).await;
 
-        // Do not probe if the server has shown that it is alive by accepting the upload, or if the
-        // request could not move to another server anyway.
+        // Do not probe if the server has shown that it is alive by responding with `100 Continue`
+        // (`is_taken`), or if the request could not move to another server anyway.
         let can_fail_over = request.idempotency != Idempotency::Unkeyed && self.endpoints.len() > 1;
         if request.is_taken(state) || !can_fail_over {
             return pending().await;
@@ -664,7 +675,8 @@ impl Client {
             idle_since = idle_since.max(poll_end);
         }
 
-        // The time by which even a slow disk has verified the stored data that the request reuses.
+        // A request such as a copy reuses stored data, which the server verifies before it
+        // responds. This is the time by which even a slow disk has finished that.
         let verified_by = || {
             let seconds = request.reused_bytes.load(Relaxed) / SLOWEST_DISK;
             state.last_activity() + Duration::from_secs(seconds)
@@ -681,8 +693,13 @@ impl Client {
                 continue;
             }
 
-            // The server may be silent because it is replicating or verifying data. Keep waiting if
-            // that is plausible and it responds to a probe.
+            // A silent server may just be busy. Keep waiting if it responds to a probe, and one of
+            // these explains its silence:
+            // - It may still be replicating the bytes that were sent.
+            // - It may still be verifying the stored data that the request reuses.
+            // - The request is marked as slow, and its upload has begun. No time limit applies.
+            // - The request is marked as slow, or makes the server hash a content before it
+            //   responds, and the deadline has not passed.
             let may_be_replicating = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER;
             let is_busy = may_be_replicating
                 || Instant::now() < verified_by()
@@ -784,6 +801,9 @@ impl Client {
         let state = guard.pending.begin_attempt(endpoint);
         let answer = self.attempt(endpoint, &guard.pending.request, &state, deadline).await;
         guard.is_finished = true;
+
+        // Report an unknown outcome if a change may have been applied. An error response is passed
+        // on as it is.
         answer.map_err(|AttemptError { error, kind }| match error {
             Error::Refused(_) => error,
             _ => error.or_unknown(kind == FailureKind::MaybeApplied && is_change),

@@ -14,8 +14,12 @@
 //!   servers that are starting;
 //! - when every server has rejected it permanently.
 //!
-//! Requests state how much time is left, so that a server's error response arrives before the
-//! timeout. A transfer that still makes progress is never cut off.
+//! When the timeout is near, a request tells the server how much time is left, so that the server's
+//! error response arrives before the client gives up. A transfer that still makes progress is never
+//! cut off.
+//!
+//! A *change* is a request that modifies the cluster. A *long poll* is a request that the server
+//! answers only after an event or a time limit, such as a request that waits for a lock.
 
 use std::time::Duration;
 
@@ -91,7 +95,8 @@ impl<'a> RetryState<'a> {
         let unreachable = matches!(kind, FailureKind::Unreachable | FailureKind::Unauthorized);
         self.unreachable = if unreachable { self.unreachable + 1 } else { 0 };
 
-        // A long poll that has reached a server counts as begun, even though it has failed.
+        // A long poll that has reached a server counts as begun, even though it has failed. The
+        // server may have dropped it because of a restart, so the client keeps trying.
         let is_long_poll = self.request.waits_until.is_some();
         self.begun |= is_long_poll && !unreachable;
 
@@ -185,23 +190,28 @@ impl<'a> RetryState<'a> {
         };
         let error = error.or_unknown(self.in_doubt && failure.kind == FailureKind::MaybeApplied);
 
-        // Retry unless no server can be reached, repeating is unsafe, or the time is up.
+        // Retry unless no server can be reached, repeating is unsafe, or the time is up. The
+        // servers count as unreachable once `ROUNDS` rounds are over, and the latest attempt at
+        // each server has failed to reach it or was rejected.
         let all_tried = self.unreachable >= self.servers && self.rounds() >= ROUNDS;
         let none_reachable = all_tried && !self.begun;
         let unsafe_to_repeat = self.request.idempotency == Idempotency::Unkeyed && self.in_doubt;
-        // Even a client that waits for servers to start does so only during an outage. Waiting does
-        // not fix an untrusted certificate or a wrong scheme.
+
+        // A client that waits for servers to start keeps trying, but only if they seem to be down.
+        // Waiting does not fix an untrusted certificate or a wrong scheme.
         let may_be_starting = self.waits_for_servers && error.is_outage();
         let is_hopeless = none_reachable && !may_be_starting;
         if !is_hopeless && !unsafe_to_repeat && self.has_time(pause) {
+            // If this attempt has reached its server, keep its error in case later attempts do not.
             if self.unreachable == 0 {
                 self.last_error = Some(error);
             }
             return Ok(());
         }
 
-        // Give up. If the last server was unreachable or rejected the client, an earlier error
-        // explains more.
+        // Give up. If the last server was unreachable or rejected the client, prefer the error of a
+        // server that was reached: "no leader" explains more than "connection refused". That
+        // earlier error is outdated if no server can be reached any more.
         let earlier = self.last_error.take();
         let error = match earlier {
             Some(earlier) if self.unreachable > 0 && !none_reachable => earlier,
@@ -238,8 +248,9 @@ impl<'a> RetryState<'a> {
             return true;
         }
 
-        // Estimate how long the next attempt takes. After the first round, assume that it takes as
-        // long as the slowest refusal so far, plus an eighth. There are two exceptions:
+        // Avoid an attempt that the deadline would interrupt. After the first round, assume that
+        // the next attempt takes as long as the slowest failure so far, plus an eighth as a margin.
+        // In two cases, the minimum time is enough even then:
         // - An attempt that may resolve an unknown outcome is worth making, and can be faster.
         // - An upload is not interrupted by the deadline while its content is being sent.
         let needed = if first_round || self.in_doubt || self.request.size() > 0 {

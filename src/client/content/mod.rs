@@ -108,6 +108,7 @@ impl Content {
         // A larger one is spooled to a temporary file, within the free space there.
         let spool = || {
             let mut file = tempfile::tempfile()?;
+            // `SMALL` bytes fit in memory, so the limit is never lower, however full the disk is.
             let limit = max_size.min(spare_bytes(&file)).max(SMALL);
             file.write_all(&bytes)?;
             // The file has `SMALL + 1` bytes so far, so the copy takes it to at most `limit + 1`.
@@ -157,6 +158,7 @@ impl Content {
         }
 
         // If an earlier read has pinned the hash, a different hash means that the file has changed.
+        // `check_pass` then fails, and `explain` turns its error into `Error::Conflict`.
         let hash = hasher.finalize();
         self.check_pass(hash).map_err(|error| Self::explain(failed(error)))?;
         Ok(hash)

@@ -2,10 +2,12 @@
 //! stored.
 //!
 //! A *pass* is one complete read of the file. If two passes return the same bytes, the file had
-//! that content at some moment between them. A large file is therefore hashed before it is sent,
-//! which *pins* the hash. The upload is the second pass, and its last piece is sent only if the
-//! data matches the pinned hash. Otherwise the upload stays incomplete, and no server applies it. A
-//! small file is read into memory, and compared with a second pass.
+//! that content at some moment between them. Every file is therefore read twice:
+//!
+//! - A small file is read into memory, and compared with a second pass.
+//! - A large file is hashed before it is sent, and the hash is saved, or *pinned*. The upload is
+//!   the second pass, and its last piece is sent only if the data matches the pinned hash.
+//!   Otherwise the upload stays incomplete, and no server applies it.
 //!
 //! File timestamps are not enough: they miss writes through a memory map, and writes within the
 //! same clock tick.
@@ -96,8 +98,10 @@ impl Content {
         };
         let pinned = Some(self.hash().await?);
 
-        // If the file has grown, its first `size` bytes are the old content only if it was appended
-        // to rather than rewritten. Comparing the first and last page tells the two apart.
+        // The upload sends only as many bytes as the file had when it was opened. If the file has
+        // grown by an append, those bytes are its old content. If it was rewritten with a longer
+        // content, they would be a truncated copy of the new one. To tell the two cases apart,
+        // check whether the first and the last page of the old content are still in place.
         let (size, ..) = opened.status;
         let has_grown = file.metadata().is_ok_and(|metadata| metadata.len() > size);
         if has_grown && !ends(file, size).is_ok_and(|hash| hash == opened.ends) {

@@ -1,8 +1,12 @@
 //! Implements `jangada doctor --dismiss NAME`, which removes a finding that cannot clear by itself.
 //!
-//! Such a finding has one of two sources. An *incident* is recorded locally by one server, so it
-//! must be dismissed at every member. A *procedure* is a multi-step command, such as a restore,
-//! whose record is in the replicated store, so the record is removed only once.
+//! A *finding* is a problem that `jangada doctor` reports. One that must be dismissed has one of
+//! two sources:
+//!
+//! - An *incident* is a past event, such as a disk that lost data. A server records it locally, so
+//!   the dismissal is sent to every member.
+//! - A *procedure* is a multi-step command, such as a restore. Its record is in the replicated
+//!   store, so one request removes it.
 
 use easy_ext::ext;
 use jangada_files::Procedure as Record;
@@ -48,7 +52,8 @@ pub impl Client {
         }
 
         // Remove the replicated record, if there is one. An unfinished procedure has a record, and
-        // so does an incident that concerns the whole cluster.
+        // so does an incident that concerns the whole cluster. `Incident::of_record` recognizes
+        // such an incident by its name. Marking the procedure as finished removes the record.
         let may_have_record =
             finding.code == "unfinished" || Incident::of_record(&Record::new(name)).is_some();
         if may_have_record && self.has_procedure(name).await? {

@@ -2,9 +2,11 @@
 //!
 //! The members automatically reject a removed server's certificate and token file. However, they
 //! cannot invalidate `s3-secret` while applications sign with keys derived from it, and only the
-//! object store can revoke the archive's credentials. A removal is therefore recorded as an
-//! unfinished [`Procedure`], which `jangada doctor` reports until the operator has wiped the disk
-//! or rotated these secrets.
+//! object store can revoke the archive's credentials. So the operator must wipe the disk, or rotate
+//! these secrets.
+//!
+//! As a reminder, a removal is recorded as an unfinished [`Procedure`]. That is a record in the
+//! replicated store, which `jangada doctor` reports until the operator dismisses it.
 
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns `None` if the cluster has neither an S3 port nor an archive. If no server reports its
 /// settings, the secrets are assumed to be exposed.
 pub async fn record_exposure(client: &Client, removed: u64) -> Option<Finding> {
+    // A checkup is a server's health report, which includes its settings.
     if let Ok(checkup) = client.with_timeout(TIMEOUT).checkup().await {
         let is_on = |setting| checkup.shared_settings.get(setting).is_some_and(|it| it != "off");
         if !is_on("s3-secret") && !is_on("archive") {

@@ -1,4 +1,4 @@
-//! Builds the findings of `jangada doctor` for a cluster that has lost the files of its archive.
+//! Builds the findings of `jangada doctor` for a cluster that lacks files which its archive has.
 //!
 //! Servers send a warning in their health reports in two cases:
 //!
@@ -16,6 +16,7 @@ use crate::api::{DATA_MISSING, DATA_MISSING_REMEDY, NOT_RESTORED};
 /// all of them.
 pub(super) fn take_finding(reports: &mut [Report]) -> Option<Finding> {
     let warning = take_warning(reports, DATA_MISSING)?;
+    // The remedy of this warning follows its last semicolon.
     let (problem, remedy) = warning.rsplit_once("; ").unwrap_or((&warning, DATA_MISSING_REMEDY));
     Some(Finding::new("data_missing", &[], problem, remedy))
 }
@@ -24,6 +25,7 @@ pub(super) fn take_finding(reports: &mut [Report]) -> Option<Finding> {
 /// finding for all of them.
 pub(super) fn take_not_restored(reports: &mut [Report]) -> Option<Finding> {
     let warning = take_warning(reports, NOT_RESTORED)?;
+    // The remedy of this warning follows its first semicolon.
     let (problem, remedy) = warning.split_once("; ").unwrap_or((&warning, ""));
     Some(Finding::new("not_restored", &[], problem, remedy))
 }

@@ -84,12 +84,14 @@ fn split_answers(
     let mut reports = Vec::new();
     for member in &status.members {
         match answers.extract_if(.., |(id, _)| *id == member.id).next() {
+            // Check the ID, because another server may have responded at the member's address.
             Some((_, Ok(report))) if report.checkup.status.id == member.id => {
                 reports.push(report);
             }
             // If all members refuse, the problem is the token, and not the cluster. It is
             // limited to some name prefixes, or lacks the necessary role.
             Some((_, Err(error))) if all_forbidden => return Err(error),
+            // The member has sent no checkup. `silence` builds the finding that explains why.
             other => findings.push(rules::silence(
                 member,
                 other.and_then(|(_, answer)| answer.err()),
@@ -107,7 +109,7 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn diagnose(&self) -> Result<Vec<Finding>, Error> {
-        // Ask every member for its checkup.
+        // Ask every member for its checkup. The roster lists the members and their endpoints.
         let roster = self.roster().await?;
         let began = Instant::now();
         let examine = |endpoint| async move {
@@ -116,8 +118,10 @@ impl Client {
                 self.call_once(&endpoint, Request::get(CHECKUP)).await?.json()?;
             let received_ms = began.elapsed().as_millis() as i64;
 
-            // The member read its clock between `sent_ms` and `received_ms` after `began`. Subtract
-            // both, to get bounds for its clock at `began`, which are comparable across members.
+            // Members read their clocks at different moments. To compare them, work out what each
+            // clock showed at `began`. For example, a member reports the time T in a request that
+            // ran from 10 to 30 ms after `began`. At `began`, its clock then showed between
+            // T - 30 ms and T - 10 ms.
             let clock = (checkup.clock_ms - received_ms, checkup.clock_ms - sent_ms);
             Ok(Report { checkup, clock })
         };
@@ -143,8 +147,9 @@ impl Client {
         findings.extend(rules::of_outsiders(&roster, &reports));
         findings.extend(incidents::of_servers(&roster.status, &reports));
 
-        // Only the leader is asked about usage and unfinished procedures. A leader that has sent no
-        // checkup is skipped, because it already has a finding.
+        // Ask the leader how full the store is, and which multi-step commands (procedures) are
+        // unfinished. Skip this if the cluster's data is missing, or if the leader has sent no
+        // checkup. Both cases already have a finding.
         let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);
         if has_data
             && let Some((id, leader)) = leader

@@ -1,5 +1,6 @@
-//! Builds the advice of `jangada doctor` for a cluster that has no leader. Salvaging the wrong
-//! server loses data, so the advice also names every source that may have newer data than the
+//! Builds the advice of `jangada doctor` for a cluster that has no leader. The last resort is to
+//! *salvage* a server, which creates a new cluster from that server's data directory. Salvaging the
+//! wrong server loses data, so the advice also names every source that may have newer data than the
 //! recommended one.
 //!
 //! The inputs are the `Roster`, which lists the members and their endpoints, and one `Report` for
@@ -23,6 +24,7 @@ pub(super) fn finding(roster: &Roster, reports: &[Report]) -> Option<Finding> {
 /// Explains how the cluster can get a leader again. A voter that has lost its disk cannot vote
 /// until a leader has brought it up to date, so starting servers does not always help.
 fn remedy(roster: &Roster, reports: &[Report]) -> String {
+    // A member that is leaving still votes until the membership change is complete.
     let members = roster.status.members.iter();
     let voters =
         members.filter(|it| matches!(it.membership, Membership::Voter | Membership::Leaving));
@@ -108,6 +110,7 @@ fn silent_servers(roster: &Roster, reports: &[Report]) -> Option<String> {
 /// Recommends what to recover from: the `survivor`, which is the responding server with the latest
 /// data, or the archive.
 fn best_source(survivor: Option<&Status>, reports: &[Report]) -> String {
+    // If no server with data has responded, recommend any restore point that a server knows of.
     let Some(Status { id, last_log_index, .. }) = survivor else {
         let mut points = reports.iter().filter_map(|it| it.checkup.last_point.as_ref());
         let restore = match points.next() {
@@ -120,9 +123,9 @@ fn best_source(survivor: Option<&Status>, reports: &[Report]) -> String {
         );
     };
 
-    // Compare the survivor's log with the last restore point. Take that point from the survivor's
-    // own checkup, because only a server with data knows which series of the archive belongs to
-    // its cluster.
+    // Compare the survivor's log with the last restore point. An archive may hold the restore
+    // points of several clusters, and only a server with data knows which are its own cluster's.
+    // So take the point from the survivor's checkup.
     let checkup = reports.iter().map(|it| &it.checkup).find(|it| it.status.id == *id);
     let has_archive =
         checkup.and_then(|it| it.shared_settings.get("archive")).is_some_and(|it| it != "off");

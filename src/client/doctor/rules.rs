@@ -33,8 +33,8 @@ const STARTUP_GRACE_SECONDS: u64 = 10;
 /// Returns the finding for a member that has sent no checkup. `error` is why the request failed, or
 /// `None` if the client had no address at which to ask the member.
 pub(super) fn silence(member: &Member, error: Option<Error>, has_leader: bool) -> Finding {
-    // `connected` and `refusal` are the view of the server that has listed this member. If that
-    // server is connected to the member, then the member is running.
+    // `member` comes from another server's status. If that server is `connected` to the member,
+    // then the member is running. If one of the two refuses the other, `refusal` has the reason.
     let &Member { id, connected, ref refusal, .. } = member;
     let (code, problem, remedy) = match (error, refusal) {
         (Some(error), _) if matches!(error.code(), "unauthorized" | "forbidden") => (
@@ -168,8 +168,9 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     findings.extend(of_clocks(reports));
     findings.extend(differences(&checkups));
 
-    // Report a feature level that all members could exceed. Skip this without a leader: only a
-    // leader can raise the level, and the first leader of a new cluster does so by itself.
+    // Report that the feature level could be raised, if every member supports (`understands`) a
+    // higher one. Skip this without a leader: only a leader can raise the level, and the first
+    // leader of a new cluster does so by itself.
     let all_members_reported = checkups.len() == status.members.len();
     if status.leader.is_some()
         && all_members_reported
@@ -191,8 +192,8 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
 }
 
 /// Returns warnings about the number of voters and their placement on hosts. `voters` has the ID
-/// and the host of each voter. A cluster on the loopback addresses of one host is assumed to be
-/// intentional.
+/// and the host of each voter. Voters on loopback addresses get no warning about their host,
+/// because such a cluster is assumed to run on one host on purpose.
 pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let [(one, _), (other, _)] = *voters {
@@ -237,7 +238,8 @@ pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
     findings
 }
 
-/// Checks one server's readiness, certificates, expiry, snapshots and warnings.
+/// Checks one server: whether it is ready, when its certificates expire, whether it postpones the
+/// expiry of files, whether it can take snapshots, and which warnings it has sent.
 fn of_server(checkup: &Checkup, has_leader: bool) -> Vec<Finding> {
     let id = checkup.status.id;
     let mut findings = Vec::new();
@@ -530,7 +532,8 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
         })
     });
 
-    // An unfinished CA rotation is reported only if all servers agree on the CAs.
+    // Compare the trusted CAs. Only if all servers agree on them is an unfinished CA rotation
+    // reported.
     let authorities = compare(
         "authorities_differ",
         "the set of trusted CAs",

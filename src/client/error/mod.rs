@@ -166,9 +166,11 @@ impl Refusal {
     }
 
     /// Returns whether this refusal proves that the change was never applied, even by an earlier
-    /// attempt whose response was lost. That holds for a refusal that the cluster has recorded as
-    /// the result for the idempotency key. Had an earlier attempt been applied, the cluster would
-    /// have returned that attempt's result instead.
+    /// attempt whose response was lost.
+    ///
+    /// The cluster records the result of a change under its idempotency key, and answers a retry
+    /// with that result. The refusals listed here are such recorded results. Had an earlier attempt
+    /// been applied, the cluster would have returned that attempt's success instead.
     ///
     /// `store_full` does not qualify, because full disks cannot record a refusal. Nor do
     /// `too_large` and `needs_upgrade`, which an older server returns before it checks for an
@@ -215,7 +217,7 @@ pub impl Refusal {
             // Status 421 means that the endpoint is a server's native port, not its HTTP port.
             (_, 401 | 403 | 421) => FailureKind::Unauthorized,
             (_, 408 | 429 | 502 | 503 | 504) => FailureKind::NotApplied,
-            // From a website, or from a proxy that does not pass the request on.
+            // The response comes from a website, or from a proxy that does not pass the request on.
             (code, 300..=499 | 501) if code.starts_with("http_") => FailureKind::Unauthorized,
             _ => FailureKind::Permanent,
         }

@@ -1,10 +1,14 @@
 //! Predicts the outcome of writes without making them, for dry runs and warnings.
 //!
-//! [`Facts`] holds the relevant state of the cluster and the permissions of the token.
-//! `Facts::judge` turns a `PlanRequest` into a `Plan`. The plan has a `Verdict` for each file
-//! (refused, public, expiring), and lists the *obstacles*: the limits and quotas that the writes
-//! would exceed. A token's *scope* is the set of name prefixes that it may use. A bucket's *rules*
-//! are its settings that make files public or let them expire.
+//! A `PlanRequest` describes the intended writes. [`Facts`] holds the relevant state of the
+//! cluster, and the permissions of the access token that would make the writes. From these,
+//! `Facts::judge` computes a `Plan`, which has:
+//!
+//! - a `Verdict` for each file: whether it would be refused, become public, or expire;
+//! - the *obstacles*: the limits and quotas that the writes together would exceed.
+//!
+//! A token's *scope* is the set of name prefixes that it may use. A bucket's *rules* are its
+//! settings that make files public or let them expire.
 
 use jangada_files::{Bucket, BucketSettings, ByteSize, FeatureLevel, FileName, Refusal, Timestamp};
 
@@ -94,7 +98,8 @@ impl Facts {
         self.scope.is_empty() || self.scope.iter().any(|prefix| name.starts_with(prefix))
     }
 
-    /// Returns whether some name with this prefix is in the scope.
+    /// Returns whether some name with this prefix is in the scope. For example, the scope `a/b/`
+    /// overlaps the prefix `a/`, although it does not cover it.
     fn overlaps(&self, prefix: &str) -> bool {
         self.covers(prefix) || self.scope.iter().any(|own| own.starts_with(prefix))
     }
@@ -108,6 +113,8 @@ impl Facts {
         let mut rules = BucketSettings::default();
         rules.public_read = settings.public_read.iter().filter(|it| applies(it)).cloned().collect();
         rules.public_list = settings.public_list.iter().filter(|it| applies(it)).cloned().collect();
+        // Whether files can be made public by their own ACLs is a setting of the whole bucket,
+        // which has the empty prefix.
         rules.public_acls = settings.public_acls && applies("");
         rules.has_public_acl = settings.has_public_acl && rules.public_acls;
         rules.expiry =
@@ -160,7 +167,8 @@ impl Facts {
         }
     }
 
-    /// Returns a message for each limit of the store that `growth` would exceed.
+    /// Returns a message for each limit of the store that `growth` would exceed. `growth` says how
+    /// much the writes add to the store, and may propose new limits to be set before them.
     fn exceeded_limits(&self, growth: &Growth) -> Vec<String> {
         let Some(current) = self.limits else { return Vec::new() };
         let added_bytes = growth.bytes.values().copied().fold(0, u64::saturating_add);
@@ -174,6 +182,7 @@ impl Facts {
 
         let mut exceeded = Vec::new();
         for (name, used, added, limit) in [
+            // This limit applies to each file on its own, so nothing of it is used yet.
             ("file-size", 0, growth.largest, max_file_bytes),
             ("store-size", current.used_bytes, added_bytes, max_store_bytes),
             ("files", current.used_files, growth.files, max_files),
