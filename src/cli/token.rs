@@ -64,6 +64,8 @@ pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
     let failed = |why| failed(format!("jangada token: {why}"));
     reject_mistaken_subcommand(name, roles, file).map_err(failed)?;
     let token = generate(name, &with_prefixes(roles, prefixes), file).map_err(failed)?;
+    // In `jangada token WORD admin`, the user may have meant `admin` as the name of a token, so say
+    // how the arguments were understood.
     if roles == "admin" {
         super::print_error(&format!("created the token `{name}` with the role `admin`"));
     }
@@ -102,6 +104,8 @@ fn reject_mistaken_subcommand(name: &str, roles: &str, file: &Path) -> Result<()
     }
 
     // Suggest the command that the user probably meant. A word that is no known verb is accepted.
+    // `nearest` tolerates a typo or two. Requiring a `v` keeps an ordinary name, such as `remote`,
+    // from counting as a typo of `revoke`.
     let is_misspelled_revoke = verb.contains('v')
         && jangada_script::internal::nearest(&verb, ["revoke"].into_iter()).is_some();
     let intended_verb = if is_misspelled_revoke { "revoke" } else { verb.as_str() };
@@ -173,6 +177,7 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     let mut bytes = Vec::new();
     (&file).take(Tokens::MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     let existing_text = jangada_text::read_from(&bytes[..], Tokens::MAX_FILE_BYTES)?;
+    // `read_from` also decodes UTF-16, but the new line is in UTF-8. Zero bytes reveal UTF-16.
     if bytes.contains(&0) {
         return Err(io::Error::other(
             "cannot append to a token file in UTF-16: save the file as UTF-8",

@@ -1,6 +1,9 @@
-//! `jangada web` serves the laboratory's page on a local port, and opens it in a browser. The page
-//! shows a sandbox, a running cluster, or the black box recordings of servers. What the page shows
-//! is called its *subject*.
+//! `jangada web` serves the laboratory, an interactive view of a cluster, on a local port, and
+//! opens it in a browser. What the page shows is called its *subject*. That is one of:
+//!
+//! - a *sandbox*, which is a simulated cluster, possibly with a scenario or with lessons
+//! - a running cluster
+//! - the *black box* recordings of servers, which hold the inputs to their Raft cores
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};

@@ -59,11 +59,13 @@ fn answer_from_scenario(
     let scenario = Scenario { seed: seed.or(scenario.seed), ..scenario };
     let timeline = Timeline::new(&scenario, path);
 
-    // The question may be about a time after the scenario's last step. `explain_unless` must then
-    // be allowed to run the cluster up to that time.
+    // Run the scenario to its end, and then look for the cause by replaying it.
     let run_and_explain = || {
         let end = timeline.finish()?;
         let at = inquiry.at.map_or(end, |at| Time::default() + at);
+        // `explain_unless` searches until it is cancelled, which never happens here. `&[]` says
+        // that no steps were added to the scenario. The last argument is the present time, and
+        // questions about a later time get no explanation. So pass `at` if it is after the end.
         let is_cancelled = || false;
         explain_unless(&is_cancelled, &timeline, &[], inquiry, end.max(at))
     };

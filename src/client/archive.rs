@@ -52,6 +52,8 @@ pub impl Client {
         // the attempt has succeeded or failed.
         let mut request = PointRequest { ticket: None, resend };
         loop {
+            // `call_recent_route` fails with `needs_upgrade` if the server is too old for this
+            // path.
             let answer =
                 self.call_recent_route(Request::idempotent(ARCHIVE).json(&request)).await?;
             let PointProgress { ticket, status } = answer.json()?;

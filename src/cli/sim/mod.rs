@@ -2,8 +2,10 @@
 //! the seeds that violate a checked property, such as linearizability. It then *shrinks* the
 //! scenario of the first such seed: it searches for a shorter scenario that still fails.
 //!
-//! This file simulates sandboxes. With `--whole`, it hands over to the module `whole`, which
-//! simulates whole server processes.
+//! A seed expands to a *world*: a cluster, its clients and its faults, written as a scenario of
+//! console commands. This file runs each world in a *sandbox*, which is a cluster in one process
+//! with a simulated network and simulated disks. With `--whole`, it hands over to the module
+//! `whole`, which simulates whole server processes.
 
 mod whole;
 
@@ -90,6 +92,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
 
     check_files(arguments).map_err(invalid)?;
+    // The environment can switch on a known bug, to show that the simulation finds it. Refuse a bug
+    // in code that no sandbox runs, because the run could never find it.
     if !whole.whole && whole::enabled_bug().is_some_and(jangada_museum::Bug::needs_whole_server) {
         return Err(invalid(jangada_museum::internal::ONLY_IN_WHOLE_SERVER));
     }
@@ -129,7 +133,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     say(summary(&report, wall_time, jobs));
     save_report(as_json(&report, shrunk.as_ref(), wall_time)).map_err(failed)?;
 
-    // A fault that never happens is a gap in coverage, and fails the run like a violation.
+    // Each enabled kind of fault should happen at least once in every block of a thousand seeds.
+    // `missing` lists the exceptions, each with the first seed of its block. Such a gap in coverage
+    // fails the run like a violation.
     let missing = report.missing(&options);
     for (first, fault) in &missing {
         print_error(&format!(
@@ -269,6 +275,8 @@ fn progress_line(report: &Report, wall_time: Duration) -> String {
     // The lower bound avoids a division by zero.
     let seconds = wall_time.as_secs_f64().max(1e-9);
     let virtual_seconds = tally.virtual_time.as_secs_f64();
+    // A pair is the role of a server, and a kind of message that it receives in that role. Of all
+    // possible `pairs`, `seen` have occurred.
     let (seen, pairs) = tally.coverage();
     format!(
         "{:.0} seeds/s; {virtual_seconds:.0} virtual s, {:.0} a second; faults: {}; {} elections, \
@@ -323,6 +331,7 @@ fn summary(report: &Report, wall_time: Duration, jobs: usize) -> String {
         0 => String::new(),
         worlds => {
             let seeds: Vec<_> = report.undecided.iter().map(u64::to_string).collect();
+            // The report may name fewer seeds than it has counted.
             let more = if seeds.len() as u64 == worlds { "" } else { " and others" };
             let seeds = seeds.join(", ");
             format!("{worlds} not decided to be linearizable or not: seeds {seeds}{more}\n")
@@ -382,7 +391,8 @@ impl WorldArguments {
     }
 }
 
-/// Formats a shrunk scenario as a file, with comments that describe the violation.
+/// Formats a shrunk scenario as a file, with comments that describe the violation. The first line
+/// counts the scenario's *orders*, the commands that act on the cluster, such as `crash 2`.
 fn as_file(shrunk: &Shrunk) -> String {
     let Shrunk { scenario, violation, orders, runs } = shrunk;
     let mut text = format!("# {orders} orders, found in {runs} runs.\n");

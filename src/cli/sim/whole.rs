@@ -155,7 +155,8 @@ impl WholeArguments {
             false
         };
 
-        // Run the seeds. A seed that exceeds the timeout counts as a violation.
+        // Run the seeds. A run in an endless loop cannot be stopped, so `run_seeds` abandons it
+        // after the timeout, and returns its seed. Each such seed counts as a violation.
         let run = move |seed| Ok(arguments.plan(seed).run());
         let hung_seeds =
             run_seeds(batch.seeds.clone(), jobs, SEED_TIMEOUT, run, &mut on_outcome)
@@ -177,6 +178,7 @@ impl WholeArguments {
             && !hung_seeds.contains(seed)
         {
             let shrunk = self.plan(*seed).shrink(violation);
+            // Run the shrunk plan once more, because its violation may differ in the details.
             let ending = describe(&shrunk, shrunk.run().violation.as_ref().unwrap_or(violation));
             say(format!("seed {seed}, shrunk:\n{}{ending}", shrunk.describe()));
             report["shrunk"] = json!({ "steps": shrunk.step_count(), "command": shrunk.command() });

@@ -1,5 +1,7 @@
 //! The JSON types for the status of the archive, and for requesting a restore point from the
-//! leader.
+//! leader. The *archive* is the continuous copy of a cluster in an external object store. A
+//! *restore point* is a full snapshot in the archive, and a *series* is the sequence of restore
+//! points that one cluster wrote.
 //!
 //! Writing a restore point, or *point*, can take longer than one HTTP request, so the client polls.
 //! While the point is unfinished, the leader's `PointProgress` contains a *ticket*, an opaque

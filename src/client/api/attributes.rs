@@ -130,6 +130,7 @@ fn fit_into_a_url(parameters: &[(String, String)]) -> bool {
 /// Returns whether the parameter `type` accepts this content type unchanged. S3 and native clients
 /// can store any text as a content type, and such a text must be sent as `raw_type`.
 fn is_well_formed(content_type: &str) -> bool {
+    // Tests can switch on this known bug, to check that they detect it.
     if is_on(Bug::RestoreRefusesOddType) {
         return true;
     }
@@ -184,6 +185,7 @@ pub fn add_parameter(to: &mut Attributes, name: &str, value: &str) -> Result<boo
 fn unpack(text: &str) -> Result<Attributes, String> {
     let bytes = BASE64.decode(text).unwrap_or_default();
     match postcard::take_from_bytes(&bytes) {
+        // No bytes may be left over after the attributes.
         Ok((attributes, [])) => Ok(attributes),
         _ => Err("the value is not in the packed attribute format of jangada's client".to_owned()),
     }

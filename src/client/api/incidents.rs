@@ -86,7 +86,8 @@ impl Incident {
     /// Decodes an incident that [`record`](Self::record) has encoded. Returns `None` if the
     /// procedure is not an incident.
     pub fn of_record(procedure: &Procedure) -> Option<Self> {
-        // The only digits in the name of an incident are the server's ID.
+        // The only digits in the name of an incident are the server's ID. Some names, such as
+        // `lost-revocations`, mention no server. Their incidents get the ID 0.
         let digits = String::from_iter(procedure.name.chars().filter(char::is_ascii_digit));
         let server = digits.parse().unwrap_or(0);
 

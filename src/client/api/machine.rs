@@ -4,6 +4,9 @@
 //! The program on each member supports the state machine up to some version. The cluster as a whole
 //! applies commands with one *active* version, also called the version *in force*. An upgrade
 //! raises the active version, which requires that all members support the new one.
+//!
+//! If the state machine is a SQLite database, it also has an *edition*: the numbered set of rules
+//! by which it applies log entries.
 
 use easy_ext::ext;
 use serde::{Deserialize, Serialize};

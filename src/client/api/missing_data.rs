@@ -8,8 +8,8 @@
 /// The header that marks the requests of a restore. They are served even while the data is missing.
 pub const RESTORE: &str = "x-jangada-restore";
 
-/// The name prefix of a placeholder multipart upload. While such an upload exists, a restore has
-/// begun and has not finished.
+/// The name prefix of a placeholder multipart upload, which a client begins only to record in the
+/// cluster that a restore is running. While such an upload exists, the restore has not finished.
 pub const RESTORE_MARKER: &str = ".jangada-unfinished-restore-";
 
 /// The text with which a server's error messages begin while the cluster's data is missing. The

@@ -3,6 +3,10 @@
 //! A *procedure* is an operation with several steps, such as a restore. The cluster keeps a record
 //! of it until it has finished. A *revocation* records that an access key or public access was
 //! removed, so that a restore does not bring it back.
+//!
+//! A cluster can inherit revocations when it is restored. In the descriptions of the fields, an
+//! *earlier cluster* is the one whose data was restored. The servers' setting `buckets` makes a
+//! bucket public with an entry `NAME:public`, and an operator can limit that access later.
 
 use jangada_files::{Procedure, Revocation};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,8 @@
 //!
 //! - The *saved* settings are those in the backup. The *present* settings are those in the cluster.
 //! - A bucket's *rules* are its public access and its expiry rules.
-//! - A bucket's *private mark* is a record in its settings that its public access was removed.
+//! - A bucket's *private mark* is a record in its settings that its public access was removed. It
+//!   distinguishes a bucket that was made private on purpose from one that was never public.
 //! - A bucket is *declared public* if the servers' configuration (`buckets`) has made it public.
 //! - `replace` is the restore's option `--replace`, which allows overwriting the cluster's state.
 //!
@@ -19,14 +20,16 @@
 //!
 //! # Interim settings
 //!
-//! Without `replace`, settings that publish or delete files are restored only into a bucket that
-//! has neither settings nor files. A bucket that has files but no settings may have been made
-//! private on purpose. An interrupted restore must not leave a bucket in that ambiguous state, so
-//! the interim settings are already the saved ones. Only the quota is set last, because the saved
-//! files may exceed it.
+//! The interim settings are those that a bucket has while its files are being restored. They leave
+//! out the quota, because the saved files may exceed it. The rest depends on `replace`.
 //!
-//! With `replace`, the interim settings are the present ones, minus the quota and minus the rules
-//! that the saved settings lack. So an old rule cannot publish or delete a restored file.
+//! Without `replace`, the interim settings are already the saved ones, so that an interrupted
+//! restore can be run again. Suppose that the files came first. An interruption would then leave a
+//! bucket with files but no settings. Such a bucket may also have been made private on purpose, so
+//! the second run would refuse to give it settings that publish or delete files.
+//!
+//! With `replace`, the interim settings are the present ones, minus the rules that the saved
+//! settings lack. So a rule that is about to be removed cannot publish or delete a restored file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,6 +63,7 @@ pub(super) struct BucketPlan {
     declared_public: BTreeSet<String>,
     /// The buckets that were made private, and that `replace` makes public again.
     pub(super) republished: Vec<String>,
+    /// Whether the restore may overwrite the cluster's settings.
     replace: bool,
 }
 
@@ -73,6 +77,9 @@ impl BucketPlan {
     /// which this cluster's configuration declares public.
     fn find_declared_public(&mut self, saved: &BTreeMap<String, BucketSettings>) {
         for (name, present) in &self.present {
+            // There are two ways in which an operator may have restricted the saved bucket: by
+            // making it private, or by narrowing the access that the configuration had granted.
+            // Either matters only if the bucket is more public now than it was then.
             let was_limited = saved.get(name).is_some_and(|saved| {
                 (saved.was_made_private() || saved.was_declared_public())
                     && present.grants_more_than(saved)
@@ -96,9 +103,13 @@ impl BucketPlan {
         made_private
     }
 
-    /// Drops the private mark from the `saved` settings of each bucket that already has settings
-    /// here, so that the mark never causes a conflict. If nothing else was saved, this removes the
-    /// bucket from `saved` to leave it alone, unless `replace` is set.
+    /// Keeps a private mark in the backup from counting as a conflict with the cluster's settings.
+    /// For each bucket that has settings in the cluster, this drops the mark from its `saved`
+    /// settings.
+    ///
+    /// If the mark was the bucket's only saved setting, nothing is left to restore, so the bucket
+    /// is removed from `saved`. With `replace` it stays, and its empty settings replace the
+    /// cluster's.
     fn drop_saved_private_marks(&self, saved: &mut BTreeMap<String, BucketSettings>) {
         saved.retain(|name, settings| {
             if !self.present.contains_key(name) {
@@ -128,6 +139,8 @@ impl BucketPlan {
         // With `replace`, keep only those current rules that the final settings have too.
         settings.public_read.retain(|prefix| wanted.lets_everybody_read(prefix));
         settings.public_list.retain(|prefix| wanted.lets_everybody_list(prefix));
+        // The first flag lets the ACL `public-read` take effect. The second says that the bucket
+        // itself has that ACL.
         settings.public_acls &= wanted.public_acls;
         settings.has_public_acl &= wanted.has_public_acl;
         settings.expiry.retain(|rule| wanted.expiry.contains(rule));
@@ -225,6 +238,7 @@ impl BucketPlan {
         let (now, if_expired) = expiry;
         let Some(bucket) = bucket_of(&file.name) else { return };
         let Some(wanted) = self.wanted.get_mut(bucket) else { return };
+        // A bucket that already has the wanted settings is not changed, so its rules stay enabled.
         if if_expired == Expired::Keep && self.present.get(bucket) != Some(wanted) {
             disable_due_rules(wanted, file, now);
         }
@@ -244,12 +258,14 @@ impl Client {
     ) -> Result<BucketPlan, Error> {
         let mut saved = manifest.buckets().clone();
         let mut plan = BucketPlan::default();
+        // If the user wants to keep expired files, disable the saved rules that would delete them.
         if let Some((now, Expired::Keep)) = expiry {
             manifest.disable_due_rules_in(&mut saved, now);
         }
 
         // Without saved settings, the cluster's settings matter only if files go into a bucket, and
-        // the restore either replaces settings or checks expiry rules.
+        // the restore either replaces settings or checks expiry rules. `sound_files` are the saved
+        // files that are intact in the backup.
         let buckets_with_files: BTreeSet<_> =
             manifest.sound_files().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
         let needs_present_settings =
@@ -266,7 +282,8 @@ impl Client {
         plan.find_declared_public(&saved);
 
         // Find the buckets that were made private in this cluster. Only `replace` may publish them
-        // again.
+        // again. A deleted bucket has no settings that could hold a private mark, so the cluster
+        // lists it among its revocations instead.
         let mut made_private = plan.take_private_marks();
         if manifest.has_public_bucket() {
             made_private.extend(self.revocations().await?.buckets);
@@ -274,7 +291,8 @@ impl Client {
 
         plan.drop_saved_private_marks(&mut saved);
         if replace && manifest.has_all_settings() {
-            // A bucket that had files and no settings in the backup must lose its present settings.
+            // The backup has the settings of all buckets, so a bucket without an entry had none. If
+            // the backup has files in such a bucket, the bucket must lose its present settings.
             for name in
                 plan.present.keys().filter(|name| buckets_with_files.contains(name.as_str()))
             {
@@ -344,6 +362,7 @@ impl Client {
                 "the bucket already has files, and the saved settings could publish or delete them",
             )),
             Err(error) if !matches!(error.code(), "no_such_file" | "needs_upgrade") => Err(error),
+            // The bucket is empty, it does not exist, or the server is too old to describe it.
             _ => Ok(None),
         }
     }
@@ -377,6 +396,7 @@ impl Client {
                     .files
                     .iter()
                     .filter(|listed| !stored.contains_key(listed.file.name.as_str()));
+                // `planned` extracts the properties that rules depend on. It skips locks.
                 for file in untouched.filter_map(planned) {
                     plan.record_effects(&file, expiry, effects);
                 }
@@ -465,6 +485,7 @@ impl Client {
         for subresource in present.s3_wording.into_keys() {
             change.s3_wording.entry(subresource).or_default();
         }
+        // This call works whether or not the bucket exists.
         self.configure_new_bucket(name, &change).await
     }
 }
@@ -475,6 +496,7 @@ fn has_only_private_mark(mut settings: BucketSettings) -> bool {
     had_private_mark && settings == BucketSettings::default()
 }
 
+/// Returns `settings` with the quota 0, which means none. Invalid settings are returned unchanged.
 fn without_quota(settings: &BucketSettings) -> BucketSettings {
     let mut change = BucketChange::default();
     change.quota = Some(0);

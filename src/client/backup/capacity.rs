@@ -44,6 +44,7 @@ pub(super) fn growth_by(stored: &[&BackupEntry], replaced: &BTreeMap<&str, u64>)
     let mut ranking = Vec::from_iter(added_by_bucket);
     ranking.sort_by_key(|(_, added)| Reverse(*added));
     for (rank, (bucket, added)) in ranking.into_iter().enumerate() {
+        // A top-level folder whose name is too long for a bucket cannot have a quota.
         let is_named = rank < MAX_BUCKETS && bucket.len() <= FileName::MAX_BUCKET_BYTES;
         let name = if is_named { bucket } else { "" };
         let sum = growth.bytes.entry(name.to_owned()).or_default();

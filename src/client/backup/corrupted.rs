@@ -73,9 +73,12 @@ pub(super) struct PresentFile<'a> {
 }
 
 impl Client {
-    /// Asks the cluster to verify the `present` files. Returns a step that overwrites each
-    /// corrupted file, unless that would lose changed attributes. All other files are added to the
-    /// report.
+    /// Asks the cluster to verify the `present` files, and returns the steps that repair them:
+    ///
+    /// - An intact file needs no step, and is counted in the report as present.
+    /// - A corrupted file gets a step that overwrites it with the saved file.
+    /// - A corrupted file whose attributes a user has changed since the backup is reported as
+    ///   failed, because overwriting it would lose that change.
     pub(super) async fn plan_repairs<'a>(
         &self,
         present: Vec<PresentFile<'a>>,
@@ -90,8 +93,6 @@ impl Client {
         for_each_index(present.len(), &verify).await?;
         let corrupted = std::mem::take(&mut *locked(&corrupted));
 
-        // A corrupted file is overwritten only if nobody has changed its attributes since the
-        // backup.
         let mut steps = Vec::new();
         for (PresentFile { entry, listed, lacks }, is_corrupted) in
             present.into_iter().zip(corrupted)
@@ -103,6 +104,7 @@ impl Client {
                     report.losses.push(Loss { name: file.name, lacks, was_present: true });
                 }
             } else if lacks.iter().all(|attribute| !is_chosen(attribute)) {
+                // The file is corrupted, and differs in no attribute that a user chooses.
                 steps.push((entry, Step::Store(Precondition::Version(file.uuid, file.revision))));
             } else {
                 let reason = "the file is corrupted, but its attributes have changed since the \

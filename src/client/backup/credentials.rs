@@ -10,6 +10,10 @@
 //!
 //! The *saved cluster*, or *origin*, is the cluster that the backup was taken from. It may or may
 //! not be the cluster that is being restored.
+//!
+//! The secret of an access key is derived from the servers' setting `s3-secret`, so a restored key
+//! works only if the servers have the same `s3-secret` as before. A token is identified by the hash
+//! of its secret. It was either created through the API, or listed in the servers' *token file*.
 
 use jangada_engine::Consistency;
 use jangada_files::{AccessKey, BearerToken, FeatureLevel};
@@ -24,8 +28,8 @@ use crate::members::ClientMembersExt;
 use crate::rules::judge::needs_level;
 use crate::tokens::ClientScopeExt;
 
-/// A placeholder for the suffix that a server adds to the name of a restored key or token, if that
-/// name is taken.
+/// If the name of a restored key or token is taken, the server adds a suffix to it. The plan cannot
+/// know that suffix, so its predictions show this placeholder.
 const RENAME_SUFFIX: &str = "-restored-XXXX";
 
 /// What [`Client::restore_credentials`] has done.
@@ -51,6 +55,7 @@ pub(super) struct CredentialPlan {
     saved_revocations: Revocations,
     /// The access keys and the public access that the cluster being restored has revoked.
     revocations: Revocations,
+    /// What the cluster being restored can accept.
     cluster: Capabilities,
     /// Messages about changed limits, and about keys that are not sent.
     notes: Vec<String>,
@@ -65,9 +70,10 @@ pub(super) struct CredentialPlan {
 /// The properties of a cluster that decide whether it accepts a key or a token.
 struct Capabilities {
     level: FeatureLevel,
-    /// The fingerprints of the servers' current and previous `s3-secret`. The list is empty without
-    /// an S3 port, and is `None` if the servers do not report their settings.
+    /// The fingerprints (short hashes) of the servers' current and previous `s3-secret`. The list
+    /// is empty without an S3 port, and is `None` if the servers do not report their settings.
     secrets: Option<Vec<String>>,
+    /// Whether the servers require tokens. This is assumed if they do not report their settings.
     has_authentication: bool,
     /// The hash of the token with which the restore runs.
     own_token: Option<String>,
@@ -80,8 +86,8 @@ impl Capabilities {
             return Some(needs_level("an access key", FeatureLevel::ATTRIBUTES).detail);
         }
 
-        // A key works only with the `s3-secret` that it was derived from. That secret's fingerprint
-        // ends in the first two bytes of the key's check value.
+        // A key works only with the `s3-secret` that it was derived from. `key.check` is a hash of
+        // that secret, and a server's fingerprint ends in the first two bytes of the same hash.
         let [first, second, ..] = key.check;
         let matches_key =
             |fingerprint: &String| fingerprint.ends_with(&format!("{first:02x}{second:02x}"));
@@ -102,14 +108,17 @@ impl Capabilities {
 
     /// Returns why the cluster would refuse to add or revoke `token`, or `None` if it would not.
     fn refusal_of_token(&self, token: &BearerToken) -> Option<String> {
+        // A scope limits a token to certain name prefixes. It is stored among the token's roles.
         let has_scope = token.roles.split(',').any(|role| role.starts_with(PREFIX_ROLE));
         if !self.has_authentication {
             Some("token authentication is off: give the servers the setting `tokens`".into())
         } else if self.level < FeatureLevel::BUCKET_SETTINGS {
+            // The level that added bucket settings also added replicated tokens.
             Some(needs_level("a token", FeatureLevel::BUCKET_SETTINGS).detail)
         } else if self.level < FeatureLevel::SCOPES && has_scope && !token.is_revoked {
             Some(needs_level("a token with a scope", FeatureLevel::SCOPES).detail)
         } else if token.is_revoked && self.own_token.as_ref() == Some(&token.hash) {
+            // The restore would revoke the very token that it runs with.
             Some("it is revoked in the backup, so create another token for the restore".into())
         } else {
             None
@@ -230,6 +239,9 @@ impl Client {
         if consistency == Consistency::Stale {
             return Ok(None);
         }
+        // `call_recent_route` fails with `needs_upgrade` if the server is too old for this path.
+        // The `http_` codes stand for responses that are not in jangada's format, such as a
+        // proxy's.
         match self.call_recent_route(Request::get(CREDENTIALS)).await {
             Err(error)
                 if matches!(
@@ -254,6 +266,8 @@ impl Client {
 
     /// Asks the cluster for its capabilities. `present` are the credentials that it has now.
     async fn capabilities(&self, present: &Credentials) -> Result<Capabilities, Error> {
+        // A server's health report, its checkup, has a fingerprint of each setting that all servers
+        // must share. The value for `tokens` is `none` if the server has no token file.
         let settings = if_available(self.checkup().await)?.map(|checkup| checkup.shared_settings);
         let secrets = settings.as_ref().map(|settings| {
             let secrets = ["s3-secret", "s3-previous-secret"].map(|name| settings.get(name));
@@ -286,6 +300,8 @@ impl Client {
         source: &BackupSource,
     ) -> Result<RestoredCredentials, Error> {
         let mut plan = self.plan_credentials(&source.manifest).await?;
+        // Do not infer revocations from missing keys. Only a key with a revocation record stays
+        // revoked.
         let is_origin = false;
         plan.keep_keys_revoked(is_origin);
         self.apply_credentials(plan).await
@@ -310,6 +326,7 @@ impl Client {
         let before: Credentials =
             self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
         let mut limit_notes = Vec::new();
+        // The manifest keeps the limits among the things that a plain restore leaves out.
         let mut limits = manifest.left_out().limits;
         if limits == Some(NewLimits::default()) {
             limits = None;
@@ -352,6 +369,7 @@ impl Client {
         plan: CredentialPlan,
     ) -> Result<RestoredCredentials, Error> {
         let CredentialPlan { saved, before, limits, notes: mut effects, .. } = plan;
+        // A cluster below the level `RECOVERY` cannot record revocations.
         if !plan.saved_revocations.is_empty() && plan.cluster.level >= FeatureLevel::RECOVERY {
             let request = Request::idempotent(REVOCATIONS).json(&plan.saved_revocations);
             self.call(request).await?.without_content()?;
@@ -359,6 +377,8 @@ impl Client {
         if let Some(limits) = limits {
             self.set_limits(&limits).await?;
         }
+        // `on_all_servers` sends the credentials once, and then makes every member reload its
+        // tokens, so that the change takes effect everywhere.
         let refused = self.on_all_servers(self.send_credentials(saved.clone()), None).await?;
 
         // Read the credentials back, to report what has actually changed.
@@ -413,6 +433,8 @@ fn differences(saved: &Credentials, before: &Credentials, after: &Credentials) -
         };
         let is_revoked_in_backup = is_revoked_in(saved)?;
         let was_revoked_before = is_revoked_in(before);
+        // The three values describe the token in the backup, in the cluster before the restore
+        // (`None` if it was unknown there), and in the cluster afterwards. `true` means revoked.
         let effect = match (is_revoked_in_backup, was_revoked_before, token.is_revoked) {
             (_, None, false) => "is accepted again",
             (_, Some(false), true) => "is revoked, as in the backup",

@@ -65,7 +65,8 @@ pub impl Client {
         let local_error = |error: io::Error| Error::local(folder.path(), error);
         let lock = folder.begin()?;
 
-        // Download the contents that an earlier attempt has not already saved intact.
+        // Download the contents that an earlier attempt has not already saved intact. Afterwards,
+        // remove those of files that have been changed or deleted in the meantime.
         remove_corrupted(folder).await.map_err(local_error)?;
         let manifest = self.gather(&Contents(folder), consistency, progress).await?;
         remove_unlisted(folder, &manifest.backup).map_err(local_error)?;
@@ -166,7 +167,8 @@ impl Manifest {
         drop(text);
 
         // Hash each content once. A corrupted or unreadable content affects only the files that
-        // have it, but a permission error fails the whole backup.
+        // have it, but a permission error fails the whole backup. `sound_files` skips the entries
+        // that the parser has found to be invalid.
         let path_of = |hash: &str| folder.path().join(CONTENTS).join(hash);
         let hashes: BTreeSet<_> = manifest.sound_files().map(|entry| entry.hash.clone()).collect();
         let mut intact_sizes = BTreeMap::new();
@@ -181,6 +183,8 @@ impl Manifest {
                 _ => {}
             }
         }
+
+        // Mark each file whose content is not among the intact ones, so that it is not restored.
         let place_of = |hash: &str| path_of(hash).display().to_string();
         manifest.check_contents(|hash| intact_sizes.get(hash).copied(), place_of);
         Ok(manifest)

@@ -47,6 +47,7 @@ use crate::{FileDetails, FileInfo};
 /// One attempt at a backup: a listing of the files, and the passes that download them.
 struct Gathering<'a, T, P> {
     client: &'a Client,
+    /// The directory or tar file that receives the contents.
     target: &'a T,
     consistency: Consistency,
     /// The progress callback. The mutex lets it be shared even if it is only `Send`, and not
@@ -66,8 +67,8 @@ struct Gathering<'a, T, P> {
     has_warned: AtomicBool,
 }
 
-/// How many files are fetched at a time. A second set of as many workers fetches only changed
-/// files.
+/// The number of workers in each of the two sets that download files. One set takes any file, and
+/// the other takes only files that have changed during the pass.
 const WORKERS: usize = 8;
 /// How long to wait for the mirror to reach an index before opening a second watch. An open watch
 /// reports only occasionally that the log has advanced without changes, but a new watch reports
@@ -105,6 +106,7 @@ impl Client {
         // list them again, and keep what has been saved.
         let progress = Mutex::new(progress);
         let failures = AtomicU32::new(0);
+        // `files` carries the progress from one attempt to the next, and finally holds the result.
         let mut files = Files::new();
         let index = loop {
             let mut list = client.list("", consistency);
@@ -120,11 +122,13 @@ impl Client {
                 updated: Notify::new(),
                 has_warned: AtomicBool::new(false),
             };
+            // `follow` never returns. It feeds the mirror for as long as `list_and_save` runs.
             let outcome = tokio::select! {
                 biased;
                 never = gathering.follow() => match never {},
                 outcome = gathering.list_and_save(list, first_page, &mut files) => outcome,
             };
+            // Take the files out of the mirror. The empty mirror that replaces it is never used.
             let (index, mut mirrored_files) =
                 mem::replace(&mut *locked(&gathering.mirror), Mirror::new(0)).into_files();
             match outcome {
@@ -153,7 +157,8 @@ impl Client {
         let reasons = Vec::from_iter(staleness.into_iter().chain(describe_corrupted(&corrupted)));
         let incomplete = if reasons.is_empty() { None } else { Some(reasons.join("; ")) };
 
-        // Read the rest of the store's state.
+        // Read the rest of the store's state. `left_out` records what a plain restore does not
+        // bring back, such as locks and unfinished uploads.
         let left_out = client.left_out(locks, consistency).await;
         let buckets = client.configured_buckets(consistency).await?.into_iter();
         let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
@@ -162,9 +167,11 @@ impl Client {
         // read, the token is an administrator's. Such a token has no scope, so there is no need to
         // ask.
         let scope = if credentials.is_some() { Vec::new() } else { client.scope().await? };
+        // Only an administrator's backup records which access the cluster has revoked.
         let revocations =
             if credentials.is_some() { client.revocations().await? } else { Default::default() };
 
+        // `founding` is the bootstrap ID that the client has seen in the responses.
         let manifest = Manifest::new(index, saved, buckets, credentials, left_out, incomplete);
         let manifest = manifest.with_scope(scope).with_bootstrap_id(client.founding());
         Ok(manifest.with_revocations(revocations))
@@ -282,6 +289,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         self.catch_up(index_of(&list)).await?;
         while !self.pass().await? {
             self.count_failure()?;
+            // A watch without a start index begins at the present, which reveals the latest index.
             let latest_index = self.client.watch(None, "").await?.last_index;
             self.catch_up(latest_index).await?;
         }
@@ -303,10 +311,12 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     }
 
     /// Saves the files that the mirror has now, except those that are saved already. Returns
-    /// `false` if the servers no longer had some version. The other files are saved even then.
+    /// `false` if a file has changed, and its old version left the history before it could be read.
+    /// The other files are saved even then.
     async fn pass(&self) -> Result<bool, Error> {
         let (already_done, total) = locked(&self.mirror).begin_pass();
         let done = AtomicUsize::new(already_done);
+        // This is the loop of one worker. A file is *urgent* if it has changed during the pass.
         let work = async |only_urgent| {
             while let Some((name, version)) = self.next_file(only_urgent).await {
                 locked(self.progress)(done.load(Relaxed), total);
@@ -360,6 +370,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     /// Saves a version of a file, and returns the version's new state. Skips a lock, which is a
     /// file with a time to live, and a file that is corrupted on the server.
     async fn save(&self, name: &str, version: &Version) -> Result<Known, Error> {
+        // A listing includes the metadata of its files. For a version that only the watch has
+        // reported, the metadata must be fetched.
         let known = locked(&version.known).clone();
         let FileDetails { file, ttl_ms, attributes, parts, .. } = match known {
             Known::Listed(details) => *details,
@@ -411,6 +423,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             Err(error) if error.code() != "no_such_file" => return Err(error),
             _ => {}
         }
+        // The file has changed or is gone. Read it at the last index at which it had this version.
         let at = locked(&self.mirror).last_seen(name);
         match self.stat(name, Some(at), with_layout).await? {
             historic if is_wanted(&historic.details.file) => Ok(historic),

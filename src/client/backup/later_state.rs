@@ -1,6 +1,8 @@
 //! Removes revoked access from a restore point before it is restored into a new cluster.
 //!
-//! A restore point cannot know what was revoked after it was taken, but a later restore point does.
+//! A *restore point* is a snapshot of a cluster in its archive. It cannot know what was revoked
+//! after it was taken, but a later restore point does.
+//!
 //! Each method here edits `self`, the settings of the restore point that is being restored, to
 //! match the revocations in `later`, the settings of a later restore point. It returns a phrase for
 //! each access that it has removed, such as "public access to `photos`", to show to the user.
@@ -69,13 +71,18 @@ impl StoreSettings {
         let private = Default::default();
         let mut revoked = Vec::new();
         for (name, saved) in &mut self.buckets {
-            // `limit` is the most public access that the bucket may keep. Another cluster's
-            // settings count only if somebody explicitly made the bucket private there.
+            // `limit` is the most public access that the bucket may keep.
             let limit = match later.buckets.get(name) {
+                // The later settings of the same cluster always count. Another cluster's settings
+                // count only if somebody explicitly made the bucket private there.
                 Some(settings) if is_same_cluster || settings.was_made_private() => settings,
+                // The bucket was made private, but its settings no longer say so, for example
+                // because it was deleted afterwards.
                 _ if later.revocations.buckets.contains(name) => &private,
                 _ => continue,
             };
+            // `limit_access_to` builds the change that keeps only the access which both sides
+            // grant, and `changed` applies that change.
             if saved.grants_more_than(limit)
                 && let Ok(limited) = saved.clone().changed(saved.limit_access_to(limit))
             {

@@ -1,4 +1,5 @@
-//! Backs up and restores a custom state machine through the admin port of a node.
+//! Backs up and restores a custom state machine through the admin port of a *node*, which is a
+//! server that is embedded in an application, and runs the application's state machine.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -32,9 +33,9 @@ impl Client {
     ) -> Result<MachineBackup, Error> {
         let failed = |error| Error::local(folder, error);
 
-        // This backup has no manifest. It is written into the file that a backup of the file store
-        // uses for its unfinished manifest, because `open_manifest` checks and locks the directory.
-        // The file gets its final name once the backup is complete.
+        // `open_manifest` checks that the directory is usable, and returns a locked file in it. A
+        // backup of the file store would write its manifest there. This backup is a single file
+        // without a manifest, so write all of it there, and rename the file once it is complete.
         let file = open_manifest(folder)?;
         file.set_len(0).map_err(failed)?;
         let writer = file.try_clone().map_err(failed)?;
@@ -114,6 +115,8 @@ impl Client {
         progress: impl Fn(u64),
     ) -> Result<Restored, Error> {
         let target = with_query(MACHINE_RESTORE, &[("replace", Some(replace.to_string()))]);
+        // The meter counts the bytes that are sent. An `unkeyed` request has no idempotency key, so
+        // it is not retried once a server may have received it.
         let meter = Meter::default();
         let call = self.call_node(|| Request::unkeyed(&target).content(&source.content, &meter));
         meter.report(progress, call).await?.json()

@@ -20,9 +20,12 @@
 //! - Minor version 2 adds `buckets` (the settings of each bucket) and `credentials`. It is used
 //!   only if the backup has one of those two.
 //!
-//! A token with a *scope* can read only names with certain prefixes. A backup made with such a
-//! token has the fields above too, but is marked as minor version 0. That tells every release that
-//! bucket settings may be missing from the backup.
+//! Minor version 0 means that the backup may lack the settings of some buckets, so a restore must
+//! not conclude that those buckets had none. Two kinds of backups have it:
+//!
+//! - A backup from a release that had no minor versions.
+//! - A backup made with a token that has a *scope*, which lets it read only names with certain
+//!   prefixes. Such a backup has the fields of the later minor versions all the same.
 //!
 //! # Hints
 //!
@@ -86,7 +89,8 @@ pub(super) struct Saved {
     pub(super) layout: Vec<FilePart>,
 }
 
-/// A whole manifest, together with the faults that were found when the backup was read.
+/// A whole manifest, together with the problems that were found when the backup was read. A *fault*
+/// is a problem with one file, and a *doubt* concerns the whole manifest.
 #[derive(PartialEq, Eq, Debug, Serialize)]
 pub(super) struct Manifest {
     #[serde(flatten)]
@@ -105,7 +109,8 @@ pub(super) struct Manifest {
 }
 
 /// The fields that were added after format 1. They are parsed in a separate pass, because
-/// deserializing with `flatten` would buffer all of the JSON in memory.
+/// deserializing with `flatten` would buffer all of the JSON in memory. The module's documentation
+/// describes each field. `attributes` and `layouts` are keyed by file name.
 #[derive(PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Additions {
@@ -283,7 +288,8 @@ impl Manifest {
         self.additions.layouts.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether the manifest records which files came from multipart uploads.
+    /// Returns whether the manifest is known to record which files came from multipart uploads.
+    /// Only then does an empty layout mean that the file had no parts.
     pub(super) fn has_layouts(&self) -> bool {
         self.additions.minor_version > 0
     }
@@ -349,6 +355,7 @@ impl Manifest {
     /// Parses and checks a manifest. An invalid entry does not fail the call: it is recorded as a
     /// fault of that file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
+        // Parse the same text twice. Each of the two types picks out its own fields.
         let read = |text: &str| -> serde_json::Result<(Backup, Additions)> {
             Ok((serde_json::from_str(text)?, serde_json::from_str(text)?))
         };
@@ -408,6 +415,8 @@ impl Manifest {
         self.additions.scope = scope;
         self.additions.revocations = revocations;
 
+        // The checksum of a newer minor version may cover fields that this release has dropped
+        // while parsing, so a mismatch there does not show that the manifest is corrupted.
         match (self.additions.minor_version, checksum_matches) {
             (_, Some(true)) | (0, None) => Ok(()),
             (0..=MINOR_VERSION, _) => {
@@ -434,6 +443,7 @@ impl Manifest {
             attributes.check().map_err(|error| error.to_string())?;
         }
 
+        // If the file has parts, their sizes must add up to the size of the file.
         let layout = self.layout(name);
         let total_size = layout.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size));
         if layout.is_empty() || (total_size == Some(*size) && layout.len() <= MAX_PARTS) {
@@ -464,6 +474,7 @@ impl Manifest {
     /// `why`.
     pub(super) fn add_lost(&mut self, name: String, (uuid, revision): (Uuid, u64), why: &str) {
         self.faults.insert(self.backup.files.len(), format!("`{name}` cannot be restored: {why}"));
+        // The size and the hash are placeholders. A file with a fault is never restored.
         self.backup.files.push(BackupEntry { name, size: 0, hash: String::new(), uuid, revision });
     }
 

@@ -72,7 +72,8 @@ pub(super) struct Mirror {
     /// Whether the listing is still running. If so, even the deletion of an unknown file must be
     /// remembered, because a page that has yet to arrive may still contain that file.
     is_listing: bool,
-    /// The files that are still to be saved in this pass, by the index of their last change.
+    /// The files that are still to be saved in this pass, except the urgent ones. Each is a pair of
+    /// its `Version::index` and its name, so the most recently changed file sorts last.
     waiting: BTreeSet<(u64, Arc<str>)>,
     /// The files of the pass that have changed. The servers will soon forget their old versions.
     urgent: VecDeque<Arc<str>>,
@@ -113,8 +114,9 @@ impl Mirror {
     /// Adds a page of the listing. `earlier` has the files of previous attempts at this backup. A
     /// version that one of them has saved is not saved again.
     ///
-    /// The page must be at least as recent as the mirror's position was when the previous page was
-    /// added.
+    /// Each call merges the changes up to `position` into `files`, and forgets them. So the next
+    /// page must have been read at that position or later. An older page could bring back an old
+    /// version of a file, and no change would be left to correct it.
     pub(super) fn add_page(&mut self, page: Vec<FileDetails>, earlier: &mut Files) {
         for details in page {
             let uuid = details.file.uuid;
@@ -131,8 +133,9 @@ impl Mirror {
             self.files.insert(name, Version { uuid, revision, index, known });
         }
 
-        // If the watch is behind the page, merging may replace a listed version with an older one.
-        // That is harmless, because the watch has yet to deliver the newer change, which undoes it.
+        // The watch may be behind the page. For example, the page lists revision 3 of a file, and
+        // the watch has only delivered revision 2. Merging then goes back to revision 2. That is
+        // harmless, because the watch will deliver revision 3 before a pass begins.
         self.merge_changes();
     }
 
@@ -149,6 +152,7 @@ impl Mirror {
                 .or_else(|| progress_of(from.as_deref()?, revision.checked_sub(1)?))
                 .unwrap_or_else(|| Arc::new(Mutex::new(Known::Nothing)));
 
+            // Only a rename has `from`. It leaves no file under the old name.
             if let Some(old_name) = from {
                 self.change(&old_name, None, index);
             }

@@ -60,6 +60,6 @@ const MANIFEST: &str = "manifest.json";
 const MAX_MANIFEST_BYTES: u64 = 16 << 30;
 /// The subdirectory of a backup that holds the data of the saved files.
 const CONTENTS: &str = "contents";
-/// How many passes over the files may fail, because files change too fast, before a backup gives
-/// up.
+/// How many failed passes over the files make a backup give up. A pass fails if a file changes, and
+/// the servers discard its old version before the backup has read it.
 const PASSES: u32 = 20;

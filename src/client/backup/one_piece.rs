@@ -1,8 +1,9 @@
 //! Removes the part layout from a restored file that was sent as a multipart upload only because it
 //! is large.
 //!
-//! A multipart upload gives the file a *layout* (its list of parts) and an ETag that the original
-//! never had. So the restore makes three writes:
+//! A multipart upload gives the file a *layout* (its list of parts) and a new S3 ETag. The saved
+//! file had neither, and the restored file should look the same as it. So the restore makes three
+//! writes:
 //!
 //! 1. The upload stores the content.
 //! 2. An empty append drops the layout and the ETag, but also the saved modification time and

@@ -51,8 +51,9 @@ pub struct RestoreOptions {
     pub credentials: bool,
     /// Whether the caller knows that this is the cluster that was saved.
     pub is_origin: bool,
-    /// Whether the cluster was salvaged from older data. If so, a key or public access that it
-    /// lacks was not necessarily revoked.
+    /// Whether the cluster was *salvaged*, which means rebuilt from one server's data directory,
+    /// and that data is older than the backup. If so, a key or public access that the cluster lacks
+    /// was not necessarily revoked.
     pub is_after_salvage: bool,
     /// Whether the restore goes ahead even if the cluster will refuse part of it.
     pub partial: bool,
@@ -200,6 +201,9 @@ pub impl Client {
     ) -> Result<RestorePlan<'a>, Error> {
         let manifest = &source.manifest;
         let mut report = RestoreReport::about(manifest);
+        // `restorer` marks its requests as part of a restore, so that even a cluster that has lost
+        // its data serves them. `client` also remembers the cluster's bootstrap ID from the first
+        // response, and rejects responses with another.
         let restorer = self.for_restore();
         let client = restorer.in_one_cluster();
         let missing = client.missing_files(source, options.replace, &mut report).await?;
@@ -207,6 +211,9 @@ pub impl Client {
         // Find out whether the backup was taken from this cluster. If so, a saved key that the
         // cluster lacks was revoked since. That does not follow after a salvage, which may have
         // lost the key.
+        //
+        // Besides the caller's word, there are three kinds of proof: a file with its saved UUID,
+        // the same bootstrap ID (`founding`), or a key or token that is identical to a saved one.
         let mut is_origin = missing.has_originals
             || options.is_origin
             || manifest.founding().is_some_and(|saved_id| Some(saved_id) == client.founding());
@@ -225,7 +232,8 @@ pub impl Client {
         }
 
         // Plan the settings of the buckets. An empty plan request returns the server's time, and
-        // whether the token may change settings.
+        // whether the token may change settings. `client_time` only stands in for the time of a
+        // server that cannot answer that request. If expiry is not checked, any time will do.
         let client_time = options.expiry.map_or(Timestamp::from_seconds(0), |(now, _)| now);
         let empty_plan = restorer.plan(&PlanRequest::default(), client_time).await?;
         let now = Timestamp::from_seconds(empty_plan.now);
@@ -233,6 +241,9 @@ pub impl Client {
         let options = RestoreOptions { expiry, ..options };
         let mut buckets = restorer.plan_buckets(manifest, options, is_origin, &mut report).await?;
         let mut obstacles = Vec::new();
+        // If the cluster refuses to change settings, the files go into the buckets as they are.
+        // That is an error if the plan had to remove a rule that could publish or delete those
+        // files.
         if let Some(refusal) = empty_plan.settings_refusal {
             if !missing.steps.is_empty() {
                 buckets.require_no_loss_of_rules()?;
@@ -301,6 +312,8 @@ pub impl Client {
             None => None,
         };
 
+        // Give the buckets settings under which the files can safely be stored, and store the
+        // files. The buckets get their final settings afterwards, unless the restore has given up.
         if !files.is_empty() {
             restorer.prepare_buckets(&mut buckets).await?;
         }
@@ -353,6 +366,7 @@ impl Client {
         // Report each refused file, and add one obstacle for each distinct reason.
         let mut by_reason = BTreeMap::<String, FileSample>::new();
         for (name, refusal) in refused {
+            // Count the file. The sample also keeps the first few names, as examples for the user.
             by_reason.entry(refusal.detail.clone()).or_default().add_if(true, &name);
             let error = with_name_and_advice(&name, refusal.into());
             plan.report.failed.push(FailedFile { name, error });
@@ -380,7 +394,9 @@ impl Client {
             missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
         }
 
-        // Note the versions whose contents the archive has lost. The cluster may still have them.
+        // The source may be a restore point in the archive (the cluster's copy in an object store)
+        // rather than a local backup. Note the versions whose contents the archive has lost,
+        // because the cluster may still have them.
         let is_from_archive = matches!(place, Place::Remote(_));
         let mut lost = BTreeMap::new();
         if is_from_archive {
@@ -394,10 +410,13 @@ impl Client {
         let mut list = self.list(folder, Consistency::Linearizable);
         let mut steps = Vec::new();
 
-        // A restore from the archive without `replace` is an "undo", for example of a deletion.
+        // Without `replace`, a file with another content normally makes the whole restore fail. The
+        // exception is an *undo*: a restore from the archive, for example to reverse a deletion.
         // Other files are expected to have changed since the restore point, so an undo reports the
-        // changed files and restores the rest. Changed attributes count only if the cluster's
-        // feature level can store all attributes.
+        // changed files and restores the rest.
+        //
+        // An undo also reports changed attributes, but only at a feature level that can store all
+        // of them. Below that level, a missing attribute does not show that a user has removed it.
         let is_undo = !replace && is_from_archive;
         let reports_changed_attributes =
             is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
@@ -429,7 +448,8 @@ impl Client {
                     continue;
                 }
 
-                // An interrupted restore may have left the file unfinished.
+                // A large file takes several writes to restore, and an interrupted restore may have
+                // made only some of them. Make the rest, unless the content is corrupted by now.
                 if one_piece::is_unfinished(&file, parts, entry, manifest.layout(&entry.name)) {
                     let step = if self.is_corrupted(&listed).await? {
                         Step::Store(Precondition::Version(file.uuid, file.revision))
@@ -440,7 +460,7 @@ impl Client {
                     continue;
                 }
 
-                // Compare the attributes, the layout and the content.
+                // Compare the metadata and the content. `lacks` names the metadata that differs.
                 let lacks = metadata_differences(manifest, entry, &attributes, parts);
                 let replaces_attributes = replace && !lacks.is_empty();
                 let must_overwrite = replaces_attributes || !self.has_content(&file, entry).await?;
@@ -459,6 +479,8 @@ impl Client {
                     continue;
                 }
 
+                // Put the file back among the missing ones, now with the version to overwrite.
+                // Without `replace`, `require_no_overwrites` below then refuses the restore.
                 if must_overwrite {
                     let listed_version = Precondition::Version(file.uuid, file.revision);
                     missing.insert(&entry.name, (entry, listed_version));
@@ -486,9 +508,9 @@ impl Client {
         Ok(MissingFiles { steps, present_sizes, has_originals })
     }
 
-    /// Returns whether `file` has the same content as `entry`. A file without a hash is downloaded
-    /// to compute one. If it turns out to be corrupted, it matches only if it is exactly the saved
-    /// version.
+    /// Returns whether `file` has the same content as `entry`. If the cluster does not know the
+    /// file's hash, the file is downloaded to compute it. A corrupted file cannot be downloaded, so
+    /// it matches only if it has the saved UUID and revision.
     async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
         if file.hash.is_some() || file.size != entry.size {
             return Ok(file.hash.as_ref() == Some(&entry.hash));

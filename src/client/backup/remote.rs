@@ -1,5 +1,6 @@
 //! Represents a backup whose contents are stored remotely, as in an archive, and are fetched only
-//! when a restore needs them.
+//! when a restore needs them. The *archive* is a cluster's copy in an external object store, and a
+//! *restore point* is one snapshot in it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -63,6 +64,7 @@ pub fn remote_backup(
         };
         (info.name.to_string(), (info.uuid, info.revision), saved)
     });
+    // `left_out` lists what a plain restore does not bring back, so that the restore can report it.
     let build_source = |buckets, credentials, left_out| {
         let mut manifest =
             Manifest::new(index, saved.collect(), buckets, credentials, left_out, None);
@@ -72,7 +74,8 @@ pub fn remote_backup(
         BackupSource { manifest, place: Place::Remote(contents) }
     };
 
-    // Without `settings`, the backup consists of files only.
+    // Without `settings`, the backup consists of files only. Its `left_out` then has empty lists,
+    // to say that there is nothing to report. `None` would mean "unknown".
     let Some(StoreSettings {
         buckets,
         credentials,

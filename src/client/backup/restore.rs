@@ -9,6 +9,9 @@
 //! - An older cluster cannot store all of a file's *shape*: its attributes, and its layout (the
 //!   parts of its multipart upload). The upload is then retried with less, and the report says what
 //!   was lost.
+//!
+//! The source is a local backup, or the *archive*: a cluster's copy in an external object store. A
+//! content from the archive is fetched into a temporary file before it is uploaded.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -126,7 +129,7 @@ struct Restoring<'a> {
     client: &'a Client,
     source: &'a BackupSource,
     /// For each hash that several files share: the first of those files that was restored with all
-    /// its attributes. The others are copied from it.
+    /// its attributes, or `None` until there is one. The others are copied from it.
     originals: BTreeMap<&'a str, AsyncMutex<Option<&'a BackupEntry>>>,
     /// Whether the cluster has turned out to be below feature level 3, where it stores neither
     /// attributes nor layouts.
@@ -250,12 +253,14 @@ impl Client {
                 failures_in_a_row.store(0, Relaxed);
             }
 
-            // A file from the archive has a temporary local copy. Delete that copy once the cluster
-            // has the file. After a failure, keep it for the next run. If only this file has
-            // failed, the restore goes on, so `set_aside` limits the space that such copies take.
+            // A file from the archive has a temporary local copy.
             match source.remote() {
+                // The cluster has the file, so delete the copy.
                 Some(contents) if outcome.is_ok() => contents.release(&entry.name),
+                // Only this file has failed. The restore goes on, and such copies could pile up, so
+                // keep the copy for the next run only if they do not take too much space.
                 Some(contents) if !is_general_failure => contents.set_aside(&entry.name),
+                // After a general failure, keep the copy. A local backup has no copies.
                 _ => {}
             }
 
@@ -268,6 +273,7 @@ impl Client {
         report.failed.sort_by(|a, b| a.name.cmp(&b.name));
         report.losses.sort_by(|a, b| a.name.cmp(&b.name));
         report.skipped_markers.sort();
+        // If nothing has failed, delete the data that was kept for another run of the restore.
         if let Some(contents) = source.remote()
             && report.failed.is_empty()
         {
@@ -280,6 +286,8 @@ impl Client {
 impl<'a> Restoring<'a> {
     /// Returns whether the other files will fail with the same error.
     fn affects_all_files(&self, error: &Error) -> bool {
+        // `InvalidRequest` normally concerns one file, but it is also the error with which the
+        // archive reports that its object store refuses all reads.
         let is_refusal = matches!(error, Error::InvalidRequest(_));
         !is_about_the_file(error) || (is_refusal && self.is_source_refused.load(Relaxed))
     }
@@ -322,7 +330,9 @@ impl<'a> Restoring<'a> {
             original
         };
 
-        // Copy the original, and fall back to an upload if that does not work.
+        // Copy the original, and fall back to an upload if that does not work. A step other than
+        // `Store` only finishes a file whose content is already in the cluster, so it needs no
+        // copy.
         let Step::Store(mut precondition) = *step else { return self.run_step(entry, step).await };
         if let Some(copy) = self.copy(original, entry, precondition).await? {
             // Check the hash of the copy. An older server cannot copy a specific version, so it
@@ -332,6 +342,7 @@ impl<'a> Restoring<'a> {
                 let _ = self.abort_own_uploads(entry).await;
                 return Ok(FileOutcome::complete());
             }
+            // The upload below must overwrite the wrong copy.
             precondition = Precondition::Version(copy.uuid, copy.revision);
         }
         self.send(entry, precondition).await
@@ -358,6 +369,8 @@ impl<'a> Restoring<'a> {
         if !is_sent_in_parts {
             return Ok(());
         }
+        // A restore embeds a tag, its *mark*, in the ID of each upload that it begins. Uploads
+        // without the mark belong to other clients.
         for upload in self.client.uploads(&entry.name).await? {
             if upload.name == entry.name && one_piece::mark(entry, layout).is_on(upload.id) {
                 self.client.abort_upload(&upload).await?;
@@ -431,11 +444,14 @@ impl<'a> Restoring<'a> {
         let store = |shape| self.store(entry, &content, shape, precondition);
         let content_only = Shape::default();
 
+        // Tests can switch on this known bug, to check that they detect it.
         if is_on(Bug::RestoreNeedsAttributes) {
             return store(&saved).await.map(|()| FileOutcome::complete());
         }
 
-        // Try with everything that was saved, and then with what an older server accepts.
+        // Try with everything that was saved, and then with what an older server accepts. Two
+        // refusals suggest that the cluster is too old: `needs_upgrade`, and `bad_name` for a name
+        // that only feature level 3 allows. `FileName::new` applies the older rules for names.
         let is_name_valid_below_level_3 = FileName::new(&entry.name).is_ok();
         let mut shapes = vec![saved.clone(), saved.for_older_server()];
         shapes.dedup();
@@ -482,6 +498,7 @@ impl<'a> Restoring<'a> {
         precondition: Precondition,
     ) -> Result<(), Error> {
         let Shape { attributes, layout } = shape.clone();
+        // The mark lets a later run recognize this upload, if this run is interrupted.
         let mark = Some(one_piece::mark(entry, &layout));
         let options =
             PutOptions { precondition, attributes, layout, mark, ..PutOptions::default() };
@@ -620,7 +637,8 @@ pub(super) fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'stati
     all.into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
 }
 
-/// Returns the headers of a file without its tags and its ACL.
+/// Returns the S3 headers of a file, without those that store its tags and its ACL. `differences`
+/// reports those two under their own names.
 fn other_headers(attributes: &Attributes) -> BTreeMap<String, String> {
     let mut rest = attributes.clone();
     rest.set_public_acl(false);
