@@ -22,6 +22,8 @@ impl FileChanges {
 }
 
 impl ChangeFeed for FileChanges {
+    /// Returns the next page of the history after the log index `after`, or `None` if the query
+    /// fails.
     fn after(&self, after: u64) -> LocalFuture<'_, Option<ChangePage>> {
         Box::pin(async move {
             let response =
@@ -31,6 +33,8 @@ impl ChangeFeed for FileChanges {
                     Some(ChangePage {
                         lines: Some(lines(&changes, &attributions)),
                         next,
+                        // The page ends at the index `next`. Ask for another page at once only if
+                        // the server has applied more, and this page has made progress.
                         has_more: next < applied && next > after,
                     })
                 }

@@ -22,9 +22,11 @@ const SPACE_CHECK_DELAY: Duration = Duration::from_millis(600);
 /// takes longer, as on a large disk, the upload starts anyway.
 const SPACE_CHECKS: u32 = 8;
 
-/// `full_disks` counts a disk as full if it has less free space than this. That is the case
-/// whenever a leader refuses a chunk for lack of space, because the amount covers the chunk itself
-/// and the chunks that one server has in flight.
+/// `full_disks` counts a disk as full if it has less free space than this.
+///
+/// Whenever a leader refuses a chunk for lack of space, `full_disks` must find the disks that are
+/// to blame. So the amount has room for the chunk itself and for the other chunks that one server
+/// has in flight.
 const UPLOAD_SPACE: u64 = 5 << 20;
 
 /// The clients with which one worker reads and changes the file store.
@@ -83,13 +85,20 @@ impl StoreClients {
 
     /// Waits for and reserves the minimum memory for an upload of several chunks.
     ///
-    /// The cluster has a limited number of *slots* for such uploads in progress, and slow uploads
-    /// must not take all of them. So each upload reserves at least the server's memory limit
-    /// divided by the server's share of the slots. The memory then runs out before the server
-    /// exceeds its share. In a large cluster, this is more memory than the upload uses.
+    /// The cluster allows only a limited number of such uploads at a time, and each one occupies a
+    /// *slot*. Slow uploads at one server must not take the slots that the other servers need. The
+    /// server does not count its uploads. Instead, each upload reserves so much memory that the
+    /// memory runs out before the server has more than its fair number of slots.
+    ///
+    /// For example, with 1,024 slots and 4 servers, each server may use 256 slots. If it has
+    /// 192 MiB for request bodies, each upload reserves at least 192 MiB / 256 = 768 KiB. In a
+    /// large cluster, this is more than the `bytes` that the upload really needs.
+    ///
+    /// The memory is charged to the quota of `owner`, which stands for the sender's token or access
+    /// key.
     ///
     /// # Errors
-    /// Fails if the memory for request bodies, or this owner's share of it, stays exhausted.
+    /// Fails if the memory for request bodies, or the owner's quota, stays exhausted.
     pub(crate) async fn reserve_for_chunks(
         &self,
         owner: Owner,
@@ -108,13 +117,14 @@ impl StoreClients {
         ChunkMemory::new(move |bytes| spare.try_resize(bytes))
     }
 
-    /// Returns an explanation if `length` bytes do not fit on the disks of a majority. Returns
+    /// Returns an explanation if `length` bytes do not fit on a majority of the disks. Returns
     /// `None` if they fit, or if the free space is unknown. May wait a few seconds for deletions to
     /// free space.
     pub(crate) async fn check_free_space(&self, length: u64) -> Option<String> {
         let admin = &self.shared.admin;
-        // `lack_of_space` names the full disks, or returns `None` if there is enough space. Its
-        // flag says whether space that is about to be freed counts as free.
+        // `lack_of_space` names the full disks, or returns `None` if there is enough space. With
+        // `false`, it counts only the space that is free now. With `true`, it also counts the space
+        // that the servers are about to free.
         let Ok(Some(_)) = admin.lack_of_space(length, false).await else { return None };
 
         // The space is short at the moment, but recent deletions may free enough.
@@ -130,12 +140,15 @@ impl StoreClients {
                 ));
             }
         }
+
+        // Enough space is still being freed, so let the upload start.
         None
     }
 
     /// Names the full disks if a majority has no space for the chunks of an upload. A leader's
     /// refusal does not say which disks are full.
     pub(crate) async fn full_disks(&self) -> Option<String> {
+        // With `false`, only the space that is free now counts.
         self.shared.admin.lack_of_space(UPLOAD_SPACE, false).await.ok()?
     }
 }

@@ -80,6 +80,8 @@ impl Config {
             s3,
             audit_log,
             archive,
+            // Only a node, which embeds a custom state machine, sets this flag. It lets a server
+            // create its data directory and join the cluster without `founders`.
             joins: false,
             standalone,
         }

@@ -1,13 +1,16 @@
 //! Keeps the list of the files that this server cannot read, for `jangada doctor` and for a metric.
 //!
-//! A server notices corruption only when it reads a file, and its background scrub of all files
-//! takes a week. It also forgets what it has noticed when it restarts. So `CorruptionMonitor`
-//! periodically *searches* the store for the files that are known to be corrupted, saves the list
-//! in the data directory, and reads the listed files again after a restart.
+//! A server notices corruption only when it reads a file, and forgets it when it restarts. The
+//! *scrub*, a background task that reads all files, would take up to a week to notice it again.
 //!
-//! Installing a snapshot can replace a file whose last bytes this server had intact, but which the
-//! other servers have lost. The monitor then saves those bytes in a file of their own, for the
-//! operator.
+//! So `CorruptionMonitor` periodically *searches* the store for the files that are already known to
+//! be corrupted, and saves that list in the data directory. After a restart, it reads the listed
+//! files again.
+//!
+//! The monitor also *rescues* data. The other servers may have lost the last bytes of a file that
+//! is intact on this server. If this server installs their snapshot, it gets the corrupted file
+//! too, but keeps its own copy of those bytes aside. The monitor writes that copy to
+//! `rescued-UUID` in the data directory, for the operator.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,6 +99,7 @@ impl CorruptionMonitor {
         }
 
         // Page through the corrupted files. `next_page` is the name at which the next page begins.
+        // `peek` queries this server's state machine directly, without starting any repair.
         let mut report = CorruptedFiles::default();
         let mut next_page = Some(String::new());
         while let Some(from) = next_page.take()
@@ -224,7 +228,9 @@ async fn read_again(server: &ReplicaHandle, Place { uuid, offset }: Place) {
             // The entry that has created the file may not be applied yet, so try again.
             Err(ClientError::Refused(Refusal::NoSuchFile { .. }))
                 if !has_applied_log(server).await => {}
+            // The byte is readable, the corruption is recorded again, or the file is gone.
             Ok(()) | Err(ClientError::Refused(_)) => return,
+            // The server has not answered, so try again.
             Err(_) => {}
         }
         sleep(POLL_INTERVAL).await;

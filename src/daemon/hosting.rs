@@ -30,8 +30,12 @@ use crate::replicated_tokens::ReplicatedTokens;
 use crate::s3::missing_data::Barrier;
 use crate::s3::{S3Port, foreign_keys};
 
-/// How many past changes, and how many bytes of deleted or replaced files, a server keeps. If only
-/// small files are replaced, this history takes about 12 MiB.
+/// How many past changes, and how many bytes of deleted or replaced files, a server keeps for
+/// watches and for reads of earlier versions.
+///
+/// `tail_bytes` limits the part of those bytes that must stay in memory. That part consists of the
+/// files' *tails*, which are up to 64 KiB at the end of each file. If only small files are
+/// replaced, this history takes about 12 MiB.
 const HISTORY: HistoryLimits =
     HistoryLimits { changes: 16_384, bytes: 256 << 20, tail_bytes: 8 << 20 };
 
@@ -110,12 +114,14 @@ impl Services for FileServices {
     fn responder(&self, port: Port, worker: Worker, server: &ReplicaHandle) -> Rc<dyn Responder> {
         let missing_data = Arc::clone(&self.missing_data);
         let s3 = if port == Port::S3 { self.s3.clone() } else { None };
+        // Any port other than the S3 port serves the file API.
         let Some(s3) = s3 else {
             let api = FileApi::new(worker, server.client(), self.s3.clone());
             return Rc::new(api.guarded_by(missing_data));
         };
 
-        // This is the S3 port. While files must not be served, a `Barrier` guards its gateway.
+        // This is the S3 port, whose requests the *gateway* handles. If the server may not serve
+        // files yet, a `Barrier` in front of the gateway keeps requests from it.
         let shared = Arc::clone(&worker.shared);
         let client = server.client();
         let gateway = Arc::clone(&s3).responder(StoreClients::new(worker.shared, client.clone()));
@@ -156,6 +162,7 @@ impl Services for FileServices {
         Box::pin(self.corruption.report(server))
     }
 
+    /// Returns the settings that must be equal on all servers, each with a hash of its value.
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let Some(s3) = &self.s3 else { return Vec::new() };
         let previous = s3.previous_secret.iter().map(|it| ("s3-previous-secret", it.fingerprint()));
@@ -167,6 +174,7 @@ impl Services for FileServices {
         previous.chain(current).collect()
     }
 
+    /// Returns the number of answered S3 requests, and how many of them got a server error.
     fn s3_totals(&self) -> [u64; 2] {
         self.s3.as_ref().map(|s3| s3.metrics.totals()).unwrap_or_default()
     }
@@ -183,6 +191,8 @@ impl Services for FileServices {
         Some(Box::new(FileChanges::of(server)))
     }
 
+    /// Keeps this server's copy of the tokens up to date. The future must never complete, even if
+    /// authentication is off, because the host treats that as a failure of the server.
     fn follow_tokens<'a>(
         &'a self,
         admin: &'a dyn Admin,
@@ -207,6 +217,7 @@ impl Services for FileServices {
                 let is_data_missing = self.missing_data.decide(admin, &client).await;
                 if is_data_missing {
                     if let Some(s3) = &self.s3 {
+                        // Let the server report that it is ready, although it has no buckets yet.
                         s3.buckets.defer();
                     }
                     self.missing_data.wait_for_restore(admin, &client).await;
@@ -214,16 +225,21 @@ impl Services for FileServices {
                 if let Some(s3) = &self.s3 {
                     s3.buckets.create(client.clone()).await;
                 }
+
+                // Warn if the archive has an earlier cluster whose files were never restored.
                 self.missing_data.compare_with_predecessor(admin, &client).await;
                 std::future::pending::<()>().await;
             };
 
+            // If this cluster was salvaged from one server's data, that server may have missed the
+            // revocation of a token or key. This task repeats such revocations from the archive.
             let catch_up = async {
                 self.missing_data.catch_up_after_salvage(admin, &client).await;
                 std::future::pending::<()>().await;
             };
 
-            // Run all background tasks concurrently.
+            // Run all background tasks concurrently. The *foreign keys* of the last task are access
+            // keys that were derived from an `s3-secret` that this server does not have.
             tokio::select! {
                 biased;
                 () = catch_up => {}

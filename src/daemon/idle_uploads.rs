@@ -41,6 +41,8 @@ pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
         let Ok(done) = client.query(Query::Uploads).await else { continue };
         let Answer::Uploads(pending) = done.answer else { continue };
 
+        // `expired` updates `idle_since`, and returns the keys that have been in it for at least
+        // `IDLE_TIMEOUT`.
         let abandoned = expired(&mut idle_since, IDLE_TIMEOUT, pending.into_iter(), Instant::now());
         for PendingUploads { session, uploads, bytes, .. } in abandoned {
             // If closing fails, the next check tries again.

@@ -53,6 +53,8 @@ async fn add_missing(incidents: &OpenIncidents, client: &Client) -> Result<(), C
     for record in records_of(incidents).into_iter().filter(|it| !present.contains(it)) {
         let name = record.name.clone();
         let procedure = Box::new(record);
+        // If the store refuses the record, skip it. Only other errors, such as timeouts, make the
+        // caller try again.
         unless_refused(client.propose(Command::RecordProcedure { procedure }).await)?;
 
         // If the operator has dismissed the incident meanwhile, the dismissal may have come before

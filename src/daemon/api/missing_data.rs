@@ -43,9 +43,12 @@ const ADMINISTRATION: [&str; 16] = [
     "uploads",
 ];
 
-/// The operations with which a client up to release 0.1.2 plans a restore. Such a client does not
-/// send the header [`RESTORE`]. After planning, it begins a placeholder upload whose name starts
-/// with `RESTORE_MARKER`. From then on, the server serves all requests.
+/// The operations with which a client up to release 0.1.2 plans a restore.
+///
+/// Newer clients mark every request of a restore with the header [`RESTORE`]. An old client does
+/// not, so these operations are allowed by name. After planning, it begins a placeholder upload
+/// whose name starts with `RESTORE_MARKER`. That shows that a restore has begun, and from then on,
+/// the server serves all requests.
 const PLANNING: [&str; 3] = ["list", "buckets", "bucket"];
 /// The response header that carries the bootstrap ID.
 const BOOTSTRAP_ID: &str = "x-jangada-founding";
@@ -103,14 +106,19 @@ impl FileApi {
         // all data is archived.
         let asks_for_point = request.method() == Method::POST && request.path() == ARCHIVE;
 
+        // Some requests are served without waiting for the verdict.
+        //
+        // Reaching a verdict has a side effect that matters here. The archive has the data of an
+        // earlier cluster, and the server revokes the tokens that this earlier cluster had revoked.
         let skips_verdict = match operation {
-            // Before it reaches a verdict, the server repeats the earlier cluster's revocations of
-            // tokens. A cluster at a low feature level cannot do that until it is upgraded.
+            // Revoking tokens needs a high enough feature level. If `upgrade` waited for the
+            // verdict, a cluster at a lower level could never reach one.
             Some(operation) => operation.name == "upgrade",
             None if asks_for_point => false,
-            // The cluster's own routes must work without a leader, which is when they are needed
-            // most. With a leader, a change waits for the verdict, but only so that it cannot be
-            // made with a token that the earlier cluster had revoked.
+            // A request for one of the cluster's own routes waits only so that a revoked token
+            // cannot make a change. So it need not wait if it is a read, or if authentication is
+            // off. It does not wait without a leader either, because that is when these routes are
+            // needed most.
             None => {
                 request.method().is_safe()
                     || self.shared.config.tokens.is_none()

@@ -44,15 +44,17 @@ use crate::clients::StoreClients;
 use crate::missing_data::MissingData;
 use crate::s3::S3Port;
 
-/// The file API of one HTTP worker. The handlers are its methods.
+/// The file API of one HTTP worker, which is one of the threads that serve HTTP requests. The
+/// handlers are its methods.
 pub(crate) struct FileApi {
     worker: Worker,
+    /// The state that all workers share, such as their settings, memory limits and metrics.
     shared: Arc<Shared>,
     store: StoreClients,
     /// The S3 port, whose secret is needed to create access keys.
     s3: Option<Arc<S3Port>>,
-    /// The buffer of recent file changes that this worker's watches share. `None` while the worker
-    /// has no watches.
+    /// The buffer of recent file changes that this worker's *watches* share. A watch is a response
+    /// that streams those changes to a client. `None` while the worker has no watches.
     feed: RefCell<Option<Rc<Feed>>>,
     /// The cluster's feature level when this worker last asked for it. It never decreases.
     level: Cell<FeatureLevel>,
@@ -109,6 +111,7 @@ impl FileApi {
 
         // The worker calls this handler after it has checked the sender and the parameters.
         let handle = async |auth: &AuthContext| {
+            // `subject` is what the path names, such as a file or an upload.
             let (route, subject) = found?;
             // This call only checks that the parameter `verbatim` is well-formed.
             is_verbatim(query)?;
@@ -116,10 +119,13 @@ impl FileApi {
             // A request is *doubtful* if this server has accepted its token, but may have missed a
             // revocation. The leader must then confirm the token: before a change, or after a read.
             //
-            // Record the state before the first await. If the server catches up during an await,
-            // the request no longer looks doubtful, although its token was accepted on stale data.
+            // The request is tested twice, here and after the awaits, and either test is enough.
+            // The later test alone could miss it: the server may catch up during an await, although
+            // it has already accepted the token on stale data.
             let was_doubtful = self.is_doubtful_change(request) || self.is_doubtful_read(request);
             let is_read = request.method().is_safe();
+            // A token's *scope* restricts it to certain name prefixes. The store enforces that, but
+            // only if the cluster's feature level is high enough.
             if auth.token.as_ref().is_some_and(|token| token.scope().is_some()) {
                 Box::pin(self.require_level(FeatureLevel::SCOPES)).await?;
             }

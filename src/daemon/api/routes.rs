@@ -1,6 +1,16 @@
 //! This table lists the routes of the file API, and continues the table of the cluster's routes in
 //! `jangada-host`. Routing, authorization, the check for unknown parameters, dispatch and the
 //! OpenAPI document all come from it. A new route is one row here and its handler in `handlers/`.
+//!
+//! These fields of a row need an explanation:
+//!
+//! - `name` identifies the route in the metrics and in the OpenAPI document.
+//! - `allows_scope` admits tokens that have a *scope*, which restricts them to certain name
+//!   prefixes. The handler must then apply that scope when it accesses files.
+//! - `parameters` lists constants, most of them from `parameters.rs`. A request with any other
+//!   query parameter is refused. `KEY` is the header `Idempotency-Key`, not an access key.
+//! - `codes` lists error codes for the OpenAPI document. The codes that follow from the route's
+//!   role, parameters and body are added automatically.
 
 use std::rc::Rc;
 
@@ -20,7 +30,8 @@ pub(super) type Handler = for<'a> fn(&'a Rc<FileApi>, Call<'a>, &'a Subject) -> 
 pub(crate) const UNREACHABLE: &[Code] =
     &[Code::NotLeader, Code::NoLeader, Code::NoQuorum, Code::Unavailable];
 
-/// Errors of changes to access keys and tokens.
+/// Errors of changes to access keys and tokens. The routes that create links, or that record
+/// procedures and revocations, list the same errors.
 const KEY_CHANGES: &[Code] = &[
     Code::BadName,
     Code::NoSuchFile,

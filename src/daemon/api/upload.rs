@@ -42,8 +42,9 @@ impl Upload {
     pub(crate) async fn hash(&mut self) -> Result<Option<blake3::Hash>, Problem> {
         self.body.remove_limit();
 
-        // Pass a first chunk that is still waiting to the hasher, which may run on another thread.
-        // Then wait for the hasher to finish, and continue on this thread.
+        // The hasher may run on another thread. If `first` has not been consumed yet, `next_chunk`
+        // passes it to the hasher. Then wait for the hasher to finish, and take its state back, so
+        // that the rest of the body is hashed on this thread.
         if self.first.is_some() {
             self.next_chunk().await?;
         }

@@ -6,25 +6,30 @@
 //! cluster (a *predecessor*), the servers run, but serve no files until a restore begins. The store
 //! stays empty meanwhile, and an empty store gets no restore points.
 //!
-//! A single empty server may just have a new disk, so the replicated state decides. A cluster is
-//! *in use*, and serves files, if it has a file, an upload, a restore or restore points of its own.
-//! An empty cluster is also in use if another member knows that it needs no restore, as after a
-//! salvage.
+//! An empty data directory proves nothing by itself, because that one server may just have a new
+//! disk. What matters is whether the whole cluster is *in use*. It is, and serves files, if any of
+//! these holds:
+//!
+//! - The store has a file, a multipart upload, or the record of a restore.
+//! - The archive has restore points that this cluster wrote.
+//! - Another member knows that the cluster needs no restore, as after a salvage.
 //!
 //! Until the server knows that its cluster is in use, it is *in doubt*, and keeps a marker file in
-//! its data directory. So a restart changes nothing, even a restart without the archive.
+//! its data directory. Because of that file, the server is still in doubt after a restart, even if
+//! the setting `archive` has been removed.
 //!
 //! The server's conclusion is its `Verdict`. `hosting.rs` runs these steps:
 //!
-//! 1. `before_start` withholds the files if the log is empty or the marker file exists, unless the
-//!    archive is empty too.
+//! 1. `before_start` puts the server in doubt if its log is empty or the marker file exists. An
+//!    empty archive settles the doubt at once, because there is no predecessor.
 //! 2. `decide` examines the store and the archive, and reaches the verdict.
 //! 3. If data is missing, `wait_for_restore` serves files again once a restore has begun.
 //! 4. `compare_with_predecessor` warns if the cluster is in use without its predecessor's files.
 //!
-//! A [salvaged] server may have missed that a token, an access key or public access was revoked. It
-//! looks for such revocations in the archive, in `catch_up_after_salvage`, and withholds its files
-//! meanwhile, but only briefly.
+//! The verdict has a second use. A [salvaged] cluster is created from the data of one server, which
+//! may have missed that a token, an access key or public access was revoked.
+//! `catch_up_after_salvage` compares the salvaged data with the archive, and repeats such
+//! revocations. The server withholds its files meanwhile, but only briefly.
 
 mod not_restored;
 mod revocations;
@@ -64,7 +69,8 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after the archive could not be read.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after the archive had no restore point of a salvaged cluster.
+/// After a salvage, the pause between checks of an archive that has no restore point of the old
+/// cluster.
 const ABSENT_ARCHIVE_PAUSE: Duration = Duration::from_secs(60);
 /// The longest that a request waits for a decision.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,8 +81,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 const UNDECIDED: &str = "this server started with an empty data directory, and serves no files \
                          until it knows whether the cluster's data is missing";
 
-/// A function that returns this cluster's identity, which distinguishes its series in the archive
-/// from all others.
+/// A function that returns this cluster's identity, which distinguishes its restore points in the
+/// archive from those of other clusters. The result is valid only once the server has had a leader.
 pub(crate) type Identity = Box<dyn Fn() -> String + Send + Sync>;
 
 /// Whether a server may serve files.
@@ -159,6 +165,9 @@ impl MissingData {
         is_log_empty: bool,
     ) -> Result<(), ServerError> {
         let (archive, _) = self.archive.get_or_init(|| (archive, identity));
+
+        // A salvaged server has its data. It withholds the files only until
+        // `catch_up_after_salvage` has looked for revocations in the archive.
         if self.salvage.is_some() {
             self.awaits_comparison.store(true, Relaxed);
             self.withhold_files();
@@ -172,6 +181,7 @@ impl MissingData {
         }
 
         // If no cluster has written to the archive, there is no predecessor, so no data is missing.
+        // After an error or a timeout, the server stays in doubt.
         if let Ok(Ok(false)) = timeout(LISTING_TIMEOUT, archive.has_series()).await {
             if was_in_doubt {
                 self.remove_file(FILE).await;
@@ -309,7 +319,8 @@ impl MissingData {
                 sleep(INTERVAL).await;
             }
 
-            // The marker file may come from an earlier start, when the server still had an archive.
+            // A server without an archive is in doubt only if its marker file comes from an earlier
+            // start, when it still had one. It cannot rule out a predecessor, so data is missing.
             let Some((archive, identity)) = self.archive.get() else {
                 return self.set(verdict_without_archive());
             };
@@ -336,7 +347,8 @@ impl MissingData {
         is_missing
     }
 
-    /// Waits until a restore has begun, and then until it has ended.
+    /// Waits until a restore has begun, and serves files from then on. Returns when the restore has
+    /// ended.
     pub(crate) async fn wait_for_restore(&self, admin: &dyn Admin, client: &Client) {
         self.wait_for_use(admin, client).await;
         log::info!("a restore has begun, so this server serves files now");
@@ -395,8 +407,9 @@ impl MissingData {
         Some(is_in_use)
     }
 
-    /// Repeats the predecessors' revocations in this empty cluster, and returns whether their
-    /// restore points make its verdict `Missing` or `Serve`.
+    /// Finds the predecessors in the archive, and revokes in this empty cluster the tokens, keys
+    /// and public access that they had revoked. Returns `Missing` if a predecessor may have had
+    /// files, and `Serve` otherwise.
     async fn examine_archive(
         &self,
         archive: &Archive,
@@ -445,8 +458,9 @@ impl MissingData {
     }
 }
 
-/// Returns `Missing` if the last restore point of any predecessor has files, or if a corrupted
-/// catalogue may hide such a restore point. Otherwise returns `Serve`.
+/// Returns `Missing` if the last restore point of any predecessor has files. It also does so if a
+/// catalogue, which lists a cluster's restore points, is corrupted and may hide such a restore
+/// point. Otherwise returns `Serve`.
 fn verdict_on(predecessors: &Predecessors) -> Verdict {
     let mut summaries = predecessors.last_points.iter().map(|point| &point.summary);
     let example = match summaries.find(|summary| summary.files > 0) {

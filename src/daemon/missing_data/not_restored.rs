@@ -36,8 +36,11 @@ impl NotRestored {
 
     /// Keeps the warning up to date. `identity` names this cluster in the archive.
     ///
-    /// Returns once there is no reason to warn: either the archive has no predecessor whose files
-    /// are lacking, or the store has grown to more than half the size of its last restore point.
+    /// Returns once there is no reason to warn, which is so in two cases:
+    ///
+    /// - The archive shows no predecessor whose files still have to be restored.
+    /// - The store has more than half of the files and of the bytes of the predecessor's last
+    ///   restore point. Those files then count as restored.
     pub(super) async fn watch(&self, archive: &Archive, identity: &str, client: &Client) {
         loop {
             match archive.unrestored_point(identity).await {

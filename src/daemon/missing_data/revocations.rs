@@ -6,8 +6,10 @@
 //! survive: the token file, the settings and old backups. Without this module, they would grant it
 //! again.
 //!
-//! If a predecessor revoked an administrator token of the token file, nobody might be left to run
-//! the restore. The cluster then also accepts the administrator tokens that this predecessor had.
+//! Repeating a revocation could lock the operator out. For example, the operator created a new
+//! administrator token through the API, and then revoked the one in the token file. The empty
+//! cluster knows only the revoked token, so nobody could run the restore. In such a case, the
+//! cluster also adds the predecessor's valid administrator tokens, which are called *successors*.
 
 use std::collections::BTreeSet;
 
@@ -48,6 +50,7 @@ pub(super) async fn inherit(
                 // Finding: access_may_be_back
                 log::warn!("tokens that were revoked earlier may be accepted again: {why}");
                 let detail = format!("the restore point {} is corrupted", point.summary.id);
+                // This kind of incident concerns the whole cluster, so `server` is a placeholder.
                 let incident = Incident { kind: IncidentKind::AccessMayBeBack, server: 0, detail };
                 if let Some(incidents) = admin.open_incidents() {
                     incidents.record(incident);
@@ -87,8 +90,11 @@ async fn record_revocations(
     // Record the revocations that this cluster lacks, including those of public access to buckets.
     let mut wanted = Vec::from_iter(saved.revocations.records());
     for (name, settings) in &saved.buckets {
-        // A command may have removed all public access to the bucket. Or it may have limited the
-        // public access that the setting `buckets` had granted.
+        // A bucket's settings can imply a revocation in two ways:
+        //
+        // - `PublicAccess`: a command removed all public access to the bucket.
+        // - `PublicSetting`: the servers' setting `buckets` made the bucket public, and a command
+        //   then limited that. The empty prefix tests whether the whole bucket is still readable.
         if settings.was_made_private() {
             wanted.push(Revocation::PublicAccess(name.clone()));
         } else if settings.was_declared_public() && !settings.lets_everybody_read("") {
@@ -151,8 +157,10 @@ struct Changes {
 }
 
 impl Changes {
-    /// Compares a token file with the tokens of each predecessor, beginning with the newest.
+    /// Works out the changes. `saved` has the tokens of each predecessor, beginning with the
+    /// newest. `in_file` has the tokens that this server accepts, normally those of its token file.
     fn new(saved: &[Vec<BearerToken>], in_file: &[BearerToken]) -> Self {
+        // Revoke each accepted token that any predecessor had revoked.
         let revocations = saved.iter().flatten().filter(|token| token.is_revoked);
         let revoked_hashes = BTreeSet::from_iter(revocations.map(|token| &token.hash));
         let is_revoked = |token: &&BearerToken| revoked_hashes.contains(&token.hash);
@@ -175,6 +183,7 @@ impl Changes {
 
         // Add the successors first, because the store does not revoke the last administrator.
         for mut token in self.successors {
+            // The store sets the creation time when it adds the token.
             token.created = None;
             match writer.propose(Command::AddToken { token: Box::new(token) }).await {
                 // A refusal means that the operator has revoked or replaced the token since this

@@ -1,10 +1,17 @@
 //! These handlers acquire, renew and release locks, and report who holds one. A lock is a file with
 //! a TTL. A request may wait in a queue until the lock is free.
 //!
+//! The holder of a lock gets a *fencing token*, which identifies that one acquisition. It sends the
+//! token in the header `If-Lock` to renew or release the lock.
+//!
 //! A client that gets no response sends its HTTP request again. Each sending is an *attempt*. A
 //! later attempt must find the lock that an earlier attempt acquired, or the client would wait for
-//! its own lock. If the request has an idempotency key, all its attempts therefore derive the same
-//! UUID for the lock's file, and number their commands in the same way (see `Acquisition`).
+//! its own lock. If the request has an idempotency key, there are two ways to find that lock:
+//!
+//! - All attempts number their commands in the same way, so the store replays the answers that it
+//!   has saved for an earlier attempt.
+//! - All attempts derive the same UUID for the lock's file. An attempt recognizes the lock by that
+//!   UUID even if the store has forgotten the answers.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -40,10 +47,13 @@ use crate::api::watch::freshness::NOTHING;
 
 /// One attempt of an HTTP request to acquire a lock.
 ///
-/// A request that waits may send several `Acquire` commands, and may end by logging a refusal. If
-/// the request has an idempotency key, each of these commands gets the next serial number under
-/// that key. A retry goes through the same serial numbers, so the store replays the answers that
-/// the earlier attempts got.
+/// A request that waits may send several `Acquire` commands. If the request has an idempotency key,
+/// these commands get the serial numbers 0, 1, 2 and so on, and the store saves the answer to each
+/// number. If the request gives up, it saves its refusal under the next number.
+///
+/// For example, the first attempt gets "taken" for command 0 and the lock for command 1, but its
+/// HTTP response is lost. The second attempt begins at 0 again. The store replays both answers, so
+/// this attempt gets the same lock.
 struct Acquisition<'a> {
     api: &'a FileApi,
     request: &'a HttpRequest,
@@ -108,6 +118,7 @@ impl Default for LockParameters {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct HolderParameters {
+    /// How long the request waits for the lock to be acquired or lost.
     #[serde(deserialize_with = "duration")]
     wait: Duration,
 }
@@ -139,6 +150,7 @@ impl FileApi {
             Some(id) => self.with_bootstrap_id(id.uuid_for_lock(name.as_str(), &value)).await?,
             None => self.store.reader(Consistency::Linearizable).new_uuid(),
         };
+        // If the request has `If-Lock`, `guard` makes the command depend on that other lock.
         let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
         let key = Cell::new(sender.request_id.map(|request_id| request_id.key_for_lock(uuid)));
         let acquisition = Acquisition { api: self, request, name, uuid, command, value, key };
@@ -160,7 +172,8 @@ impl FileApi {
         let token = fence::token(request)?;
         let until = Instant::now() + wait;
 
-        // Subscribe before the first read, so that no change after it is missed.
+        // Subscribe before the first read, so that no change after it is missed. `waiting` is
+        // `None` if the request does not wait, or no longer does.
         let mut waiting = if wait.is_zero() {
             None
         } else {
@@ -252,8 +265,11 @@ impl FileApi {
         }
     }
 
-    /// Registers the request as waiting until the returned guards are dropped. A waiting request is
-    /// cancelled if its client disconnects.
+    /// Registers the request as waiting until the two returned guards are dropped. The first guard
+    /// counts it towards the server's limit on waiting requests. The second has it cancelled if its
+    /// client disconnects.
+    ///
+    /// Fails if that limit is reached, or if the client has already disconnected.
     fn wait(
         &self,
         request: &HttpRequest,
@@ -269,9 +285,9 @@ impl FileApi {
 }
 
 impl Acquisition<'_> {
-    /// [Acquires](Self::acquire_within) the lock. If the request gives up, it logs the refusal
-    /// under its idempotency key, so that a delayed attempt does not acquire a lock that nobody
-    /// waits for.
+    /// [Acquires](Self::acquire_within) the lock. If the request gives up, it saves the refusal in
+    /// the store under its idempotency key. Otherwise another attempt, delayed in the network,
+    /// could acquire the lock after the client has been told that the request failed.
     async fn acquire_or_record_refusal(&self, mut wait: Duration) -> Result<LockInfo, Problem> {
         loop {
             // Only the first iteration waits, because `take` leaves zero behind.
@@ -282,11 +298,13 @@ impl Acquisition<'_> {
                 result => return result,
             };
 
+            // Without an idempotency key, there is nothing to save the refusal under.
             let Some(key) = self.key.get() else { return Err(problem) };
             let client = self.api.writer(self.request)?.with_key(key);
-            // Normally `decline` logs the refusal, and `interpret` returns it as an error. But if
+            // Normally `decline` saves the refusal, and `interpret` returns it as an error. But if
             // another attempt has already used this serial number, `decline` returns the answer
-            // that the other attempt got, and this attempt continues from that answer.
+            // that the other attempt got. Unless that answer yields the lock, the loop tries again
+            // with the next serial number.
             let result = client.decline(to_refusal(&problem)).await;
             if let Step::Held(lock) = self.interpret(result).await? {
                 return Ok(lock);
@@ -335,15 +353,17 @@ impl Acquisition<'_> {
         loop {
             let key = self.key.get();
             let result = match (client.request(self.command.clone(), &self.value, key).await, key) {
-                // The lock was created by this log entry, not replayed from an earlier attempt, so
-                // its TTL is full and it needs no renewal.
+                // A fencing token contains the log index at which its lock was acquired. If that is
+                // the index of this command, the answer is not a replay, so the TTL is full and the
+                // lock needs no renewal. Without an idempotency key, no answer is a replay.
                 (Ok(ClientResponse { index, answer: Answer::Acquired { lock, .. } }), _)
                     if key.is_none() || lock.token.index() == index.0 =>
                 {
                     return Ok(Some(lock));
                 }
-                // A full disk refuses new entries, but the store may still have the answer to an
-                // earlier attempt.
+                // The leader refuses new entries if the disks are full, but the store may still
+                // have the answer to an earlier attempt. `recall` reads it without writing to the
+                // log.
                 (
                     Err(full @ ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. })),
                     Some(key),
@@ -422,6 +442,8 @@ impl Acquisition<'_> {
         if let Some(lock) = self.reclaim(&occupant).await? {
             return Ok(lock);
         }
+
+        // The occupant is checked only once. From here on, only a shutdown ends this future.
         while !self.api.shared.admin.is_stopping() {
             sleep(SHUTDOWN_POLL_INTERVAL).await;
         }

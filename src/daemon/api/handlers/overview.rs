@@ -20,6 +20,8 @@ use crate::api::headers::prefer::with_wait;
 struct FolderSizeParameters {
     /// The name prefix of the files that are counted.
     prefix: String,
+    /// If this is given, the response also has the sizes of one page of subfolders, whose names
+    /// sort after this text. The empty string selects the first page.
     after: Option<String>,
     consistency: Consistency,
 }
@@ -28,12 +30,15 @@ struct FolderSizeParameters {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct HoldersParameters {
-    /// The value of `next` in the previous page, which is the log index of its last lock.
+    /// The value of `next` in the previous page. That is the log index at which the last lock of
+    /// that page was acquired, because locks are listed from oldest to newest.
     after: u64,
 }
 
 impl FileApi {
-    /// Responds with the sender's roles and scope, and with this server's free space and S3 URL.
+    /// Responds with the name, the roles and the scope of the sender's token, the free space on the
+    /// servers' disks, and this server's S3 URL. The *scope* is the set of name prefixes that the
+    /// token may access.
     pub(crate) async fn overview(&self, auth: &AuthContext) -> Result<HttpResponse, Problem> {
         let roles =
             [Role::Read, Role::Write, Role::Admin].into_iter().filter(|role| auth.has_role(*role));

@@ -42,7 +42,10 @@ impl FileApi {
         if self.has_level(FeatureLevel::BUCKET_SETTINGS).await? {
             facts.buckets = configured_buckets(&store).await?;
         }
+        // `has_level` has refreshed the cached feature level if it was too low.
         facts.level = self.level.get();
+        // The store's limits matter only for the size of uploaded files, and for the total that the
+        // writes add (`growth`). If the store refuses the query, the limits stay unknown.
         if writes.is_upload || writes.growth.is_some() {
             facts.limits = unless_refused(store.capacity().await)?.map(Into::into);
         }
@@ -59,7 +62,8 @@ impl FileApi {
 
         // Make the plan, and add an obstacle if the disks lack the space for it.
         let mut plan = facts.judge(&writes);
-        // With `true`, `lack_of_space` counts the space that servers are about to free as free.
+        // `lack_of_space` names the disks that are too full, if there is no majority with enough
+        // space. With `true`, it includes the space that the servers are about to free.
         if let Some(growth) = writes.growth
             && growth.disk_bytes > 0
             && let Some(disks) = self.shared.admin.lack_of_space(growth.disk_bytes, true).await?

@@ -97,7 +97,8 @@ pub(crate) struct Describe {
     layout: bool,
     /// Whether to include the author of the last change.
     author: bool,
-    /// The offset from which `VERIFIED_BYTES` of the content are checked for corruption.
+    /// If this is given, `VERIFIED_BYTES` of the content are checked for corruption, beginning at
+    /// this offset.
     verify: Option<u64>,
     /// Whether a follower redirects the request to the leader.
     redirect: bool,
@@ -136,6 +137,7 @@ impl FileApi {
         let (offset, max_length) = bounds_of(wanted_range.as_ref());
 
         // Fetch the first page together with the metadata, unless the response may have no body.
+        // That is the case for `HEAD`, and for any request with preconditions.
         let prefetches_page = with_body && conditions.is_empty();
         let limit =
             if prefetches_page { self.shared.first_page_bytes().min(max_length) } else { 0 };
@@ -167,9 +169,10 @@ impl FileApi {
         let partial = satisfiable_range(wanted_range, size)?;
         let range = partial.clone().unwrap_or(0..size);
 
-        // The client can verify a whole file against its stored hash. For any other body, it may
-        // accept a format of *blocks*, in which each block of content is followed by a hash. That
-        // format states its range in `Content-Type`, so it needs no `Content-Range`.
+        // A client verifies a download against the file's stored hash. That does not work for a
+        // range, or for a file without a hash. In those cases, a client that accepts it gets the
+        // body in *blocks*, each of which is followed by a hash. That format states its range in
+        // `Content-Type`, so it needs no `Content-Range`.
         let is_covered_by_hash = partial.is_none() && hash.is_some();
         let sends_blocks = with_body && !is_covered_by_hash && accepts_blocks(request.headers());
         let blocks = sends_blocks.then(|| Blocks { range: range.clone(), size });
@@ -206,6 +209,7 @@ impl FileApi {
             _ if offset == range.start => loaded,
             _ => Bytes::new(),
         };
+        // Drop any loaded bytes beyond the end of the range.
         let loaded =
             loaded.slice(..loaded.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
 
@@ -218,6 +222,8 @@ impl FileApi {
         } else {
             None
         };
+        // The remaining pages come from this server's own copy of the store (`local`). If this
+        // server is behind and lacks a page, the download asks the cluster.
         let local = client.with(Consistency::Stale).at(self.shared.config.server);
         if is_paged {
             local.check_not_corrupted(uuid, range.clone()).await?;
@@ -239,6 +245,8 @@ impl FileApi {
         let response = match memory {
             None => self.shared.buffered_response(token, response, loaded)?,
             Some(_memory) => {
+                // The body owns both guards, so the memory stays reserved and the request counts as
+                // in flight until the stream is dropped.
                 let tracker = request.conn_data::<Rc<RequestTracker>>().cloned();
                 let _in_flight = tracker.map(RequestTracker::begin);
                 let pages = Download::new(source, range, loaded);
@@ -272,6 +280,7 @@ impl FileApi {
         let file = file_reference(name, by);
         let Found { mut stat, index, .. } = match at {
             Some(index) => find_earlier(&client, file.clone(), index).await?,
+            // A limit of zero bytes fetches only the metadata.
             None => find(&client, file.clone(), 0, 0).await?,
         };
         if let Some(offset) = verify {
@@ -279,7 +288,9 @@ impl FileApi {
             client.verify(&file, range, VERIFIED_BYTES).await?;
         }
 
-        // Add the details that take further queries.
+        // Add the details that take further queries. The *layout* is the list of parts of a file
+        // that came from a multipart upload. `find_earlier` does not report the number of parts, so
+        // for an earlier version, the layout is always read in order to count them.
         let layout = match at {
             Some(index) => earlier_layout(&client, file, index).await?,
             None if wants_layout && stat.parts > 0 => current_layout(&client, &stat).await?,
@@ -287,6 +298,7 @@ impl FileApi {
         };
         stat.parts = stat.parts.max(layout.len() as u32);
 
+        // The cluster records authors only if its feature level is high enough.
         if author && self.shared.admin.keeps_authors() {
             let found = client
                 .query(Query::Author { uuid: stat.file.uuid, index: stat.file.index })
@@ -304,13 +316,15 @@ impl FileApi {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
 
-        // Send the hash of the content, although the body is JSON. A client that downloads a file
-        // named `a/stat` may ask for `a%2Fstat`, and a proxy that decodes `%2F` turns that into a
-        // `stat` of the file `a`. The client then notices that the body does not match the hash.
+        // Send the hash of the file's content, so that no client mistakes this JSON for a download.
+        // A client that downloads a file named `a/stat` may ask for `a%2Fstat`. A proxy that
+        // decodes `%2F` turns that into a `stat` of the file `a`. Thanks to the header, the client
+        // notices that the body does not match the hash.
         if let Some(hash) = &stat.file.hash {
             response.insert_header((HASH, hash.as_str()));
         }
 
+        // A layout can be large, so a response that has one counts towards the memory limit.
         if !wants_layout {
             return Ok(json(response, &stat));
         }
@@ -445,7 +459,8 @@ async fn find(client: &Client, file: String, offset: u64, limit: u64) -> Result<
     }
 }
 
-/// Finds a file as it was after the log entry `index`.
+/// Finds a file as it was after the log entry `index`. The result has neither the file's hash nor
+/// its number of parts.
 async fn find_earlier(client: &Client, file: String, index: u64) -> Result<Found, Problem> {
     let (done, locks) =
         query_with_locks(client, Query::StatAt { file: file.clone(), index }).await?;

@@ -51,9 +51,10 @@ impl FileApi {
         let names = unfinished.into_iter().map(|procedure| procedure.name);
 
         if !auth.has_role(Role::Admin) {
-            // Append the token's name to the record's name, as in `NAME.by-TOKEN`. The token then
-            // cannot finish the restore of another token, and its records can be counted, so that
-            // it cannot use up all the records that the store allows.
+            // Append the token's name to the record's name, as in `NAME.by-TOKEN` (`OWNER` is the
+            // separator `.by-`). This keeps the token from finishing the restore of another token.
+            // It also lets us count the token's records, so that one token cannot use up all the
+            // records that the store allows.
             let suffix = format!("{OWNER}{}", auth.owner());
             update.procedure.name += &suffix;
             let other_restores =

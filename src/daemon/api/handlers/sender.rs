@@ -34,9 +34,10 @@ impl Sender {
         auth: &AuthContext,
         fence: Option<LockToken>,
     ) -> Result<Self, Problem> {
-        // Equal idempotency keys of different owners are unrelated. The owner consists of the
-        // token's name and its scope. An earlier token of the same name may have had a wider scope,
-        // and the answers that it got must not be replayed to this token.
+        // Each *owner* has its own namespace of idempotency keys. The owner consists of the name of
+        // the bearer token (`auth.owner()`) and its scope. The name alone is not enough: an earlier
+        // token of the same name may have had a wider scope, and the answers that it got must not
+        // be replayed to this token.
         let scope = auth.token.as_deref().and_then(Token::scope);
         let name_and_scope = scope.map(|scope| format!("{}\n{scope}", auth.owner()));
         let owner = name_and_scope.as_deref().unwrap_or(auth.owner());
@@ -74,6 +75,7 @@ impl FileApi {
         if is_up_to_0_1_2(request) {
             client = client.with_short_verification();
         }
+        // Commands can name their author only if the cluster's feature level is high enough.
         Ok(if self.shared.admin.keeps_authors() { attributed(client, request) } else { client })
     }
 

@@ -3,7 +3,12 @@
 //!
 //! A token is either replicated in the store or listed in the server's token file. Each server
 //! authenticates requests with its own copy of the replicated tokens, which can be stale. The
-//! helpers here decide when that copy must first be refreshed from the leader.
+//! helpers here decide when that copy must be refreshed from the leader:
+//!
+//! - A stale copy may lack a new token. `load_tokens` refreshes it before a request is
+//!   authenticated.
+//! - A stale copy may lack a revocation. A request whose token was accepted on such a copy is
+//!   *doubtful*, and `confirm_token` checks its token again with the leader.
 
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{Credentials, NewToken, TokenList, check_credential_name};
@@ -92,6 +97,7 @@ impl FileApi {
             self.restore_key(request, key).await?;
         }
         for token in tokens {
+            // Do not revoke the sender's own token, or the rest of its restore would be refused.
             if token.is_revoked
                 && auth.token.as_ref().is_some_and(|own| own.to_record().hash == token.hash)
             {
@@ -125,9 +131,10 @@ impl FileApi {
 
     /// Returns whether this request is a change that needs `confirm_token` before it is made.
     ///
-    /// Normally a command names its author's token, and the store refuses the command if that token
-    /// is revoked. But a new server sends no author until it has learnt the cluster's feature
-    /// level. If that server has also missed a revocation, nothing else would stop the change.
+    /// Normally a command names the token of its author, and the store refuses the command if that
+    /// token is revoked. But a new server leaves the author out until it has learnt that the
+    /// cluster's feature level supports authors (`keeps_authors`). If that server has also missed a
+    /// revocation, neither the server nor the store would stop the change.
     pub(crate) fn is_doubtful_change(&self, request: &HttpRequest) -> bool {
         !request.method().is_safe()
             && !self.shared.admin.keeps_authors()
@@ -161,6 +168,7 @@ impl FileApi {
         // from.
         self.port_for(std::slice::from_ref(&key))?;
         let present = self.store.reader(Consistency::Linearizable).access_keys().await?;
+        // The `label` of a key is its name.
         if present.iter().any(|other| other.label == key.label) {
             key.label = restored_name(&key.label, &key.id);
         }
@@ -179,6 +187,8 @@ impl FileApi {
         let mut token = canonical(saved)?;
         let present = self.all_tokens().await?;
         let existing = present.iter().find(|other| other.hash == token.hash);
+
+        // Find out whether this cluster may accept the token, now or later.
         let may_be_accepted = match existing {
             Some(existing) => !existing.is_revoked,
             // A token without a creation time comes from a token file. This cluster may have the
@@ -193,6 +203,8 @@ impl FileApi {
             // Record the revocation of an unknown token, so that restoring an older backup does not
             // bring the token back.
             (None, true) if self.remembers_revocations().await? => {
+                // `canonical` has dropped the creation time, which shows that the token does not
+                // come from a token file.
                 token.created = saved.created;
                 self.change_tokens(request, self.revocation(token)).await
             }
@@ -203,6 +215,8 @@ impl FileApi {
                 }
                 self.change_tokens(request, Command::AddToken { token }).await
             }
+            // Nothing is left to do: the cluster already knows the token, or it cannot record the
+            // revocation of an unknown one.
             _ => Ok(()),
         }
     }
@@ -218,6 +232,7 @@ impl FileApi {
     /// the server accepts exactly the valid tokens in the result.
     async fn all_tokens(&self) -> Result<Vec<BearerToken>, Problem> {
         let mut all = Vec::new();
+        // Replicated tokens need the same feature level as bucket settings.
         if self.has_level(FeatureLevel::BUCKET_SETTINGS).await? {
             let found = self
                 .store
@@ -262,6 +277,8 @@ impl FileApi {
             return Err(Problem::new(Code::Refused, detail));
         }
 
+        // A token with a *scope*, which restricts it to certain name prefixes, needs a higher
+        // feature level than other tokens.
         let has_scope = |token| Token::from_record(token).is_ok_and(|it| it.scope().is_some());
         let level = match &command {
             Command::AddToken { token } if has_scope(token) => FeatureLevel::SCOPES,

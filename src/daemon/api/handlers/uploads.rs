@@ -1,5 +1,10 @@
 //! These handlers implement multipart uploads. A client starts an upload, sends the parts in any
 //! order, and then completes the upload, which creates the file atomically, or aborts it.
+//!
+//! A client may send a request several times, and each sending is an *attempt*. If the request has
+//! an idempotency key, the store saves the first answer and replays it to later attempts. The store
+//! also saves a hash of the request, its *fingerprint*, to detect that a key is reused for a
+//! different request.
 
 use actix_web::dev::Payload;
 use actix_web::http::header::LOCATION;
@@ -123,6 +128,7 @@ impl FileApi {
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let body = Body::content(request, payload, &self.shared.config.limits)?;
         let length = body.length();
+        // The memory that buffers the body is charged to the quota of this owner.
         let owner = Token::owner_of_request(auth.token.as_deref());
         let client = self.writer(request)?.with_chunk_memory(self.store.chunk_memory(owner));
 
@@ -132,6 +138,7 @@ impl FileApi {
             self.require_attributes().await?;
             // Listing zero parts only checks that the upload exists.
             client.parts(upload, 0, 0).await?;
+            // The leading `/` makes the store look the file up by name only, and not by UUID.
             let file = format!("/{}", upload.name);
             self.check_limits(request, &file, Growth::Replace, length.unwrap_or(0)).await?;
             self.reserve_for_content(owner, &body).await
@@ -143,12 +150,14 @@ impl FileApi {
         let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
         let request = request.clone();
         let upload = upload.clone();
+        // With `true`, the content is hashed as it is read. Every part needs its hash.
         let mut content = Upload::new(body, true, &self.store);
 
         // The content is *staged*: its chunks are written to the log before the command that uses
         // them. A handler can be cancelled if its client disconnects, so this runs in a task of its
         // own, which lives on to discard the staged chunks.
         let task = actix_web::rt::spawn(async move {
+            // Builds the request's idempotency key, if it has one, from the hash of the content.
             let key_for = |hash: blake3::Hash| {
                 sender.request_id.map(|id| id.key_for_request(&request, hash.as_bytes()))
             };
@@ -164,8 +173,8 @@ impl FileApi {
                 }
             };
 
-            // Commit the part. Its idempotency key covers the hash of the content, which is known
-            // only now.
+            // Commit the part. The fingerprint of the request includes the hash of the content,
+            // which is known only now.
             let hash = content.hash().await?.ok_or_else(unexpected)?;
             let client = key_for(hash).map_or(client.clone(), |key| client.with_key(key));
             let mut label = PartLabel::new(number, hash.to_string());
@@ -173,6 +182,8 @@ impl FileApi {
             let put_part =
                 |size, staged| sender.guard(Command::PutPart { upload, label, at, size, staged });
             let result = client.commit(staged, put_part).await;
+            // An earlier attempt that was refused before its content was read has a different
+            // fingerprint. Replay its refusal instead of reporting that the key is reused.
             or_earlier_refusal(&client, key_for, length, result).await
         });
 
@@ -212,9 +223,12 @@ impl FileApi {
         let mut completion =
             Completion::new(parts.into_iter().map(|it| (it.number, it.hash)).collect());
 
-        // If an upload is completed again with the ETag that its file already has, the store treats
-        // that as a retry, and reports success. So derive the ETag from the request, unless the
-        // client gave an ETag when it began the upload. Listing zero parts reads those attributes.
+        // The store recognizes a retried completion by the file's S3 ETag: if the file already has
+        // the ETag that the completion names, the store reports success. So derive the ETag from
+        // the request, which is the same for every attempt.
+        //
+        // An ETag that the client gave as an attribute when it began the upload takes precedence.
+        // A listing of zero parts returns the upload's attributes.
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         let listing = reader.parts(upload, 0, 0).await;
         let has_etag = listing.is_ok_and(|listing| listing.upload.attributes.etag.is_some());

@@ -1,13 +1,16 @@
 //! These handlers change files: they put, append, copy, rename and delete them, and set their
 //! attributes. Each handler builds one command, and wraps it in the request's preconditions and
-//! fencing token, so that the store checks those when it applies the change.
+//! fencing token, so that the store checks those when it applies the change. The two methods named
+//! `guard` do that wrapping.
 //!
 //! A body of at most one chunk travels with its command. A larger body is first *staged*: its
 //! chunks are written to the log under the ID of an upload, and the command then refers to that ID.
 //!
 //! A client may send a request several times, and each sending is an *attempt*. If the request has
 //! an idempotency key, the store saves the first answer and replays it to later attempts. Before a
-//! handler refuses such a request because of a limit, it therefore looks for a saved answer.
+//! handler refuses such a request because of a limit, it therefore looks for a saved answer. The
+//! store also saves a hash of the request, its *fingerprint*, to detect that a key is reused for a
+//! different request.
 
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
@@ -60,15 +63,16 @@ pub(crate) struct NewName {
 
 /// A change that has a request body: a put or an append.
 struct ContentChange {
-    /// The file, as `file_reference` returns it.
+    /// The string by which the command refers to the file, such as `/NAME` (see `file_reference`).
     file: String,
     headers: ChangeHeaders,
     /// The name of the new file, and whether it may replace another; `None` for an append.
     create: Option<(String, bool)>,
     /// The attributes that the request gives as query parameters.
     given: Attributes,
-    /// The attributes to store with the new file. `None` for an append, and for a put that uses
-    /// `Command::Create`.
+    /// The attributes to store with the new file: `given`, and perhaps the request's
+    /// `Content-Type`. `None` for an append, and for a put that stores no attributes. Such a put
+    /// uses the older `Command::Create` instead of `Command::Put`.
     attributes: Option<Box<Attributes>>,
 }
 
@@ -232,7 +236,8 @@ impl ContentChange {
     }
 
     /// Stages the content, and then makes the change. For a large append, `onto` is the UUID of the
-    /// file that the content is expected to be appended to.
+    /// file that the content is expected to be appended to. That hint lets the store extend the
+    /// file's hash as each chunk arrives.
     async fn stage_and_commit(
         mut self,
         client: Client,
@@ -242,6 +247,7 @@ impl ContentChange {
         let length = content.body.length();
         let staged = match client.upload_after(onto, length, &mut &mut content).await {
             Ok(staged) => staged,
+            // Fail with this error, unless an earlier attempt has a saved answer.
             Err(error) => {
                 let key_for = |hash| self.key(hash);
                 let refused =
@@ -253,6 +259,8 @@ impl ContentChange {
         let client = self.client(client, content.hash().await?);
         let command = |size, upload| self.command(client.new_uuid(), size, upload);
         let done = client.commit(staged, command).await;
+        // An earlier attempt that was refused before its content was read has a different
+        // fingerprint. Replay its refusal instead of reporting that the key is reused.
         or_earlier_refusal(&client, |hash| self.key(hash), length, done).await
     }
 }
@@ -334,6 +342,8 @@ impl FileApi {
             attributes: overrides_attributes.then(|| Box::new(given)),
         };
 
+        // With `from_version`, copy the source only if it has that version. The `true` of
+        // `if_version` means that the file must have a listed version, rather than must not.
         if let Some(text) = from_version {
             // Each condition wraps the command once more. With all three of these conditions, the
             // command would be nested more deeply than the log allows.
@@ -352,9 +362,10 @@ impl FileApi {
         let has_date_condition = conditions.if_unmodified_since.is_some();
         let mut command = conditions.guard(&target, copy);
         if has_date_condition {
-            // A missing target must fail the precondition, as it does for a put, because "not
-            // found" is reserved for a missing source. So require that the target exists: an empty
-            // list stands for any version.
+            // If the target is missing, the store fails the date condition with "not found". But
+            // the client would take that to mean that the source is missing. So first require that
+            // the target exists, which fails with "precondition failed", as a put does in this
+            // case. The empty list stands for any version.
             command = command.if_version(target, Vec::new(), true);
         }
 
@@ -425,6 +436,7 @@ impl FileApi {
     ) -> Result<ClientResponse, Problem> {
         let mut body = Body::content(request, payload, &self.shared.config.limits)?;
         let length = body.length();
+        // The memory that buffers the body is charged to the quota of this owner.
         let owner = Token::owner_of_request(token);
 
         // Check the limits, reserve memory, and read the first chunk. If a request with an
@@ -443,6 +455,7 @@ impl FileApi {
             Ok(admitted) => admitted,
             Err(problem) if change.is_keyed() => {
                 let client = self.writer(request)?;
+                // With `true`, the content is hashed if it is read, for the request's fingerprint.
                 let mut content = Upload::new(body, true, &self.store);
                 let key_for = |hash| change.key(hash);
                 return Box::pin(refuse_content_or_replay(&client, key_for, &mut content, problem))
@@ -615,9 +628,8 @@ impl FileApi {
 
     /// Applies a change without content, such as a deletion or a rename.
     ///
-    /// If the request has an idempotency key, the key gets a *fingerprint*, a hash by which the
-    /// store detects that a key is reused for a different request. Here it is a hash of the
-    /// command.
+    /// If the request has an idempotency key, its fingerprint is a hash of the command. Only the
+    /// commands that `RequestId::key_for_command` supports have such a hash.
     pub(crate) async fn change(
         &self,
         request: &HttpRequest,
@@ -673,9 +685,9 @@ impl FileApi {
 ///
 /// - With versions but no ETags, the command is a batch. A batch deletes all of the files or none,
 ///   and has a lower limit on the number of files.
-/// - Otherwise the command is `DeleteEach`, which deletes each file that passes its own tests. The
-///   versions are among those tests only if `can_test_versions` says that the cluster supports
-///   that.
+/// - Otherwise the command is `DeleteEach`, which decides for each file separately. A file is
+///   deleted if it has the listed ETag and version, where the request lists them. The versions are
+///   ignored unless `can_test_versions` is true, because that test needs a higher feature level.
 fn deletion_of(
     Names { names, s3_etags, versions }: Names,
     can_test_versions: bool,

@@ -7,9 +7,9 @@
 //! The text looks like `Debug` output, but the `encode_*` functions write it explicitly, so that
 //! types and fields can be renamed.
 //!
-//! Only the quoting of names uses the standard library's `Debug`. That escapes the characters that
-//! its version of Unicode has not assigned, so the fingerprint of a name with such a character can
-//! change with the compiler.
+//! There is one exception: names are quoted with the standard library's `Debug`. It escapes every
+//! character that is unassigned in the compiler's version of Unicode. If a newer compiler knows
+//! such a character, the fingerprint of a name that contains it changes.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
@@ -39,8 +39,10 @@ impl RequestId {
     /// Parses the value of the header, which may be quoted. Returns `None` if it is malformed.
     ///
     /// The value is either `CLIENT:NUMBER`, from a program that has a UUID and numbers its
-    /// requests, or any other text that is unique to the request. `owner` is hashed in, so equal
-    /// keys of different owners are distinct.
+    /// requests, or any other text that is unique to the request.
+    ///
+    /// `owner` identifies the sender's bearer token. It is hashed into the client ID, so that two
+    /// senders who happen to choose the same key do not get each other's answers.
     pub(crate) fn parse(text: &str, owner: &str) -> Option<Self> {
         let text = text.trim();
         let unquoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
@@ -102,8 +104,11 @@ impl RequestId {
         Self { fence, ..self }
     }
 
-    /// Returns the key for the first command of a request for the lock with this UUID. A waiting
-    /// request sends several commands, so it acts as a separate client with its own serial numbers.
+    /// Returns the key for the first command of a request for the lock with this UUID.
+    ///
+    /// A request that waits for a lock sends several commands, but its header provides only one
+    /// serial number. So the request gets a client ID of its own, derived from the UUID, and
+    /// numbers its commands from 0.
     pub(crate) fn key_for_lock(self, uuid: Uuid) -> IdempotencyKey {
         let client = hash(&[b"lock", uuid.as_bytes()]) | IdempotencyKey::ONE_SHOT;
         Self { client, serial: 0, ..self }.key(&[])
@@ -127,8 +132,10 @@ impl RequestId {
     /// Returns the key for a put or an append whose content has the hash `content`.
     ///
     /// `create` is the name of the new file and whether it may replace another, or `None` for an
-    /// append. `attributes` are the file's attributes as query parameters. Older servers ignore
-    /// `Content-Type` and date preconditions, so those are not part of any fingerprint.
+    /// append. `attributes` are the file's attributes as query parameters.
+    ///
+    /// `Content-Type` and date preconditions are not part of any fingerprint. Older servers ignore
+    /// them, and a retry must get the same fingerprint at every server.
     pub(crate) fn key_for_content(
         self,
         file: &str,
@@ -192,6 +199,7 @@ fn encode_command(command: &Command) -> Option<String> {
         Command::Delete { file } => format!("Delete {{ file: {file:?} }}"),
         Command::Rename { file, name } => format!("Rename {{ file: {file:?}, name: {name:?} }}"),
         Command::Move { file, name, .. } => format!("Move {{ file: {file:?}, name: {name:?} }}"),
+        // `When` carries a date precondition, which is not part of any fingerprint.
         Command::When { command, .. } => encode_command(command)?,
         Command::RenameFolder { folder, name } => {
             format!("RenameFolder {{ folder: {folder:?}, name: {name:?} }}")

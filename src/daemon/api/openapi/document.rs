@@ -259,7 +259,7 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
     with_responses(operation, built, is_head)
 }
 
-/// Adds the listed parameters of an operation.
+/// Adds the parameters of an operation, except those that are marked as `unlisted`.
 fn with_parameters(operation: &Operation, mut built: OperationBuilder) -> OperationBuilder {
     for parameter in operation.parameters.iter().filter(|parameter| parameter.is_listed) {
         let location = match parameter.location {
@@ -290,6 +290,7 @@ fn with_responses(
         let mut answer = ResponseBuilder::new().description(*description);
         if let Some(media) = *media {
             let content = ContentBuilder::new().schema(Some(body_schema(media))).build();
+            // Metrics are listed with two media types: plain text and OpenMetrics.
             if matches!(media, Media::Metrics) {
                 answer = answer.content(media_type(Media::Text), content.clone());
             }
@@ -325,6 +326,7 @@ fn only_reads(operation: &Operation) -> bool {
 
 /// Adds to `answer` the entries of `RESPONSE_HEADERS` that the operation sends with this status.
 fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) -> ResponseBuilder {
+    // An operation that takes `If-Match` is about one file, and reports its version on success.
     let describes_version =
         operation.takes(&IF_MATCH) && matches!(status, "200" | "201" | "206" | "304");
     let is_sent = |name: &str| match name {

@@ -10,10 +10,14 @@
 //! The ID of an event is a log index, from which a client resumes after it reconnects. A `progress`
 //! event carries only such an index, and also serves as the heartbeat.
 //!
-//! A log index is only valid together with the bootstrap ID (`founding`), but a browser cannot add
-//! that ID when it reconnects. So a request whose `User-Agent` begins with `Mozilla/` also gets
-//! *bookmarks*: blocks with the ID `INDEX@FOUNDING` and no data. The browser does not show them to
-//! the page as events, but its `EventSource` sends their ID in `Last-Event-ID`.
+//! If a cluster is bootstrapped again, its log indexes start over. A client that resumes therefore
+//! also sends the cluster's bootstrap ID (`founding`), so that an index from another cluster is
+//! refused. A browser cannot do that: its `EventSource` reconnects by itself, and adds only the
+//! last ID in the stream, as the header `Last-Event-ID`.
+//!
+//! So a request whose `User-Agent` begins with `Mozilla/` also gets *bookmarks*. A bookmark is
+//! written like an event, with the ID `INDEX@FOUNDING` and no data. The browser does not show it to
+//! the page, but does send its ID in `Last-Event-ID`.
 
 pub(super) mod feed;
 pub(super) mod freshness;
@@ -60,7 +64,8 @@ struct Watch {
     /// How many matching changes of the entry after `position` have already been sent. One entry
     /// can have more changes than are sent at a time.
     sent_of_next_entry: usize,
-    /// The latest index that was sent to the client.
+    /// The latest index that was sent to the client, which would resume from there. It lags behind
+    /// `position` while the watch skips changes that do not match.
     last_sent: u64,
     /// The index that the leader had applied when the watch began.
     leader_index_at_start: u64,
@@ -86,7 +91,8 @@ struct Watch {
 enum Step {
     /// Changes to send.
     Page(Rc<ChangePage>),
-    /// There are no new changes.
+    /// There is no page to send, usually because a heartbeat is due. The client gets a `progress`
+    /// event.
     Nothing,
     /// The server no longer has the next changes, only those after this index.
     Gone(u64),
@@ -120,6 +126,8 @@ impl FileApi {
         auth: &AuthContext,
     ) -> Result<HttpResponse, Problem> {
         let WatchParameters { from, founding, prefix } = query::from_request(request)?;
+        // A token with a *scope* may access only certain name prefixes. Refuse the watch if no name
+        // that begins with `prefix` is in that scope.
         if let Some(scope) = auth.token.as_deref().and_then(Token::scope) {
             Scope::new(scope).require_part_of(&prefix).map_err(ClientError::Refused)?;
         }
@@ -135,12 +143,14 @@ impl FileApi {
         require_within_log(start, last)?;
 
         // Check that the server still has the changes after the start. If they are gone, fail now,
-        // while the HTTP status can still report that.
+        // while the HTTP status can still report that. The query also yields this server's applied
+        // index, at which the feed begins if it is not running yet.
         let query = Query::Changes { after: start.unwrap_or(last), limit: 0 };
         let reader = self.store.reader(Consistency::Stale);
         let applied = match reader.query(query).await {
             // The server has just installed a snapshot, which has discarded its history. The client
-            // asked for no particular start, so begin at the server's current index.
+            // asked for no particular start, so begin at the server's current index. `Query::Level`
+            // serves only to learn that index.
             Err(ClientError::Refused(Refusal::HistoryGone { .. })) if start.is_none() => {
                 last = reader.query(Query::Level).await?.index.0;
                 last
@@ -348,8 +358,12 @@ impl Watch {
             }
         }
 
-        // Send a progress event as a heartbeat, at the end, after many entries without a match, and
-        // when a client that asked for past changes has received all of them.
+        // Send a `progress` event in four cases:
+        //
+        // - A heartbeat is due.
+        // - The watch ends, and the client can resume at another server.
+        // - A client that asked for past changes has just received all of them.
+        // - Many entries have passed without a matching change.
         let has_just_caught_up = self.last_sent < self.leader_index_at_start
             && self.position >= self.leader_index_at_start;
         if matches!(step, Step::Nothing | Step::End(_))
@@ -363,12 +377,13 @@ impl Watch {
         }
 
         // An event without an ID inherits the last ID in the stream. For a browser, that is a
-        // bookmark's `INDEX@FOUNDING`, so first reset it to the plain index that a web page
-        // expects.
+        // bookmark's `INDEX@FOUNDING`, but a web page expects a plain index. So if the text begins
+        // with such an event, put a bookmark with only the index in front of it.
         let first_event_lacks_id = text.starts_with("data:") || matches!(step, Step::Gone(_));
         if self.founding.is_some() && first_event_lacks_id {
             text.insert_str(0, &format!("event: bookmark\nid: {previous_index}\n\n"));
         }
+        // End with a full bookmark, so that a browser has it as the last ID when it reconnects.
         if !text.is_empty()
             && let Some(bookmark) = self.bookmark()
         {
@@ -391,6 +406,8 @@ impl Watch {
             .filter(|change| matches_prefix(change, &self.prefix))
             .collect();
 
+        // `matching` begins with the changes of the entry after `position`. Skip those that an
+        // earlier call has sent.
         let end = self.sent_of_next_entry + PIECE_CHANGES;
         for (i, change) in matching.iter().enumerate().take(end).skip(self.sent_of_next_entry) {
             // All changes of one log entry have the same index, and a client resumes after the last

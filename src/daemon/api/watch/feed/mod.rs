@@ -28,7 +28,8 @@ pub(crate) struct Feed {
     pages: RefCell<VecDeque<Rc<ChangePage>>>,
     /// Publishes the feed's progress. The feed runs while this channel has receivers.
     pub(super) head: watch::Sender<Head>,
-    /// The requests that wait for a change of one particular file.
+    /// The requests that wait for a change of one particular file, such as a lock. Like watches,
+    /// they keep the feed running.
     pub(super) subscribers: Subscribers,
 }
 
@@ -60,7 +61,7 @@ const MAX_PAGES: usize = 64;
 
 impl Feed {
     /// Returns the worker's feed, and starts one at `index` if there is none. A feed runs as long
-    /// as it has subscribers and the server keeps up with the leader.
+    /// as it has watches or subscribers, and the server keeps up with the leader.
     pub(super) fn of(api: &Rc<FileApi>, index: u64) -> Rc<Self> {
         let start = || {
             let feed = Rc::<Self>::default();
@@ -71,7 +72,7 @@ impl Feed {
         Rc::clone(api.feed.borrow_mut().get_or_insert_with(start))
     }
 
-    /// Polls for changes until the last subscriber has left or the server is no longer current.
+    /// Polls for changes until nobody reads the feed, or the server is no longer current.
     async fn run(self: Rc<Self>, api: Rc<FileApi>) {
         let poll = async {
             while self.head.receiver_count() > 0 {
@@ -90,9 +91,9 @@ impl Feed {
         api.feed.take();
 
         if let Some(problem) = why_not_current {
-            // Fetch the last changes, so that the watches can send them before they end. The server
-            // may be about to restart. It then has no changes from before its snapshot, so a client
-            // that had missed those changes could not resume its watch.
+            // Fetch the last changes, so that the watches can send them before they end. This may
+            // be their last chance: if the server restarts, it forgets the changes from before its
+            // snapshot. A client that had missed those changes could not resume its watch.
             let fetch_remaining = async { while self.poll_changes(&api).await {} };
             let _ = timeout(FINAL_POLLS_TIMEOUT, fetch_remaining).await;
             self.head.send_modify(|head| head.end = Some(problem.detail.clone()));
