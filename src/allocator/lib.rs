@@ -38,6 +38,9 @@ const STREAMING_TICKS: u32 = 5;
 static NEW_CHUNKS: AtomicUsize = AtomicUsize::new(0);
 
 /// A wrapper around mimalloc that counts large allocations, to detect that a server is streaming.
+///
+/// It also reports each allocated block (1) and each freed block (-1) to `count_block`. That
+/// function measures the heap for the simulation, and does nothing without the feature `museum`.
 struct Allocator;
 
 #[global_allocator]

@@ -10,9 +10,11 @@ use crate::Result;
 use crate::format::Archive;
 use crate::read::Point;
 
-/// A new cluster that holds much less data than its predecessor has probably not been restored yet.
-/// This conclusion is not drawn once the new cluster has been in use for this long. By then, any
-/// larger restore points that would prove a restore may also have expired.
+/// How long a new cluster is suspected of not having been restored.
+///
+/// The suspicion arises if all its restore points are much smaller than its predecessor's last one.
+/// After this much time in use, the sizes prove nothing: the cluster may have been restored and
+/// then have shrunk, and its earlier, larger points may have expired.
 const SETTLING_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The restore points that other clusters have left in an archive. Clusters with a custom state
@@ -47,6 +49,7 @@ impl Archive {
         let last_points = points.series.iter().rev().filter_map(|series| series.last());
         Ok(Predecessors {
             last_points: last_points.filter(|it| it.machine().is_none()).cloned().collect(),
+            // `faults` names the series whose latest catalogue is corrupted.
             may_be_incomplete: points.faults.iter().any(|(name, _)| !own_series.contains(name)),
         })
     }
@@ -94,6 +97,8 @@ impl Archive {
             }
 
             // A later predecessor replaces the candidate only if it received the candidate's files.
+            // For example, cluster A is lost, and its replacement B is never restored. The files
+            // that a third cluster should have are then still those of A.
             let replaces_candidate = candidate
                 .is_none_or(|earlier| series.iter().any(|point| has_taken_over(point, earlier)));
             if replaces_candidate {

@@ -1,5 +1,6 @@
-//! A catalogue lists all restore points that a series retains, and all of its packs. Each new
-//! catalogue replaces the previous one.
+//! A catalogue describes a *series*, the sequence of restore points that one cluster has written.
+//! It lists all points that the series retains, and all *packs*, the objects that hold the chunks
+//! of those points. Each new catalogue replaces the previous one.
 //!
 //! Restore points are numbered from 1. The catalogue does not list the packs of each point.
 //! Instead, it gives each pack a *lifetime*: the range of the numbers of the points that need the
@@ -23,7 +24,8 @@ pub(crate) struct Catalogue {
     /// The total time for which leaders have maintained the series, in milliseconds. Ages are
     /// measured on this clock, so that a wrong wall clock cannot cause a deletion.
     pub(crate) elapsed: u64,
-    /// The checksum of the last point's state, or `None` if that point is known to be corrupted.
+    /// The checksum of the last point's state, by which the leader tells whether the state has
+    /// changed since. `None` if there is no point yet, or if the last point is known to lack data.
     pub(crate) checksum: Option<u64>,
     /// The retained restore points, oldest first.
     pub(crate) points: Vec<PointRecord>,
@@ -68,7 +70,8 @@ impl Catalogue {
         self.points.last().map_or(1, |last| last.number + 1)
     }
 
-    /// Returns the packs that the point with this number needs, or may use.
+    /// Returns the packs that the point with this number needs. For the next point, which does not
+    /// exist yet, returns the packs that it may use.
     pub(crate) fn packs_of(&self, number: u64) -> Vec<PackId> {
         let needed = self.packs.iter().filter(|(_, lifetime)| lifetime.includes(number));
         needed.map(|(id, _)| *id).collect()

@@ -1,7 +1,8 @@
 //! Hints let a reader that wants only one file or folder skip most blocks of a snapshot.
 //!
-//! A snapshot stores its files in the order of their last change, so the wanted file may be in any
-//! block. Blocks also hold the contents of small files, so downloading all of them is expensive.
+//! A *block* is a chunk with the records of several files. A snapshot stores its files in the order
+//! of their last change, so the wanted file may be in any block. Blocks also hold the contents of
+//! small files, so downloading all of them is expensive.
 //!
 //! The index of a pack therefore has a *hint* for each block in the pack. A hint holds a *mark*,
 //! which is a 2-byte hash of a name, for each file in the block and for each of its parent folders.

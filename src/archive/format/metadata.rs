@@ -1,6 +1,7 @@
-//! Each pack has a *metadata copy*: a second object with the pack's index, lists and blocks, but
-//! without file contents. Many restore points share one list or block, so without the copy one
-//! flipped bit could make all of those points unreadable.
+//! Each pack has a *metadata copy*: a second object with everything in the pack except file
+//! contents. The copy holds the pack's index, its *lists* (chunks that refer to other chunks) and
+//! its *blocks* (chunks with the records of files). Many restore points share one list or block, so
+//! without the copy one flipped bit could make all of those points unreadable.
 //!
 //! A copy lives exactly as long as its pack, and is read only if the pack cannot be read.
 

@@ -1,5 +1,6 @@
 //! The objects of an archive, as `src/archive/FORMAT.md` specifies them. This file names series and
-//! catalogues, and finds the latest catalogue of a series.
+//! catalogues, and finds the latest catalogue of a series. A *series* is the sequence of restore
+//! points that one cluster has written, and a *catalogue* is an object that lists those points.
 //!
 //! A catalogue is named by its *version*: the term of the leader that wrote it, and a sequence
 //! number within that term. The catalogue with the highest version is the current one.
@@ -76,13 +77,14 @@ impl Version {
         format!("catalogues/{series}/{}-{}", self.term, self.sequence)
     }
 
-    /// Returns whether [`Archive::last_sequence`] probes this catalogue on its way to the sequence
-    /// number `target`, or to a later one. Such a catalogue must not be deleted.
+    /// Returns whether [`Archive::last_sequence`] needs this catalogue in order to find the
+    /// sequence number `target`, or a later one. Such a catalogue must not be deleted, because the
+    /// search takes a missing number as a sign that no higher number exists.
     pub(crate) fn leads_to(self, target: u64) -> bool {
-        // The exponential search probes the powers of two. The binary search probes the numbers
-        // that result from clearing the low bits of the last sequence number. For example, it
-        // probes 12 (binary 1100, whose lowest set bit is 4) on the way to 12, 13, 14 and 15. So
-        // catalogue 12 is needed as long as `target` is less than 12 + 4.
+        // The exponential search needs every power of two. The binary search then adds one bit at a
+        // time: it reaches 15 (binary 1111) through 8 (1000), 12 (1100) and 14 (1110). So it passes
+        // through 12 on the way to 12, 13, 14 and 15, but not on the way to 16 or higher. The limit
+        // of 16 is 12 plus the value of its lowest set bit, 4. The same holds for other numbers.
         let lowest_bit = self.sequence & self.sequence.wrapping_neg();
         let is_power_of_two = self.sequence == lowest_bit;
         is_power_of_two || self.sequence.saturating_add(lowest_bit) > target
@@ -140,6 +142,7 @@ impl Archive {
         // series.
         let has_any_series = !all.is_empty();
         all.retain(|series, _| {
+            // The name ends with an HMAC of its first half, which only the same key reproduces.
             series.split_once('-').is_some_and(|(id, mark)| self.key.mark(id) == mark)
         });
         if has_any_series && all.is_empty() {
@@ -155,6 +158,7 @@ impl Archive {
     /// version that the caller has already seen, for example in a listing. The result is never
     /// older than `known`, because leaders delete a catalogue only if a later one exists.
     pub(crate) async fn latest(&self, series: &str, term: u64, known: Version) -> Result<Version> {
+        // `is_on` is false unless a known bug has been switched on deliberately.
         if is_on(Bug::TrustsStaleListing) {
             return Ok(known);
         }
@@ -250,9 +254,12 @@ impl Archive {
     pub(crate) async fn catalogue_at(&self, series: &str, version: Version) -> Result<Catalogue> {
         let name = version.name_in(series);
         match self.catalogue(&name).await {
-            // Fall back to the previous sequence number, which loses nothing. Every catalogue is
-            // stored twice (see `COPIES`). So the corrupted object is either the second copy of the
-            // previous catalogue, or the first copy of a catalogue that was never confirmed.
+            // Fall back to the previous sequence number. That loses nothing, because a leader
+            // stores each catalogue under two consecutive numbers (see `COPIES`):
+            //
+            // - If the corrupted object is a second copy, the previous one has the same content.
+            // - If it is a first copy, no second copy follows, so the leader never treated this
+            //   catalogue as written.
             Err(corruption @ Error::Damaged(_)) if version.sequence > 1 => {
                 let previous = Version { sequence: version.sequence - 1, ..version };
                 self.catalogue(&previous.name_in(series)).await?.ok_or(corruption)

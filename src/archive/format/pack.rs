@@ -2,7 +2,8 @@
 //! The index and each chunk are encrypted (*sealed*) as separate, numbered *parts*, so that each
 //! can be read with a range request.
 //!
-//! The index has one entry for each chunk. It may end with two more lists:
+//! The index has one fixed-size entry for each chunk. A separator entry may follow, and after it
+//! two more lists:
 //!
 //! - The [spliced](super::splice) chunks. Such a chunk is not stored itself, but is joined from
 //!   slices of *blobs*: pieces of deduplicated data, which packs store like chunks.
@@ -143,7 +144,8 @@ impl Archive {
         let salt = salt.into_bytes();
         let OpenPack { chunks, spliced, hints, bytes, .. } = open;
 
-        // Encode the index, and pad it to a whole number of entries.
+        // Encode the index. The header gives the size of the index as a number of entries, so pad
+        // the spliced chunks and the hints to a multiple of the size of an entry.
         let lengths = Vec::from_iter(chunks.iter().map(|(id, chunk)| (*id, chunk.len() as u32)));
         let encode_entry =
             |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct PackId {
     /// The term of the leader that wrote the pack.
     pub(crate) term: u64,
-    /// A random number that the leader chose for itself.
+    /// A random number that the leader chose when it opened the series.
     pub(crate) writer: u32,
-    /// Counts the packs of that writer.
+    /// Counts the packs that have the same `term` and `writer`.
     pub(crate) number: u32,
 }
 

@@ -4,6 +4,8 @@
 //!
 //! - A chunk is either stored verbatim at a *place* in a pack, or is *spliced*: joined from slices
 //!   of *blobs*, which are themselves stored verbatim. A *splice* lists those slices.
+//! - A *list* is a chunk that refers to other chunks. A *block* is a chunk with the records of
+//!   several files, including the contents of the small ones.
 //! - A *fault* is a message that says why a pack is missing, unreadable or altered.
 //! - A pack's *metadata copy* is a second object with the pack's index, lists and blocks.
 //! - A block's *hint* says which file names the block may contain, and how many chunks with the
@@ -53,8 +55,13 @@ pub struct Chunks {
     /// The fallback for lost chunks: all packs that the series currently keeps. They are opened
     /// when the first chunk turns out to be lost.
     ///
-    /// The outer `None` disables the fallback. The inner `None` means that the series keeps exactly
-    /// the packs in `packs`.
+    /// The field has these states:
+    ///
+    /// - `None`: the fallback is disabled.
+    /// - The cell is empty: the fallback has not been needed yet.
+    /// - The cell holds `None`: the series keeps exactly the packs in `packs`, so there is nowhere
+    ///   else to look.
+    /// - The cell holds `Some`: the combined index of the packs that the series keeps.
     pub(super) later: Option<OnceCell<Option<Box<Chunks>>>>,
 }
 
@@ -267,6 +274,7 @@ impl Chunks {
         // A snapshot begins with its header. The blocks of files follow, each directly followed by
         // the chunks with the contents of its files.
         let (header, mut rest) = leaves.split_first()?;
+        // A hint records a name as a *mark*, which is a short hash.
         let mark = Mark::of(name);
         let mut needed = vec![*header];
         while let Some(hint) = self.hint_of(rest.first()?) {
@@ -288,6 +296,7 @@ impl Chunks {
         let mut contents = BTreeSet::new();
         let mut rest = leaves.iter();
         while let Some(id) = rest.next() {
+            // Only a block has a hint. The hint says how many content chunks follow the block.
             let count = self.hint_of(id).map_or(0, |hint| hint.chunks);
             contents.extend(rest.by_ref().take(usize::try_from(count).unwrap_or(usize::MAX)));
         }

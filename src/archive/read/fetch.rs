@@ -1,10 +1,15 @@
 //! Fetches and verifies chunks. Chunks that lie close together in a pack take one request.
 //!
-//! If a chunk cannot be read from its pack, the reader looks in other packs, and in the pack's
-//! *metadata copy*, a second object with the pack's lists and blocks. Finally it tries the *later
-//! packs*: those that the latest catalogue of the series keeps, where a leader may have stored the
-//! chunk again. A lost chunk is merely absent from the result. A fetch fails only if the whole
-//! object store fails.
+//! The reader looks for a chunk in these places, in order:
+//!
+//! 1. The *own packs*: those that the `Chunks` was opened with. Several of them may have the chunk.
+//! 2. The *metadata copies* of those packs. Such a copy is a second object with everything in the
+//!    pack except file contents.
+//! 3. The *later packs*: those that the latest catalogue of the series keeps. A leader may have
+//!    stored the chunk there again.
+//!
+//! A chunk that is intact in none of these places is *lost*, and is merely absent from the result.
+//! A fetch fails only if the whole object store fails.
 //!
 //! An *extent* is a byte range within a chunk; the content of a file is a sequence of extents. A
 //! *spliced* chunk is not stored verbatim, but is joined from slices of *blobs*.
@@ -75,6 +80,9 @@ impl Chunks {
     /// Fetches chunks from wherever the archive has them intact.
     pub(crate) async fn fetch(&self, mut ids: Vec<ChunkId>) -> Result<Fetched<'_>> {
         let mut found = self.fetch_from_own_packs(&ids).await?;
+
+        // Look for the rest in the later packs, if that fallback is enabled. The first such search
+        // opens them.
         ids.retain(|id| !found.contains_key(id));
         if !ids.is_empty()
             && let Some(later) = &self.later
@@ -129,7 +137,9 @@ impl Chunks {
         let sources = Vec::from_iter(uncached.flat_map(|id| self.sources(*id)));
         found.extend(self.read_stored(&sources).await?);
 
-        // Join the remaining chunks from their blobs, or else take them from a metadata copy.
+        // Join the remaining chunks from their blobs, or else take them from a metadata copy. The
+        // copy omits the contents of small files, so its version of a chunk may differ from the
+        // original. Accept only a version that still matches its ID.
         for id in ids {
             if found.contains_key(id) {
                 continue;
@@ -161,6 +171,7 @@ impl Chunks {
             while let Some((result, run)) = reads.next().await {
                 match result {
                     Err(Error::Damaged(_)) if run.len() > 1 => wanted.extend(run),
+                    // A read of a single chunk cannot be made any smaller.
                     Err(Error::Damaged(_)) => {}
                     Err(error) => return Err(error),
                     Ok(intact) => found.extend(intact),
@@ -205,7 +216,8 @@ impl Chunks {
     }
 
     /// Fetches the lists in `level`, and all lists below them, one level of the tree at a time. A
-    /// list that cannot be read is absent from the result.
+    /// *list* is a chunk that holds the IDs of its children in the snapshot's tree. A list that
+    /// cannot be read is absent from the result.
     pub(super) async fn lists(&self, mut level: Vec<ChunkId>) -> Result<BTreeMap<ChunkId, Bytes>> {
         let mut lists = BTreeMap::new();
         while !level.is_empty() {
@@ -226,6 +238,7 @@ impl Chunks {
         let mut leaves = Vec::new();
         while let Some(id) = walk.advance() {
             match lists.get(&id) {
+                // Descend into the list, beginning with its first child.
                 Some(list) => walk.enter(list, 0),
                 None => leaves.push(id),
             }

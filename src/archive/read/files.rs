@@ -1,6 +1,10 @@
 //! Opens a restore point as a file store without contents, and then reads the requested contents.
 //! Reading all of them also verifies the checksum of the state.
 //!
+//! A snapshot is a tree whose inner nodes are *lists* of chunk IDs. Its *leaves* are of two kinds:
+//! *blocks*, which describe files and settings, and pieces of file contents. A block also holds the
+//! *tails* of its files: all of a small file, or the end of a large one.
+//!
 //! `Point::files` works in three steps:
 //!
 //! 1. It picks the chunks of the snapshot that it needs. For one file or folder, it leaves out the
@@ -9,7 +13,8 @@
 //! 3. It lists the requested files of the restored store, and describes what is lost.
 //!
 //! If a block is corrupted, it is read from its pack's *metadata copy*, a second object that has
-//! the pack's blocks without the contents of small files.
+//! the pack's blocks without the tails. Only the files that have a tail are lost then. If the copy
+//! is lost too, so is everything that the block describes, including the names of its files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +61,7 @@ pub struct Files {
     /// A message about the losses that `lost` cannot list, with their cause: files whose names are
     /// unknown, settings, or the information that a file is a lock.
     pub loss: Option<String>,
-    /// The uuids and revisions of the lost files, where they are known.
+    /// The uuids and revisions of the files in `lost`, where they are known.
     pub(super) lost_versions: BTreeMap<String, (Uuid, u64)>,
     /// The log index of the restore point.
     pub(super) index: u64,
@@ -65,7 +70,8 @@ pub struct Files {
 /// A file store that was restored from the chunks of a restore point, and what that store lacks.
 struct Restored {
     store: FileStore,
-    /// See [`Files::lost`]. The store may have a placeholder for such a file.
+    /// See [`Files::lost`]. The store still has such a file, with a wrong content, if the file's
+    /// block came from the metadata copy.
     lost: BTreeMap<String, String>,
     /// Set if a needed chunk could be read from neither its pack nor the metadata copy. Holds the
     /// error of the first such chunk, and what the store lacks as a result of all of them.
@@ -105,7 +111,8 @@ impl Point {
             return Err(Error::InvalidRequest(why));
         }
 
-        // Try to read only the blocks that can contain this name.
+        // Try to read only the blocks that can contain this name. `only_for` returns the leaves
+        // that are needed for that, or `None` if it cannot leave any out.
         let (mut chunks, leaves) = self.chunks().await?;
         let partial = match chunks.only_for(name, &leaves) {
             Some(needed) if !name.is_empty() => {
@@ -120,12 +127,15 @@ impl Point {
             Some(partial) if partial.losses.is_none() => partial,
             _ => self.store(&mut chunks, &leaves, Coverage::Whole, progress).await?,
         };
+
+        // `lost` names individual files. `loss` is one message about everything else that is lost.
         let loss = self.describe_loss(&restored, name);
         let has_all_settings = restored.has_settings();
         let Restored { store, mut lost, .. } = restored;
 
         // Select the requested files. If a file and a folder have the same name, only a trailing
-        // `/` selects the folder.
+        // `/` selects the folder. `archived_files` returns the files with a prefix, sorted by name,
+        // so a file with exactly this name comes first. Locks are stored as files, too.
         let has_exact_name = |file: ArchivedFile| file.details.info.name.as_str() == name;
         let is_file =
             !name.ends_with('/') && store.archived_files(name).next().is_some_and(has_exact_name);
@@ -145,8 +155,8 @@ impl Point {
             drop(lost.remove(lock.details.info.name.as_str()));
         }
 
-        // The store may have placeholders for lost files. Remove them from `files`, but keep their
-        // versions.
+        // The store still lists the lost files whose blocks came from a metadata copy. Remove them
+        // from `files`, but keep their versions.
         let lost_versions = files
             .extract_if(.., |file| lost.contains_key(file.details.info.name.as_str()))
             .map(|file| file.details.info)
@@ -185,8 +195,8 @@ impl Point {
         let (_, series, catalogue) = &*self.series;
         let earlier_count = catalogue.points.partition_point(|it| it.number < self.record.number);
 
-        // Use a binary search. No point expires while a file is corrupted, so thousands of points
-        // may lack the file.
+        // No point expires while a file is corrupted, so thousands of points may lack the file's
+        // content. Use a binary search to find the last point before them.
         let mut candidates = &catalogue.points[..earlier_count];
         let mut found = None;
         while !candidates.is_empty() {
@@ -224,7 +234,8 @@ impl Point {
     fn describe_loss(&self, restored: &Restored, name: &str) -> Option<String> {
         let (fault, losses) = restored.losses.as_ref()?;
 
-        // If the block with the snapshot's totals is lost too, compare the number of restored files
+        // The restore counts the missing files from the totals at the end of the snapshot. If those
+        // totals are lost too, `losses.files` is `None`. Then compare the number of restored files
         // with the number that the catalogue has recorded.
         let missing = losses.files.unwrap_or_else(|| {
             let found = restored.store.archived_files("").filter(|it| it.details.lock.is_none());
@@ -273,6 +284,7 @@ impl Point {
         let mut fault = None;
         let invalid = |error: RestoreError| self.cannot_open(&error);
 
+        // `guess` learns from each chunk which of the later chunks are worth prefetching.
         let mut guess = Guess::new(chunks.contents_among(leaves));
         for (position, &id) in leaves.iter().enumerate() {
             // A partial read leaves out blocks of files, which begin after the header at position
@@ -281,7 +293,9 @@ impl Point {
                 restore.skip_lost();
             }
 
-            // The restore skips the chunks that hold contents, so those need not be fetched.
+            // Find out whether the chunk must be fetched. `restore.skip` accepts a piece of content
+            // by its ID alone, and returns false for a chunk whose bytes it needs. An unreadable
+            // list counts as needed, so that it is recorded as lost below.
             let length = chunks.length(&id).unwrap_or(0);
             let is_needed = if is_list(&id) {
                 true
@@ -310,7 +324,7 @@ impl Point {
             }
 
             // Feed the chunk to the restore. For a corrupted block, fall back to its metadata copy,
-            // which lacks only the contents of small files.
+            // which lacks only the tails. The files that have a tail in that block are lost.
             match fetched_chunk {
                 Some(bytes) => {
                     restore.feed(ContentHash(id.0), &bytes).map_err(invalid)?;
@@ -324,6 +338,7 @@ impl Point {
                             files_with_tail(&stripped).map(|it| (it.to_string(), why.clone())),
                         );
                     }
+                    // No copy has the chunk, so continue without everything that it describes.
                     None => {
                         restore.skip_lost();
                         fault.get_or_insert_with(|| chunks.fault(&id));
@@ -347,12 +362,16 @@ impl Point {
         fault: Option<Error>,
     ) -> Result<Restored> {
         // If chunks were left out or lost, allow the restore to finish without them, and find out
-        // what the store lacks. Only the losses that a lost chunk has caused are reported.
+        // what the store lacks.
         let is_whole = coverage == Coverage::Whole && fault.is_none() && lost.is_empty();
         let accepted_losses = if is_whole { None } else { Some(restore.accept_any_losses()) };
+
+        // Report those losses only if there is a `fault`. Otherwise they are just the blocks that a
+        // partial read has left out on purpose.
         let losses = fault.zip(accepted_losses);
         if let Some((fault, Losses { names, files, .. })) = &losses {
-            // Nothing at all is left if the list at the top of the tree is lost.
+            // Nothing at all is left if the list at the top of the tree is lost. That list is then
+            // the only leaf, and the snapshot's totals are unknown (`files` is `None`).
             if files.is_none() && leaves.len() == 1 {
                 let id = &self.summary.id;
                 return Err(Error::Damaged(format!(

@@ -1,8 +1,9 @@
 //! Finds the chunks that are still stored in the packs of a series, although no retained restore
 //! point needs them. The leader uses the result to decide which packs to rewrite.
 //!
-//! The search is a mark and sweep. A *spliced* chunk is stored as slices of *blobs*, which are
-//! pieces of deduplicated data, so marking such a chunk also marks its blobs.
+//! The search is a mark and sweep. Each point is a tree of chunks, whose inner nodes are *lists* of
+//! chunk IDs, so the lists alone tell which chunks to mark. A *spliced* chunk is stored as slices
+//! of *blobs*, which are pieces of deduplicated data, so marking such a chunk also marks its blobs.
 
 use std::collections::BTreeSet;
 
@@ -33,6 +34,7 @@ impl Archive {
     /// [`Error::Damaged`] if an index or a list is lost, because any chunk may be needed then.
     pub(crate) async fn garbage(&self, series: &str, catalogue: &Catalogue) -> Result<Garbage> {
         let chunks = Chunks::open(self, series, &catalogue.kept_packs()).await?;
+        // `unknown_packs` has an error message for each pack whose index is lost.
         if let Some(fault) = chunks.unknown_packs.first() {
             return Err(Error::Damaged(fault.clone()));
         }

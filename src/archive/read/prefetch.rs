@@ -52,14 +52,17 @@ impl Guess {
     /// Returns whether a chunk is so likely to be needed that it is worth fetching in advance.
     pub(super) fn is_likely(&self, id: &ChunkId, length: usize) -> bool {
         match self.counts.get(&self.class(id, length)) {
-            // Compare the bytes that prefetching would waste with the latency that it would save.
+            // Prefetching wastes `length` bytes on each skipped chunk, and saves one wait for each
+            // needed chunk. For example, if 1 chunk of the class was needed and 4 were skipped,
+            // prefetching pays off up to a length of a quarter of `COST_OF_WAITING`.
             Some((skipped, needed)) => skipped * length as u64 <= needed * COST_OF_WAITING,
             // There are no statistics for this class yet, but file contents are rarely needed.
             None if self.contents.contains(id) => false,
             // There are no statistics for this class yet. That is common in a store of small files,
             // whose blocks have all lengths. Use the totals of all classes instead: prefetch if the
-            // chunk is no longer than `needed_bytes / (skipped + 1)`. That limit is high if most
-            // chunks so far were needed, and low if most were skipped.
+            // chunk is no longer than `needed_bytes / (skipped + 1)`. For example, after 1 MiB of
+            // needed chunks, the limit is 1 MiB if no chunk was skipped, but only 64 KiB if 15
+            // were.
             None => (self.skipped + 1) * length as u64 <= self.needed_bytes,
         }
     }

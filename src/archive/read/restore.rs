@@ -26,8 +26,8 @@ use super::spool::{open_spool, spool_error};
 use crate::Result;
 use crate::store::Pending;
 
-/// The spools of failed files may take the size of the largest file plus this many bytes. That is
-/// enough for all files that are in flight at one time.
+/// The spools that are set aside may total the size of the largest file plus this many bytes. That
+/// is enough to keep the spools of all files that are being restored at one time.
 const SPARE_SPOOL_BYTES: u64 = 1 << 30;
 
 /// A progress callback, which receives the size of each piece of content that has been fetched.
@@ -50,6 +50,7 @@ struct Contents {
 impl Files {
     /// Returns a backup with these files. Files without a recorded hash are read and hashed first.
     pub async fn into_backup(mut self, progress: OnFetched) -> Result<BackupSource> {
+        // The hashing saves its progress in a spool of its own, after every `BATCH_BYTES`.
         let hash_spool = self.hash_spool();
         self.add_hashes(Hashes::open(hash_spool.as_deref(), BATCH_BYTES as u64), &progress).await?;
 
@@ -95,7 +96,8 @@ impl Files {
         self.chunks.archive.spool_path(&std::env::temp_dir(), purpose)
     }
 
-    /// Computes the missing hashes. A file whose content is corrupted is moved to `lost`.
+    /// Computes the missing hashes. A file whose content is corrupted is moved from `files` to
+    /// `lost`, the map of the files that cannot be restored.
     async fn add_hashes(&mut self, mut hashes: Hashes, progress: &OnFetched) -> Result {
         let unhashed = self.files.iter_mut().filter(|it| !it.details.info.hash.is_known());
         for (number, file) in (0..).zip(unhashed) {
@@ -141,7 +143,8 @@ impl RemoteContents for Contents {
 
     fn release(&self, name: &str) {
         if let Some(spool) = self.spool_of(name) {
-            // There is no spool if the file was stored as a copy of another file.
+            // Ignore a failure. The spool does not exist if the restore has copied another file
+            // instead of downloading this one.
             let _ = fs::remove_file(spool);
         }
     }

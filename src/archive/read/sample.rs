@@ -41,6 +41,7 @@ impl Archive {
         selection: Selection,
     ) -> Result<Sample> {
         let chunks = Chunks::open(self, series, &[pack]).await?;
+        // `unknown_packs` has an error message if no copy of the pack's index is intact.
         if let Some(fault) = chunks.unknown_packs.first() {
             return Ok(Sample { bytes: 0, fault: Some(fault.clone()), lost: None });
         }

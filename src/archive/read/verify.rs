@@ -1,8 +1,12 @@
 //! Reads every byte that the given restore points need, and reports which objects are corrupted and
 //! what is lost as a result.
 //!
-//! A point is *damaged* if it needs a chunk that the archive has lost. It is only *incomplete* if
-//! the leader left out file contents that were already corrupted on the server.
+//! A point is a tree of chunks, whose inner nodes are *lists* of chunk IDs. It can lack data for
+//! two reasons:
+//!
+//! - The point is *damaged* if the archive has lost one of its chunks.
+//! - The point is merely *incomplete* if the leader left out file contents, because they were
+//!   already corrupted on the server. The archive itself is then intact.
 //!
 //! Verification has four phases:
 //!
@@ -63,19 +67,20 @@ pub struct Verdict {
 struct PackReport {
     bytes: u64,
     has_copy: bool,
-    /// The object name and the error message for the pack if it is corrupted, and likewise for its
-    /// metadata copy.
+    /// The corrupted ones among the two objects, each as its name and an error message.
     faults: Vec<(String, String)>,
     /// The chunks and blobs that could not be read intact from the pack.
     bad: Vec<ChunkId>,
 }
 
-/// The chunks of which no copy is intact, and all lists above them.
+/// The lost chunks of some points. Each set also contains all lists above its chunks, so a point is
+/// affected exactly if its root list is in the set.
 struct Lost {
+    /// All chunks of which no copy is intact.
     all: BTreeSet<ChunkId>,
-    /// Like `all`, but without the data chunks that no pack's index lists, and without the lists
-    /// that are affected only through such chunks. The leader may have left those chunks out, so
-    /// their absence does not prove that the archive is damaged.
+    /// The lost chunks that the archive certainly had: lists, and chunks that appear in the index
+    /// of a pack. These prove that the archive is damaged. The leader may simply have left out any
+    /// other lost chunk.
     once_stored: BTreeSet<ChunkId>,
 }
 
@@ -168,7 +173,8 @@ impl Archive {
             }
         }
 
-        // Warn if the latest catalogues are intact, but are not copies of each other.
+        // A leader stores each catalogue twice. If the last two catalogues are intact but differ,
+        // or if there is only one, the latest catalogue lacks its copy.
         let is_intact = latest.len() == versions.len().min(COPIES);
         if is_intact
             && let Some(((last, catalogue), others)) = latest.split_first()
@@ -234,10 +240,15 @@ impl Archive {
         let suspects = BTreeSet::from_iter(reports.values().flat_map(|it| it.bad.iter().copied()));
         let Lost { all: lost, once_stored } = chunks.lost_below(points, &suspects).await?;
 
-        // A point with a lost chunk is only incomplete if the leader left that chunk out, which it
-        // does for the file store alone. The point is damaged instead if the catalogue says that it
-        // is complete, if a pack lists the lost chunk, or if the index of one of its packs is lost
-        // and so might have listed the chunk.
+        // Decide whether each point with a lost chunk is damaged or merely incomplete. It is merely
+        // incomplete if the leader has left the chunk out. All of the following must hold for that:
+        //
+        // 1. The point holds the file store. A leader leaves nothing out of a custom state machine.
+        // 2. The catalogue does not record the point as complete. It records that only for its
+        //    latest point, by having a checksum.
+        // 3. None of the point's lost chunks is known to have been stored.
+        // 4. The indexes of all the point's packs are known. A lost index might have listed the
+        //    chunk.
         let packs_with_index = BTreeSet::from_iter(chunks.packs.iter().map(|it| it.id));
         let is_only_incomplete = |point: &Point| {
             let is_latest = catalogue.points.last() == Some(&point.record);
@@ -269,7 +280,8 @@ impl Archive {
         verdict.warn_of_missing_copies(series, &reports);
 
         // A corrupted object is a fault if the last point uses its pack, or if some point is
-        // damaged. Otherwise it is a warning.
+        // damaged. Otherwise it is only a warning, because every point that uses the pack can get
+        // its data from elsewhere.
         for (id, report) in reports {
             verdict.objects += 1 + u64::from(report.has_copy);
             verdict.bytes += report.bytes;
@@ -310,6 +322,7 @@ impl Verdict {
     /// Rebuilds the state of the `last` point of a series, and records the files that cannot be
     /// restored. `lost` holds the chunks of which no copy is intact.
     async fn check_last_point(&mut self, last: &Point, lost: &BTreeSet<ChunkId>) -> Result {
+        // This list describes only the last series, so discard the entries of the previous one.
         self.corrupted_on_server.clear();
 
         // A custom state machine has no files, so only read its state and discard the bytes.
@@ -321,12 +334,15 @@ impl Verdict {
         let opened = last.files("", &|_| {}).await;
         let Some(files) = self.record_if_corrupted(opened)? else { return Ok(()) };
         let corrupted = files.corrupted_on_server().await?;
+        // `files.loss` is a message about lost settings, and about lost files whose names are
+        // unknown. `files.lost`, which is used below, has the lost files whose names are known.
         if let Some(loss) = files.loss {
             self.faults.insert(loss);
         }
 
-        // A file is damaged if its block is lost, or if its content needs a lost chunk. Files that
-        // were corrupted on the server are reported separately.
+        // A file is damaged if its content needs a lost chunk, or if its *block*, the chunk with
+        // the file's record, is lost. Files that were corrupted on the server are reported
+        // separately.
         let with_lost_content = files
             .files
             .iter()

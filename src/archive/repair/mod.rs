@@ -3,9 +3,10 @@
 //! A restore point consists of the same chunks as a server's snapshot, and a chunk's ID is its
 //! hash. So the archive can act as one more peer, and any of its series can supply a chunk.
 //!
-//! A block of small files changes whenever one of those files changes. So the archive may lack a
-//! block, but still have most of its files in older blocks. `tails.rs` repairs those files one by
-//! one.
+//! Small files have no chunks of their own. Several of them share one chunk, a *block*, which
+//! changes whenever one of those files changes. So the archive may lack a block, but still have
+//! most of its files in older blocks. `TailRepair` repairs those files one by one. It is named
+//! after a file's *tail*, the part of its content that is stored in the block.
 
 mod tails;
 
@@ -67,6 +68,7 @@ impl Archive {
                 server.return_chunk(id, None);
             }
         }
+        // No more requests can arrive, but this future must never complete.
         pending().await
     }
 

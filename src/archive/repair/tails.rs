@@ -1,9 +1,15 @@
 //! Repairs the files of a corrupted block from other blocks in the archive.
 //!
-//! A block holds the *tails* of some files: all of a small file, or the appended end of a large
-//! one. An older block has the same tail if the file's content has not changed since, and the
-//! checksum of the content identifies that tail. The repaired tail is proposed as a log entry,
-//! because all servers must agree on whether they have it when they apply an append.
+//! A *block* is a chunk of a snapshot that describes several files. It also holds their *tails*:
+//! all of a small file, or the appended end of a large one.
+//!
+//! The archive may lack the corrupted block, and yet have an older block with the same tail, if the
+//! file's content has not changed in between. The repair recognizes that tail by the checksum of
+//! the file's whole content.
+//!
+//! The server does not just store the tail locally, but proposes it as a log entry. The outcome of
+//! a later append to the file depends on whether the tail is there, so all servers must get it at
+//! the same position in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,7 +69,8 @@ impl<'a> TailRepair<'a> {
         wanted.retain(|checksum, _| !self.absent.contains(checksum));
         self.search(points, &|hint| !may_have_name(hint), &mut wanted).await?;
 
-        // The tails that are still wanted are in no block of the archive.
+        // The tails that are still wanted are in no block of the archive. Remember them, but start
+        // afresh if the set would grow too large.
         if self.absent.len() + wanted.len() > MAX_ABSENT {
             self.absent.clear();
         }

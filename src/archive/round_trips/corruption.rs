@@ -182,6 +182,7 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
                     for file in &lost {
                         assert!(!needs[file].is_disjoint(&hit), "{case}: {file} was not hit");
                     }
+                    // `loss` would report lost settings, or lost files whose names are unknown.
                     assert_eq!(files.loss, None, "{case}");
                     let settings = files.settings.unwrap();
                     assert_eq!(settings.buckets["media"].quota, 1 << 30, "{case}");
@@ -206,6 +207,8 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
 
 #[test]
 fn a_writer_goes_on_after_any_corruption_and_sends_again_what_verify_names() {
+    // Build the cluster once to learn which objects it writes. The fixture is deterministic, so the
+    // fresh cluster of each case writes the same objects.
     let objects = run(ClockKind::Virtual, async { cluster_with_history().await.0.objects() });
     for (name, object) in objects.unwrap() {
         for fault in [Fault::Missing, Fault::Unreadable, Fault::Flipped(object.len() / 2)] {
@@ -262,6 +265,7 @@ fn a_writer_adds_missing_metadata_copies_and_until_then_files_outlive_the_settin
                 Fault::Flipped(range.start).apply(&cluster.store, &name);
                 let found = point.files("", &|_| {}).await.unwrap();
                 let (mut read, _) = contents_of(&found).await;
+                // If the record that marks `lock` as a lock is lost, it appears as a plain file.
                 if read.remove("lock").is_some() {
                     assert!(found.loss.is_some_and(|it| it.contains("locks may come back")));
                 }

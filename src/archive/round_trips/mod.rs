@@ -83,6 +83,7 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// Starts a server with this retention policy, such as `all for 1d`.
     async fn start(retention: &str) -> Self {
         Self::start_behind(retention, |store, _| store).await
     }
@@ -100,6 +101,7 @@ impl Cluster {
         let mut options = ReplicaOptions::new(identity, 1, disk.storage().unwrap());
         options.machine =
             std::rc::Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST)));
+        // The wall clock, `Duration::default`, stands still at the Unix epoch.
         let server =
             Replica::start_with_clock(options, Arc::new(Duration::default)).unwrap().handle();
 
@@ -114,6 +116,7 @@ impl Cluster {
         let archiver = Archiver {
             archive: archive.clone(),
             plan: Plan { interval: INTERVAL, retention, grace: INTERVAL },
+            // A full pack holds 32 blobs, the units of deduplication, and so has 32 KiB.
             blob_bytes: 1 << 10,
             server: server.clone(),
             peers: None,
@@ -142,6 +145,7 @@ impl Cluster {
         let mut ticket = None;
         loop {
             match self.progress.ask(ticket.as_deref(), None).await {
+                // The server is not the leader yet.
                 None => sleep(Duration::from_millis(100)).await,
                 Some(answer) if answer.ticket.is_some() => ticket = answer.ticket,
                 Some(answer) => return answer.status,

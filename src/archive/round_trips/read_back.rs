@@ -104,6 +104,7 @@ fn an_archive_in_the_own_store_gets_no_point_until_it_is_moved() {
             let error = cluster.round().await.error.unwrap();
             assert!(error.contains("inside the cluster") && error.contains("`box/archive/`"));
 
+            // The leader adds no pack for as long as the archive is inside the cluster.
             let packs = pack_count(&cluster);
             assert_eq!(packs == 0, is_own_at_first);
             sleep(INTERVAL * 20).await;
@@ -177,6 +178,7 @@ fn an_unreadable_pack_of_an_earlier_point_is_a_warning_for_as_long_as_that_lasts
         assert!(!cluster.point().await.packs().contains(&pack));
 
         lock(&cluster.store.unreadable).insert(pack.clone());
+        // One round reads back only some of the packs, so run several.
         let mut warning = None;
         for _ in 0..3 {
             let status = cluster.round().await;

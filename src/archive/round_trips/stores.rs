@@ -428,6 +428,8 @@ fn the_check_at_the_start_reads_what_it_has_written() {
         ] {
             trial.cluster.store.bucket.objects().clear();
             lock(&trial.behaviour).fault = Some(fault);
+            // Check twice. On an empty bucket, the check tests the store with the object `format`.
+            // Once that object exists, the check uses a separate test object.
             for _ in 0..2 {
                 assert!(trial.reader().check(Uuid::nil()).await.is_err(), "{fault:?}");
             }

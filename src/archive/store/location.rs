@@ -66,8 +66,13 @@ impl Location {
         let authority = rest.split('/').next()?;
         let (secret, _) = rest.rsplit_once('@')?;
 
-        // If the secret contains a `/`, the text before the first `/` has a `:` but no `@`. That is
-        // also true of `HOST:PORT`, so check whether the text is a valid host.
+        // The URL has an `@` somewhere. `authority`, the text before the first `/`, tells whether
+        // credentials precede that `@`:
+        //
+        // - `id:secret@host` in `https://id:secret@host/box`: yes, because it contains the `@`.
+        // - `id:sec` in `https://id:sec/ret@host`: yes, because it has a `:` but is no valid host.
+        // - `host:9000` in `https://host:9000/box/me@home`: no, because it is a valid host.
+        // - `box` in `s3://box/me@home`: no, because it has neither an `@` nor a `:`.
         let may_be_credentials = authority.contains(['@', ':']);
         let is_host =
             !authority.contains('@') && format!("http://{authority}").parse::<Endpoint>().is_ok();

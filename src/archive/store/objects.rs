@@ -67,7 +67,8 @@ impl Objects {
     /// fail, or stop in mid-response.
     async fn read_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Failure> {
         // If this store is known to abort such responses, ask for the size first. Only a read from
-        // offset 0 needs this, because other reads know the object's size from its index.
+        // offset 0 needs this. Other reads take their ranges from the index of a pack, so they stay
+        // within an intact object.
         if range.start == 0
             && self.breaks_off_long_ranges.load(Relaxed)
             && let Ok(size) = self.size_of(path).await
@@ -92,6 +93,7 @@ impl Objects {
         match self.size_of(path).await {
             Ok(size) if size < range.end => {
                 let bytes = self.read_within(path, range, size).await?;
+                // The long range broke the response off, whereas the shortened range has worked.
                 if matches!(failure, Failure::Broken(_)) && !bytes.is_empty() {
                     self.breaks_off_long_ranges.store(true, Relaxed);
                 }

@@ -148,6 +148,9 @@ impl Retrying {
 
     /// Sends a probe to decide whether the object or the store caused a read's `error`. Returns
     /// [`Error::Damaged`] only if the store answers the probe.
+    ///
+    /// On entry, `error` is either `Damaged`, which is so far only a suspicion of corruption, or a
+    /// refusal, such as a missing permission.
     async fn classify_with_probe(&self, error: Error) -> Error {
         let probe = self.read_once(PROBE, 0..1).await;
         match (probe, error) {
@@ -155,7 +158,8 @@ impl Retrying {
             (Ok(_), error) => Error::Damaged(error.to_string()),
             // The object looked corrupted, but the probe fails too. Treat that as an outage.
             (Err(_), Error::Damaged(why)) => Error::Unavailable(why),
-            // A probe that is throttled decides nothing, so both requests are repeated.
+            // The read was refused, and the probe has failed transiently, for example through
+            // throttling. That decides nothing. Report an outage, so that the caller repeats both.
             (Err(Error::Unavailable(outage)), error) => {
                 Error::Unavailable(format!("{error}; also, {outage}"))
             }
@@ -197,6 +201,8 @@ impl Retrying {
         let mut failures = 0;
         let mut first_failure = None;
         loop {
+            // Read once. After this step, `Damaged` means that the object is at fault, and
+            // `Unavailable` means that the store is.
             let (is_refusal, error) = match self.read_once(name, range.clone()).await {
                 Ok(found) => {
                     if let Some(record) = lock(&self.unreadable).get_mut(name) {
@@ -228,6 +234,7 @@ impl Retrying {
                     backoff.wait(&Error::Damaged(why)).await;
                 }
                 Error::Unavailable(_) => backoff.wait_or_fail(error).await?,
+                // The store has refused both the read and the probe.
                 _ => return Err(error),
             }
         }

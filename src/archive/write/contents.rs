@@ -6,9 +6,11 @@
 //! *blobs*. Unchanged data yields the same blobs. Each piece is then *spliced*: stored as a list of
 //! blob slices.
 //!
-//! Only the pieces of large contents are spliced, but a chunk does not say what it is. In a
-//! snapshot, a block precedes the pieces that it describes, and lists their checksums. So a chunk
-//! is recognized as a piece of a large content if an earlier block has listed its checksum.
+//! Only the pieces of large contents are spliced; all other chunks are stored *verbatim*. But a
+//! chunk does not say whether it is such a piece. This module finds that out from the *blocks*, the
+//! chunks that describe files. In a snapshot, a block lists the checksums of its files' pieces, and
+//! precedes those pieces. So a chunk is a piece of a large content if an earlier block has listed
+//! its checksum for such a content.
 //!
 //! If this module misclassifies a chunk, the chunk can still be read back. The mistake only wastes
 //! space.
@@ -28,12 +30,13 @@ use super::unavailable;
 use crate::Result;
 
 /// While lost packs are being replaced, a chunk is assumed to be a piece of a large content if it
-/// has at least `1 / LOST_PIECE_DIVISOR` of the size at which a content counts as large.
+/// has at least `1 / LOST_PIECE_DIVISOR` of the size at which a content counts as large. By
+/// default, a content is large from 2 MiB, so the threshold for a chunk is 64 KiB.
 const LOST_PIECE_DIVISOR: usize = 32;
 
-/// The chunks that a walk of a snapshot's tree has visited, in order. The walk does not descend
-/// into a list that it already knows, such as a list of the previous restore point. Such a list
-/// appears in place of its children.
+/// The chunks that a walk of a snapshot's tree has visited, in order. The inner nodes of that tree
+/// are *lists* of chunk IDs. The walk does not descend into a list that it already knows, such as a
+/// list of the previous restore point. Such a list appears in place of its children.
 #[derive(Default)]
 pub(super) struct Visited {
     pub(super) ids: Vec<ChunkId>,
@@ -43,10 +46,13 @@ pub(super) struct Visited {
 
 /// The pieces of large contents that the latest blocks have announced. Each map goes from a piece's
 /// checksum to whether that piece is the last of its content.
+///
+/// Two blocks can be current at once. A very large content groups its pieces into *runs* of 1024,
+/// and each run is preceded by a block of its own. The file's block comes before all of those, but
+/// describes the pieces after the last run, so it must be remembered while the runs pass.
 #[derive(Default)]
 struct Expected {
-    /// The pieces from the latest block that describes a *run*, which is one group of the pieces of
-    /// a very large content.
+    /// The pieces from the latest block that describes a run.
     in_run: BTreeMap<u64, bool>,
     /// The pieces from the latest block of any other kind.
     others: BTreeMap<u64, bool>,
@@ -83,15 +89,17 @@ impl Packer<'_, '_> {
         let mut held_back_blocks = Vec::new();
         let wanted = Vec::from_iter(visited.missing.iter().map(|position| visited.ids[*position]));
 
-        // After the loss of a pack, the blocks that describe its pieces may not be among the
-        // missing chunks. Any chunk that is large enough and is not a block then counts as a piece.
-        // The loss of a pack shows in the catalogue as a last point without a checksum.
+        // After the loss of a pack, its pieces must be uploaded again. Their blocks may be intact
+        // in another pack, in which case this function never reads them, and cannot recognize the
+        // pieces. So it guesses: any chunk that is large enough and is not a block counts as a
+        // piece. The leader clears the catalogue's checksum when it finds a pack to be lost.
         let catalogue = &self.series.catalogue;
         let large_size = self.splicer.largest();
         let is_repairing = catalogue.checksum.is_none() && !catalogue.points.is_empty();
         let is_lost_piece = |chunk: &[u8]| {
             is_repairing
                 && chunk.len() >= large_size / LOST_PIECE_DIVISOR
+                // The chunk is neither a block of files, nor a block that describes any pieces.
                 && files_of_block(chunk).is_none()
                 && pieces_of_large_contents(chunk, 0).is_none()
         };
@@ -125,6 +133,8 @@ impl Packer<'_, '_> {
 
                 // Pieces of large contents go to the splicer, blocks that describe them are held
                 // back, and all other chunks are stored verbatim.
+                // `is_last_piece` is `None` for a chunk that is not such a piece. For a guessed
+                // piece, the end of the content is unknown, so assume that more pieces follow.
                 let is_last_piece = match expected.ends_content(&chunk) {
                     None if is_lost_piece(&chunk) => Some(false),
                     described => described,
@@ -133,6 +143,8 @@ impl Packer<'_, '_> {
                     if next_piece.is_none() {
                         self.begin_after(&visited.ids[..position]).await?;
                     }
+                    // Feed the piece to the splicer, and store the blobs that are now complete.
+                    // After the last piece, also store the remaining bytes as a final blob.
                     self.splicer.push(Some(id), &chunk);
                     self.add_cuts(is_last).await?;
                     next_piece = if is_last { None } else { Some(position + 1) };
@@ -149,6 +161,7 @@ impl Packer<'_, '_> {
             }
         }
 
+        // Flush the splicer. If a content is unfinished, its remaining pieces need no upload.
         let following: &[ChunkId] = match next_piece {
             Some(position) => &visited.ids[position..],
             None => &[],
@@ -160,6 +173,9 @@ impl Packer<'_, '_> {
     /// Prepares the splicer for a piece that follows the already archived chunks `before`. If those
     /// end in the middle of a blob, feeds the splicer the beginning of that blob, so that it cuts
     /// at the same boundaries as before.
+    ///
+    /// For example, suppose that the last blob boundary lies 100 KiB before the end of the archived
+    /// chunks. The splicer then gets those 100 KiB first, and so starts at that boundary.
     async fn begin_after(&mut self, before: &[ChunkId]) -> Result {
         let wanted_bytes = before.last().map_or(0, |id| self.series.inventory.unfinished_blob(id));
 
@@ -167,12 +183,15 @@ impl Packer<'_, '_> {
         let mut chunks = self.read(before.iter().rev(), wanted_bytes).await?;
         chunks.reverse();
         let bytes = chunks.concat();
+        // Without an ID, the bytes only affect where blobs are cut, and no chunk is stored for
+        // them.
         self.splicer.push(None, &bytes[bytes.len().saturating_sub(wanted_bytes)..]);
         Ok(())
     }
 
     /// Flushes the splicer before the already archived chunks `after`. If those begin in the middle
-    /// of a blob, first feeds the splicer the rest of that blob.
+    /// of a blob, first feeds the splicer the rest of that blob, so that the final blob ends at the
+    /// same boundary as before.
     async fn end_before(&mut self, after: &[ChunkId]) -> Result {
         let wanted_bytes = after.first().map_or(0, |id| self.series.inventory.rest_of_blob(id));
         let bytes = self.read(after.iter(), wanted_bytes).await?.concat();

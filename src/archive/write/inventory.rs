@@ -1,11 +1,14 @@
-//! The leader tracks which pack holds each chunk, and how often the latest restore point refers to
-//! it. The cost of a restore point is therefore proportional to the changes: only added and removed
-//! branches of its tree are visited.
+//! The *inventory* is the leader's record of which pack holds each chunk, and of which chunks the
+//! latest restore point needs. It tells the leader what to upload, and which packs are unused.
 //!
-//! A chunk is *live* while its reference count is above zero. A *spliced* chunk is stored as slices
-//! of *blobs*, which are pieces of deduplicated data; its *splice* lists those slices. Any other
-//! chunk is stored *verbatim*. The inventory treats blobs like verbatim chunks, and counts the
-//! references to them, too.
+//! A restore point is a tree of chunks, whose inner nodes are *lists* of chunk IDs. The inventory
+//! counts the references to each chunk, and a chunk is *live* while its count is above zero. A live
+//! list holds one reference to each of its children. A new point therefore changes the counts only
+//! in the branches that it adds or removes, and its cost is proportional to the changes.
+//!
+//! A *spliced* chunk is stored as slices of *blobs*, which are pieces of deduplicated data; its
+//! *splice* lists those slices. Any other chunk is stored *verbatim*. The inventory treats blobs
+//! like verbatim chunks, and counts the references to them, too.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +24,8 @@ use crate::format::splice::{Slice, Splice, size_in_index};
 /// One restore point repacks at most as much data as this many full packs hold.
 const MAX_REPACKED: u64 = 2;
 /// A pack counts as small if this many packs of its size fit into one full pack. Small packs are
-/// merged once there are this many of a similar size.
+/// merged once there are this many of a similar size. Only live chunks count towards the size. For
+/// example, if a full pack has 16 MiB, a pack with less than 2 MiB of live chunks is small.
 const MERGE_FACTOR: usize = 8;
 
 /// The chunks of the packs that the next point may use.
@@ -105,7 +109,8 @@ impl Inventory {
     }
 
     /// If a spliced chunk ends in the middle of a blob, returns the offset in that blob at which it
-    /// ends. Otherwise returns 0.
+    /// ends. Otherwise returns 0. For example, the result is 100 if the chunk's last slice ends
+    /// after byte 100 of a blob of 500 bytes.
     pub(super) fn unfinished_blob(&self, id: &ChunkId) -> usize {
         match self.splice_of(id).and_then(<[_]>::last) {
             Some(last) if self.length_of(&last.blob).is_some_and(|length| last.end < length) => {
@@ -116,7 +121,8 @@ impl Inventory {
     }
 
     /// If a spliced chunk begins in the middle of a blob, returns the number of bytes from there to
-    /// the end of the blob. Otherwise returns 0.
+    /// the end of the blob. Otherwise returns 0. For example, the result is 400 if the chunk's
+    /// first slice begins after byte 100 of a blob of 500 bytes.
     pub(super) fn rest_of_blob(&self, id: &ChunkId) -> usize {
         let Some(first) = self.splice_of(id).and_then(<[_]>::first) else { return 0 };
         if first.start == 0 {
@@ -131,8 +137,9 @@ impl Inventory {
         self.place_of(blob).map(|(_, bytes)| bytes - 1)
     }
 
-    /// Records that a chunk is being stored again, either as `splice` or verbatim. Until its new
-    /// pack is [added](Self::add_pack), no pack counts as having it.
+    /// Records that a chunk is being stored, perhaps not for the first time. It is stored as
+    /// `splice`, or verbatim if that is `None`. Until its new pack is [added](Self::add_pack), no
+    /// pack counts as having it.
     pub(super) fn begin_to_store(&mut self, id: ChunkId, splice: Option<Splice>) {
         let old_blobs = self.blobs_of(&id);
         let chunk = self.chunks.entry(id).or_default();
@@ -182,8 +189,8 @@ impl Inventory {
         self.packs.entry(id).or_default().chunks.shrink_to_fit();
     }
 
-    /// Moves the chunks of the pack `old` to its compacted replacement `new`. The caller must then
-    /// [remove](Self::remove_pack) the old one.
+    /// Moves the chunks of the pack `old` to `new`, a copy of it without the chunks that no point
+    /// needs. The caller must then [remove](Self::remove_pack) the old pack.
     pub(super) fn replace_pack(&mut self, old: PackId, new: PackId, index: &PackIndex) {
         let Some(Pack { live, .. }) = self.packs.get(&old) else { return };
 
@@ -271,6 +278,7 @@ impl Inventory {
             chunk.references -= 1;
             if chunk.references == 0 {
                 chunk.update_live_bytes(&mut self.packs, -1);
+                // Keep the record of a chunk that a pack has, because a later point may reuse it.
                 if chunk.place.is_none() {
                     self.chunks.remove(&id);
                 }
@@ -303,7 +311,9 @@ impl Inventory {
     /// it is more than half unused, or if it is one of enough small packs to merge. `pack_bytes` is
     /// the size of a full pack.
     pub(super) fn worth_repacking(&self, pack_bytes: u64) -> Vec<(PackId, Vec<ChunkId>)> {
-        // Count the packs in each size class. The classes grow by a factor of `MERGE_FACTOR`.
+        // Count the packs in each size class. The classes grow by a factor of `MERGE_FACTOR`: one
+        // has the packs with 4 to 32 KiB of live chunks, the next those with 32 to 256 KiB, and so
+        // on.
         let used = || self.packs.iter().filter(|(_, pack)| pack.live > 0);
         let class = |pack: &Pack| pack.live.ilog(MERGE_FACTOR as u64) as usize;
         let mut counts = [0; u64::BITS as usize];

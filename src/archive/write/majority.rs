@@ -1,8 +1,8 @@
 //! Prevents one server's wrong clock or settings from misdating restore points or deleting history.
 //!
-//! All servers report their current time and a fingerprint of their retention settings to each
-//! other. A leader dates a restore point by the clocks of a majority, and deletes nothing unless a
-//! majority has its settings.
+//! Each server reports two things to the others: its *date*, which is the time on its wall clock,
+//! and a fingerprint of its retention settings. A leader dates a restore point by the clocks of a
+//! majority, and deletes nothing unless a majority has the same settings as the leader.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -64,6 +64,7 @@ impl Plan {
 impl Archiver {
     /// Keeps sending this server's retention settings and its date to the other servers.
     pub(super) async fn report_to_peers(&self) -> Infallible {
+        // A server without peers has nobody to report to, but this future must never complete.
         let Some(peers) = &self.peers else { return std::future::pending().await };
         loop {
             peers.tell_retention(self.plan.fingerprint());
@@ -87,6 +88,7 @@ impl Archiver {
 
     /// Returns whether a majority of the voters is known to have this server's retention settings.
     pub(super) fn is_retention_agreed(&self, members: &Configuration) -> bool {
+        // `is_on` is false unless a known bug has been switched on deliberately.
         if is_on(Bug::OneServerPrunesHistory) {
             return true;
         }
@@ -118,13 +120,16 @@ impl Archiver {
     }
 }
 
-/// Returns the earliest date that the clocks of a majority have not passed yet. If all clocks are
-/// known, that is the median. For example, if three clocks show 10:00, 10:01 and 15:00, the date is
-/// 10:01.
+/// Returns the median of the voters' clocks, so that one wrong clock cannot misdate a point. For
+/// example, if three clocks show 10:00, 10:01 and 15:00, the date is 10:01.
 ///
-/// The result errs on the late side, because a date that is too early would make `--at` choose a
-/// point with later changes. Returns `own` if it is within `TOLERANCE` of that date, or if no
-/// majority of the clocks is known.
+/// More precisely, the date is the earliest one that a majority of the clocks is known not to have
+/// passed. So an unknown clock counts as the latest: with 10:00, 15:00 and an unknown clock, the
+/// date is 15:00. Erring on the late side is safer. If a point were dated too early, a user who
+/// asks for the state at some time (`--at`) could get changes from after that time.
+///
+/// Returns `own`, the time on this server's clock, if that is within `TOLERANCE` of the majority's
+/// date, or if no majority of the clocks is known.
 fn date_by_majority(
     own: Duration,
     members: &Configuration,

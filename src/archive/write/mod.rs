@@ -1,13 +1,29 @@
 //! The leader of a cluster adds restore points to its series, and deletes the objects that no
 //! retained restore point needs.
 //!
-//! The leader works in *rounds*. Each round adds a restore point if the state has changed, prunes
-//! old points, publishes a catalogue, and reads the result back. Between rounds, the leader
-//! compacts and deletes packs. A *thorough* round also compares the stored packs with the
-//! catalogue, which is called a *survey*, and reads back more. It runs hourly, or on request.
+//! A *series* is the sequence of restore points that one cluster has written. The chunks of those
+//! points are stored in *packs*, and a *catalogue* lists the points and the packs.
+//!
+//! # Rounds
+//!
+//! The leader works in *rounds*. In each round, it:
+//!
+//! 1. adds a restore point, if the state has changed;
+//! 2. *prunes* the points that are no longer retained, by removing them from the catalogue;
+//! 3. *publishes* the catalogue, by storing it in the object store;
+//! 4. reads back samples of the packs, to test that they can be restored.
+//!
+//! A round is *thorough* once an hour, and whenever a client has requested it. Such a round reads
+//! back more. It also includes a *survey*, which compares the stored packs with the catalogue.
+//!
+//! Between rounds, the leader deletes unneeded packs. It also *compacts* packs: it rewrites them
+//! without the chunks that no point needs.
+//!
+//! # Changes of leader
 //!
 //! Nothing about the archive is in the Raft log. So the archive works with any state machine and at
-//! any feature level, and no write can wait for it. Raft's terms make that safe:
+//! any feature level, and never delays a client's write. However, a deposed leader may still be
+//! sending requests to the object store. These rules keep it from doing harm:
 //!
 //! 1. Only the leader of a term writes objects with that term in their names, and it never writes
 //!    two different contents under one name. So a request that arrives late overwrites nothing.
@@ -15,17 +31,21 @@
 //!    catalogue is then *confirmed*. Only then does the leader report the catalogue's restore
 //!    points, or delete the packs that the catalogue has dropped.
 //! 3. A new leader continues from the latest catalogue, which it finds without trusting a listing.
-//!    It was elected after each confirmation in an earlier term, so it builds on every confirmed
-//!    catalogue.
+//!    Once it is elected, no majority confirms an earlier leader. So every confirmed catalogue was
+//!    stored before the election, and the new leader builds on it.
 //! 4. A restore point uses only new packs and the packs of the previous point. Compaction replaces
 //!    packs only by new packs. So a pack that a confirmed catalogue does not need is never needed
 //!    again, and even a long-delayed request to delete it is safe.
 //!
-//! A clone of a cluster holds its own elections, so terms cannot order its writes against those of
-//! the original. Therefore, before its final search for the latest catalogue, a new leader also
-//! stores a *claim*: an object that announces that the leader of its term continues the series. A
+//! # Clones
+//!
+//! A *clone* is a second cluster that runs on copies of this cluster's disks. It holds its own
+//! elections, so the rules above do not keep the two clusters from writing to the same series.
+//!
+//! A new leader therefore stores a *claim*: an object that announces that the leader of its term
+//! continues the series. Only after that does it make its final search for the latest catalogue. A
 //! leader that finds a claim of a later term in a listing *abandons* the series: it stops writing
-//! to it, and opens the archive again.
+//! to it, and chooses a series anew.
 
 mod contents;
 mod inventory;
@@ -150,6 +170,8 @@ impl Archiver {
             };
 
             // Lead until the server is deposed, which cancels any round in progress.
+            // `stopwatch` measures the time as leader. It needs frequent ticks in order to tell
+            // that time from a jump of the clock.
             let stopwatch = Stopwatch::start();
             let deposed = async {
                 while self.term().await == Some(term) {
@@ -175,6 +197,8 @@ impl Archiver {
     /// Reads the last restore point once per interval while the server is a follower. If the server
     /// is later elected while the object store is down, it can still report the age of that point.
     async fn follow(&self) -> Infallible {
+        // The version of the catalogue that was read last. `last_point` returns a point only if it
+        // finds a different catalogue.
         let mut known = None;
         loop {
             let found = succession::last_point(self, &mut known).await;
@@ -231,6 +255,7 @@ impl Archiver {
             state.status = ArchiveStatus { last_point, interval_seconds, ..Default::default() };
             state.leads = Some(term);
             state.follower_error = None;
+            // The archive's lag is measured from `current_at`, when it was last up to date.
             state.current_at.get_or_insert_with(Instant::now);
         });
 
@@ -256,8 +281,9 @@ impl Archiver {
                 return;
             }
 
-            // Retry a failed round early, with backoff, unless it has exported the state machine.
-            // An export may make commands wait, so a failing store must not cause more of them.
+            // Retry a failed round early, with backoff. The exception is a round that has exported
+            // a custom state machine. Clients' commands may have to wait during an export, so a
+            // failing object store must not make exports more frequent.
             let has_exported = series.as_mut().is_some_and(|it| mem::take(&mut it.has_exported));
             let due = if error.is_some() && !has_exported {
                 Instant::now() + retry.min(interval)
@@ -329,11 +355,12 @@ impl Archiver {
             None => open_series.insert(Series::open(self, term, stopwatch).await?),
         };
 
-        // Make sure that the store has the last catalogue, read the indexes of the packs if this
-        // leader has not done so yet, and look for lost packs if a survey is due.
         let is_thorough = is_asked || series.is_survey_due();
+        // Make sure that the store still has the last catalogue.
         series.resume(is_thorough).await?;
+        // Read the indexes of the packs, unless this leader has already done so.
         series.take_over().await?;
+        // Look for lost and leftover packs, if a survey is due or was requested.
         series.survey(is_asked).await?;
 
         // Prune and publish even if adding the point fails, because the store may have space only
@@ -345,6 +372,7 @@ impl Archiver {
 
         series.read_back(is_thorough).await?;
         if is_thorough {
+            // Stop warning about missing packs whose chunks have all been uploaded again.
             series.forget_resent_packs().await;
         }
         Ok(())
@@ -363,10 +391,13 @@ impl Archiver {
         // either, the archive has disappeared.
         let is_empty = self.archive.all_series().await?.is_empty();
         if marker == Marker::Missing && is_empty && !is_asked {
+            // The exception is a server whose initial check of the object store has not passed. It
+            // may never have written `format`, so report the error of that check instead.
             let check_error = self.progress.0.borrow().check_error.clone();
             return Err(unavailable(check_error.unwrap_or_else(|| GONE.to_owned())));
         }
 
+        // A corrupted marker does not prevent a restore, so failing to replace it is not an error.
         match self.archive.write_marker().await {
             Err(error) if matches!(marker, Marker::Corrupted(_)) => {
                 log::debug!("cannot replace the archive's corrupted object `format`: {error}");

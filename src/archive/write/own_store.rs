@@ -77,6 +77,8 @@ impl Archiver {
             return Ok(Arrival::Elsewhere);
         }
 
+        // Note the log index before the put, so that only later changes need to be searched. There
+        // is no summary while the server is restoring its state.
         let before = self.server.summary().await;
         self.archive.bucket.put(name, bytes).await?;
         Ok(match before {

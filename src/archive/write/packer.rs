@@ -25,8 +25,8 @@ use crate::format::pack::{OpenPack, PackIndex};
 use crate::format::pack_id::PackId;
 use crate::format::splice::Splice;
 
-/// The size of a full pack, in blobs of average size. A simulation with small blobs therefore fills
-/// many packs.
+/// The size of a full pack, in blobs of average size. A pack has 16 MiB by default. A simulation
+/// uses smaller blobs, and so fills many packs with little data.
 const BLOBS_PER_PACK: usize = 32;
 /// The maximum number of packs that are uploaded at the same time.
 const MAX_UPLOADS: usize = 3;
@@ -84,8 +84,9 @@ impl<'a, 'b> Packer<'a, 'b> {
         Ok(())
     }
 
-    /// Stores the blobs that the splicer has completed, and the spliced chunks that end in them. If
-    /// `has_ended` is set, flushes the splicer, too.
+    /// Stores each *cut* that the splicer has ready: a completed blob, together with the spliced
+    /// chunks whose last byte lies in that blob. `has_ended` says that no more input follows, so
+    /// that the splicer also turns its remaining bytes into blobs.
     pub(super) async fn add_cuts(&mut self, has_ended: bool) -> Result {
         while let Some(Cut { id, bytes, spliced }) = self.splicer.next(has_ended) {
             let is_new_blob = !self.series.inventory.has(&id) && !self.pending_blobs.contains(&id);
@@ -123,6 +124,7 @@ impl<'a, 'b> Packer<'a, 'b> {
         let (index, put) = archiver.archive.put_pack(&self.series.name, pack, salt, open);
         self.uploads.spawn_local(async move {
             let mut stored = put.await;
+            // `is_on` is false unless a known bug has been switched on deliberately.
             if is_on(Bug::PointBeforePacks) {
                 stored = Ok(());
             }
@@ -139,6 +141,7 @@ impl<'a, 'b> Packer<'a, 'b> {
         {
             let (pack, index) = ended.map_err(|it| unavailable(it.to_string()))??;
 
+            // The pack serves the point that is being taken, and may serve any later point.
             let series = &mut *self.series;
             let lifetime =
                 Lifetime { first: series.catalogue.next_number(), end: None, unneeded_since: None };
@@ -147,6 +150,7 @@ impl<'a, 'b> Packer<'a, 'b> {
                 _ = self.pending_blobs.remove(id);
             }
             series.inventory.add_pack(pack, index);
+            // The catalogue now has a change to publish.
             series.is_dirty = true;
 
             self.stored_packs += 1;

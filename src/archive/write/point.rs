@@ -2,8 +2,9 @@
 //! uploads them. The steps are:
 //!
 //! 1. Capture the state: a snapshot of the file store, or an export of a custom state machine.
-//! 2. Walk the state's tree of chunks. The *inventory*, the leader's record of which pack holds
-//!    each chunk and how often the latest point refers to it, tells which chunks are missing.
+//! 2. Walk the state's tree of chunks, whose inner nodes are *lists* of chunk IDs. The *inventory*
+//!    tells which chunks are missing. It is the leader's record of which pack holds each chunk, and
+//!    of how often the latest point refers to that chunk.
 //! 3. Upload the missing chunks. Large contents and exports go through the *splicer*, which cuts
 //!    them into *blobs* for deduplication. An export is a stream, so it is uploaded before the
 //!    walk.
@@ -61,6 +62,8 @@ impl Series<'_> {
 
     async fn try_to_add_point(&mut self) -> Result {
         let archiver = self.archiver;
+        // Confirm with a majority that this server still leads. All changes that clients have seen
+        // acknowledged lie at or before `index`.
         let index = archiver.confirm(self.version.term).await?;
         let members =
             archiver.members().await.ok_or_else(|| unavailable("the server has stopped"))?;
@@ -71,8 +74,9 @@ impl Series<'_> {
             Some((_, export)) => packer.of_export(index, &members, export).await,
         };
 
-        // A failed attempt may have counted references for a point that does not exist, and may
-        // have uploaded chunks that no point will need.
+        // A failed attempt may have counted references for a point that does not exist, so make
+        // the next attempt count them all again. It may also have uploaded chunks that no point
+        // will need, so have the leader search the packs for such garbage.
         if taken.is_err() {
             packer.series.inventory.forget_references();
             packer.series.compaction.may_have_garbage = true;
@@ -86,6 +90,8 @@ impl Packer<'_, '_> {
     async fn of_snapshot(&mut self, index: Index, members: &Configuration) -> Result {
         let archiver = self.series.archiver;
         let catalogue = &self.series.catalogue;
+
+        // The state is unavailable, or older than `index`, while the server is rebuilding it.
         let state = archiver.server.summary().await.filter(|it| it.index >= index);
         let state = state.ok_or_else(|| unavailable(REBUILDING))?;
 
@@ -99,7 +105,9 @@ impl Packer<'_, '_> {
             return Ok(());
         }
 
-        // Upload the chunks of the snapshot that the archive lacks.
+        // Upload the chunks of the snapshot that the archive lacks. Borrowing the snapshot keeps
+        // its chunks on the server's disk. `add_missing` holds back the chunks that describe large
+        // contents (*blocks*), because they must be stored after those contents.
         let snapshot = archiver.server.borrow_snapshot(state.index).await.map_err(unavailable)?;
         let point = self.begin(members);
         let (root, visited) = self.walk(&snapshot.chunks).await?;
@@ -173,6 +181,7 @@ impl Packer<'_, '_> {
         members: &Configuration,
         export: &Export,
     ) -> Result {
+        // `exported` is the log index up to which the state is known to be archived.
         if self.series.exported >= Some(index) {
             return Ok(());
         }
@@ -204,19 +213,21 @@ impl Packer<'_, '_> {
                 let is_new = !self.series.inventory.has(&id) && added.insert(id);
                 self.splicer.push(is_new.then_some(id), &frame);
 
-                // The first frame differs at each log index. Flush the splicer after it, so that it
-                // shares no blob with the state.
+                // Store the completed blobs. The first frame differs at each log index, so flush
+                // the splicer after that frame. It then shares no blob with the state.
                 self.add_cuts(is_first_frame).await?;
             }
         }
 
+        // The export has ended, so flush the splicer.
         self.add_cuts(true).await?;
         let backup = frames.finish().map_err(|why| {
             unavailable(format!("the state machine could not export its state: {why}"))
         })?;
 
         // Add a point only if the state has changed. The checksum leaves out the first frame,
-        // because that differs at each index.
+        // because that differs at each index. It includes the version of the state machine, so that
+        // a change of version alone also yields a point.
         let checksum = checksum::of(&list_of(&ids[1..])) ^ u64::from(backup.version);
         let index = Index(backup.index);
         if let Some(point) = point
@@ -226,6 +237,7 @@ impl Packer<'_, '_> {
             // know a chunk before it knows the chunk's blobs. The walk would consider those lost.
             self.wait_until_at_most(0).await?;
             let (root, visited) = self.walk(&ids).await?;
+            // There is no snapshot to supply any chunks, so fetch them all from their old packs.
             self.repack(root, |_| false).await?;
             let state = StateSummary { index, items: 0, bytes: backup.bytes, checksum };
             self.finish(PointRecord { root: root.0, ..point }, &visited, state).await?;
@@ -236,8 +248,9 @@ impl Packer<'_, '_> {
         Ok(())
     }
 
-    /// Creates the record of a new point, with its number and date. Call it only after the state
-    /// has been captured, so that the point contains no change from after its date.
+    /// Creates the record of a new point, with its number and date. The date comes from the clocks
+    /// of a majority of the `members`. Call this only after the state has been captured, so that
+    /// the point contains no change from after its date.
     fn begin(&self, members: &Configuration) -> PointRecord {
         PointRecord {
             number: self.series.catalogue.next_number(),
@@ -264,6 +277,7 @@ impl Packer<'_, '_> {
         // references are already counted, so the walk does not descend into it.
         while let Some(id) = pending.pop() {
             let is_first_reference = self.series.inventory.refer(id);
+            // The root has just been added above, although the inventory may not have it yet.
             let is_missing = is_first_reference && id != root && !self.series.inventory.has(&id);
             if is_first_reference && is_list(&id) {
                 let list = if id == root {
@@ -346,12 +360,14 @@ impl Packer<'_, '_> {
             ));
         }
 
-        // Ask the server which files are corrupted, because the chunks do not tell: a small file
-        // has no chunk of its own, and the chunk of an unfinished upload has no file.
+        // Ask the server which files are corrupted. The left-out chunks in `self.corrupted` do not
+        // tell: a corrupted small file has no chunk of its own, and a corrupted chunk may belong to
+        // an unfinished upload instead of a file.
         let corrupted_files = self.corrupted_files().await;
         let is_complete = corrupted_files.is_empty();
 
-        // If chunks were left out, do not trust that list while the server is rebuilding its state.
+        // A server that is rebuilding its state has no summary, and its list of corrupted files
+        // cannot be trusted. If chunks were left out, fail rather than misreport the point.
         if !self.corrupted.is_empty() && self.series.archiver.server.summary().await.is_none() {
             return Err(unavailable(REBUILDING));
         }
