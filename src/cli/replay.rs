@@ -1,5 +1,11 @@
 //! `jangada replay` steps through a scenario or a seed of the simulation at the prompt, or replays
 //! what real servers have recorded.
+//!
+//! The command takes one of three kinds of input:
+//!
+//! - A *scenario* is a file of console commands and assertions.
+//! - A *seed* is a number from which the simulation generates a scenario, called a *world*.
+//! - A server's data directory has its *black box*, a recording of the inputs to its Raft core.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -104,7 +110,8 @@ fn replay_recordings(directories: &[OsString], trace_path: Option<&Path>) -> Out
         print_error(&format_args!("the trace is not complete: {error}"));
     }
 
-    // Print the report, on standard error if the trace occupies standard output.
+    // Print the report, on standard error if the trace occupies standard output. If the servers ran
+    // a custom state machine, `own_machine` finds its name, which goes first.
     let machine = directories.iter().find_map(|directory| own_machine(Path::new(directory)));
     let machine = machine.map(|name| format!("state machine `{name}`\n")).unwrap_or_default();
     if is_trace_on_stdout {

@@ -212,8 +212,9 @@ fn run_in_sandbox(
     let done = jangada::actors::run(clock_kind, async {
         let sandbox = Sandbox::start(SandboxOptions {
             trace: trace.map(|trace| Box::new(trace) as Box<dyn Write>),
-            // The invariant monitor always runs in virtual time. In real time it runs only if the
-            // scenario needs it, to ask about the past or to switch on a bug.
+            // The monitor checks each step of each server against Raft's invariants, which costs
+            // time and memory. It is always on with virtual time. With `--real`, it is on only if
+            // the scenario needs it, to ask about the past or to switch on a deliberate bug.
             monitor: !arguments.real
                 || scenario.statements().iter().any(|(_, it)| it.needs_sandbox()),
             ..scenario.sandbox()

@@ -1,4 +1,5 @@
-//! `jangada salvage` creates the data directory of a new cluster from the data of one server.
+//! `jangada salvage` creates the data directory of a new cluster from the data of one server. The
+//! new cluster has a new UUID, and that server as its only member.
 
 use std::fs::{self, File};
 use std::io;
@@ -61,9 +62,15 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
         ),
     };
 
-    // If `DATA.old` exists, assume that an earlier run has moved the old directory aside. If that
-    // run was interrupted between its two renames, do the second one. Otherwise, report success
-    // only if `data` already belongs to the cluster that `--cluster` names.
+    // If `DATA.old` exists, an earlier run may have moved the old directory there. There are three
+    // cases:
+    //
+    // - `data` is missing, and the draft exists. That run was interrupted between its two renames,
+    //   so do the second one.
+    // - `data` belongs to the new cluster that `--cluster` names. That run has finished, so there
+    //   is nothing left to do.
+    // - Otherwise, nothing shows that `data` has been salvaged. Fail, because another salvage would
+    //   overwrite `DATA.old`.
     if aside.exists() {
         if !data.exists() && draft.exists() {
             rename(&draft, data).map_err(failed)?;
@@ -88,7 +95,8 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
     }
 
     // An interrupted run may have left a draft. No server has used it, so it can be deleted as long
-    // as the original directory is still there.
+    // as the original directory is still there, which `cluster_of` confirms by reading its
+    // identity.
     if draft.exists() && cluster_of(data).is_some() {
         fs::remove_dir_all(&draft).map_err(failed)?;
     }
@@ -107,11 +115,15 @@ fn salvage(
 ) -> Result<String, Failure> {
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
     let is_created_here = !new.exists();
+
+    // Copy all that can be read, even from a corrupted disk. `salvage` says where the new log ends,
+    // `corruption` what the old disk has lost, and `incidents` what the operator must check.
     let Salvaged { salvage, corruption, incidents } =
         salvage_corrupted(&DataPath::real(old), &DataPath::real(new), cluster)
             .map_err(|error| failure_of("salvage", &error))?;
 
-    // Refuse an empty result, which would start a cluster without any data.
+    // Refuse an old directory that has no data: the salvaged log is empty, and not because
+    // entries were lost to corruption. The result would start a cluster without any data.
     if salvage.last.index == Index(0) && corruption.lost_entries == 0 {
         let mut why = format!(
             "jangada salvage: {} has no data, like the directory of a server that has lost its disk: \
@@ -126,6 +138,7 @@ fn salvage(
         return Err(Failure { code: UNUSABLE_DIRECTORY, why });
     }
 
+    // Write the report. `machine` names a custom state machine, and is empty for the file store.
     let machine = machine_note(new);
     let mut lines = vec![format!(
         "the server with the data directory {}{machine} {salvage}",
@@ -133,7 +146,7 @@ fn salvage(
     )];
     lines.push(take_over_secret(old, new));
     for incident in &incidents {
-        // The new cluster has one member.
+        // Word the incident as `jangada doctor` would, for a cluster of 1 member.
         let finding = finding_of(incident, 1);
         lines.push(format!("warning: {}; {}", finding.problem, finding.remedy));
     }
@@ -144,8 +157,12 @@ fn salvage(
     Ok(lines.join("\n"))
 }
 
-/// Durably copies the generated S3 secret of a standalone server, if `old` has one. Returns a line
-/// for the report, which says what the new server needs to start.
+/// Durably copies the S3 secret from `old` to `new`, if `old` has one. Returns a line for the
+/// report, which says what the new server needs to start.
+///
+/// A server that runs with `--standalone` generates this secret, and keeps it in its data
+/// directory. The secrets of S3 access keys are derived from it, so those keys work only with the
+/// same secret.
 fn take_over_secret(old: &Path, new: &Path) -> String {
     let secret = old.join(STANDALONE_SECRET);
     if !secret.exists() {

@@ -89,12 +89,14 @@ impl FromArgMatches for SettingsArguments {
 }
 
 impl SettingsArguments {
-    /// Collects the settings from the flags, the environment and the configuration file.
+    /// Merges the three sources of settings, the *layers*: the flags, the environment and the
+    /// configuration file. The result has each setting's unparsed value and its origin.
     fn layers(&self) -> Result<Layers, ConfigError> {
         let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
         Layers::new(&self.flags, variable, self.file.as_deref())
     }
 
+    /// Merges the layers, and parses the settings.
     fn config(&self) -> Result<config::Config, ConfigError> {
         self.layers()?.config()
     }
@@ -105,6 +107,7 @@ impl SettingsArguments {
     /// runs as a service does not inherit that variable. So `--check` could pass in the operator's
     /// shell, although the service cannot start.
     fn warn_if_dependent_on_shell(&self, checked: &config::Config) {
+        // The comparison reads the configuration file a second time, which a pipe does not allow.
         let Some(file) = self.file.as_deref().filter(|file| !is_stream(file)) else { return };
         let without_variables =
             Layers::new(&self.flags, |_| None, Some(file)).and_then(|it| it.config());
@@ -130,9 +133,9 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let layers = if check { given.print() } else { given.layers() };
     let config = layers.and_then(|layers| Ok((layers.config()?, setting_warnings(&layers))));
 
-    // If a standalone server fails, its error message depends on whether it has an archive. Note
-    // that now, because serving consumes the configuration. `None` means that the server is not
-    // standalone.
+    // A *standalone* server is a whole cluster by itself. If it loses data, the advice in the error
+    // message depends on whether it has an archive. Look that up now, because serving consumes the
+    // configuration. `None` means that the server is not standalone.
     let standalone_has_archive = match &config {
         Ok((config, _)) if is_standalone(config) => Some(config.archive.is_some()),
         _ => None,
@@ -140,6 +143,8 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
 
     let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
+        // Send panic messages through the log's queue, since a direct write to standard error could
+        // block.
         print_panics_after_log();
         for warning in &warnings {
             log::warn!("{warning}");
@@ -190,6 +195,7 @@ fn describe_standalone_loss(error: &ServerError, has_archive: bool) -> Option<St
         ServerError::Storage { data, error, .. } => (data.as_path(), error),
         _ => return None,
     };
+    // Data counts as lost if the log is missing or corrupted, or a chunk of the snapshot is gone.
     if !error.must_join_again() {
         return None;
     }
@@ -223,7 +229,9 @@ fn warn_of_misspelled_variables() {
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         let Some(key) = name.strip_prefix("JANGADA_") else { continue };
         let key = key.to_ascii_lowercase().replace('_', "-");
-        // Ignore keys of up to five characters, which too easily resemble a setting by chance.
+        // Find the setting with the most similar name. Do not warn if the variable names it
+        // exactly, or if the key has at most five characters, and so resembles a setting too easily
+        // by chance.
         let meant = jangada_script::internal::nearest(&key, KEYS.iter().map(|it| it.name));
         if let Some(meant) = meant
             && meant != key

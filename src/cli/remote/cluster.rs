@@ -102,7 +102,8 @@ fn row(member: &Member, source: u64, last_log_index: u64) -> Vec<String> {
         Membership::Learner => "learner",
     };
 
-    // The reporting server tracks no replication progress for itself.
+    // `match_index`, the column HAS, is the last log index that the member is known to have. The
+    // reporting server tracks no such progress for itself, so its own row shows the end of its log.
     let is_source = member.id == source;
     let progress = member.progress.as_ref();
     let match_index =
@@ -187,7 +188,8 @@ impl ClientCommand for Set {
 }
 
 /// Warns that the disk of the `removed` server still holds the cluster's secrets, and records that
-/// for `jangada doctor`. Does nothing if the cluster has neither an S3 port nor an archive.
+/// for `jangada doctor`. The secrets in question are those of S3 and of the archive, so this does
+/// nothing if the cluster uses neither.
 async fn warn_of_exposure(client: &Client, removed: u64) {
     if let Some(finding) = record_exposure(client, removed).await {
         print_error(&format!("jangada: warning: {}; {}", finding.problem, finding.remedy));

@@ -78,6 +78,8 @@ impl Cp {
         }
         let dest = to.list(true, |_| false).await?;
 
+        // Copy every file, and also the folders themselves, including empty ones (`folders`).
+        // `Route::Within` copies inside the cluster; its closure gives each copy its attributes.
         let settings = Settings {
             folders: true,
             preserve: self.preserve,
@@ -97,6 +99,7 @@ impl ClientCommand for Cp {
     }
 
     fn names(&self) -> Names<'_> {
+        // `given` is the name that the command writes, and `wanted` are the names that must exist.
         Names { given: Some(&self.to), ..Names::wanted(slice::from_ref(&self.from)) }
     }
 

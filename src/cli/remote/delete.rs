@@ -73,6 +73,8 @@ impl Rm {
             }
         }
 
+        // The report and `delete_listed` both take a prefix to which paths are relative. It is
+        // empty here, because the files come from several folders.
         let report = Report::of_count(screen, "deleted", "");
         // Skip locks, which are the files with a TTL. Delete in reverse order, so that a folder's
         // marker, which holds its permissions, is deleted after the folder's contents.
@@ -115,6 +117,9 @@ impl Rm {
     async fn delete_files(&self, client: &Client) -> Vec<(&String, Result<u64, Error>)> {
         let mut outcomes = Vec::new();
         let precondition = self.condition.precondition();
+        // A batch is worthwhile only for several files. It is used only if there is no
+        // `--if-revision`, which `delete_each` does not take, and if all names are valid by the
+        // file store's most lenient rules (`extended`).
         let can_batch = self.names.len() > 1
             && precondition == Precondition::Always
             && self.names.iter().all(|name| FileName::extended(name).is_ok());

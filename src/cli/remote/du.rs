@@ -38,6 +38,7 @@ impl ClientCommand for Du {
             folder => format!("{folder}/"),
         };
         let consistency = self.reads.consistency();
+        // Without a cursor (`None`), the response has only the total, and no subfolders.
         let total = client.folder_size(&prefix, None, consistency).await?;
 
         // A folder without files still exists if it has a marker, the empty file `NAME/`. List the

@@ -223,6 +223,7 @@ impl ClientCommand for Mv {
     }
 
     fn names(&self) -> Names<'_> {
+        // `given` is the name that the command writes, and `wanted` are the names that must exist.
         Names { given: Some(&self.new), ..Names::wanted(slice::from_ref(&self.old)) }
     }
 
@@ -320,13 +321,19 @@ async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Err
         renamed => return renamed,
     };
 
-    // A name in the destination is taken. The conflict may be only between the folders' markers
-    // (the empty files `OLD/` and `NEW/`). If both exist, keep the destination's marker: delete the
-    // source's marker, and try again.
+    // The rename was refused because one of the new names is taken. That name may be just `NEW/`: a
+    // folder can have a *marker*, an empty file with the folder's own name, and two markers collide
+    // even if no real files do. In that case, delete the source's marker, and try again.
+    //
+    // Check that the source has a marker. It would be first in the listing, which is sorted by
+    // name.
     let Some(marker) = files.first().filter(|it| it.file.name == prefix && it.file.size == 0)
     else {
         return Err(refusal);
     };
+
+    // Give up if nothing but the marker is there to rename, or if the destination has no marker, so
+    // that the conflict must be between other files.
     let has_only_marker = files.len() == 1;
     if has_only_marker
         || client.stat(&format!("{new}/"), None, Consistency::Linearizable).await.is_err()

@@ -97,9 +97,13 @@ impl ClientCommand for Uploads {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let uploads = client.uploads(&self.prefix).await?;
         if self.abort {
-            // Clients up to 0.1.2 record an unfinished procedure, such as a restore, as an upload
-            // whose name begins with `MARKER_PREFIX`. Their users abort that upload to dismiss the
-            // finding of `jangada doctor`. That command must keep working, so dismiss the finding.
+            // `jangada doctor` reports a procedure, such as a restore, that has begun but not
+            // finished. Clients up to 0.1.2 mark such a procedure with an unfinished upload whose
+            // name begins with `MARKER_PREFIX`, and their users silence `doctor` by aborting that
+            // upload.
+            //
+            // Newer clients keep a separate record in the cluster, which an abort would not remove.
+            // So that the same `uploads --abort` command still works, dismiss those records too.
             if let Some(name_prefix) = self.prefix.strip_prefix(MARKER_PREFIX) {
                 dismiss_procedures(client, name_prefix).await?;
             }
@@ -127,6 +131,8 @@ impl ClientCommand for Uploads {
 /// whose names begin with `name_prefix`. Skips those that the token may not dismiss.
 async fn dismiss_procedures(client: &Client, name_prefix: &str) -> Result<(), Error> {
     for finding in client.diagnose().await? {
+        // `secrets_exposed` is the warning that a removed server still has the cluster's secrets.
+        // The cluster records it as an unfinished procedure too.
         let is_procedure = matches!(finding.code, "unfinished" | "secrets_exposed");
         let Some(name) = finding.name else { continue };
         if is_procedure && name.starts_with(name_prefix) {

@@ -277,6 +277,8 @@ impl<T: ClientCommand> WithOptions<T> {
         self.command.prepare()?;
 
         jangada::client::run(async {
+            // With an explicit `--timeout`, keep trying even if all servers refuse connections,
+            // since they may still be starting.
             let client = Client::new(options)?.waiting_for_servers(self.options.has_timeout());
             let client = match fence {
                 Some(token) => client.if_lock(token),
@@ -292,6 +294,8 @@ impl<T: ClientCommand> WithOptions<T> {
                 if may_have_written && let Some(written) = self.command.written() {
                     written.report(&client, &screen).await;
                 }
+                // Pass the outcome on, after warning of stored names that look like those of the
+                // command, but differ in their Unicode form.
                 self.command.names().report(&client, done).await
             };
 
@@ -301,6 +305,7 @@ impl<T: ClientCommand> WithOptions<T> {
                 done = run => done,
                 signal = options::signal(), if !self.command.handles_signals() => {
                     let signal = signal?;
+                    // A change is in doubt if a server may have received it, but has not responded.
                     let outcome_note = if client.is_in_doubt() {
                         "; it is not known whether the change was made"
                     } else {

@@ -195,6 +195,7 @@ pub(super) fn exit_by_signal(signal: i32) -> ! {
         libc::signal(signal, libc::SIG_DFL);
         libc::raise(signal);
     }
+    // If the process has survived the signal, use the code by which shells report such a death.
     std::process::exit(128 + signal)
 }
 

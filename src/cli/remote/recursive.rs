@@ -1,5 +1,11 @@
 //! `jangada put -r` and `get -r` store or fetch all files of a folder. Unlike `sync`, they copy
 //! every file and delete none.
+//!
+//! Both commands list the source and the destination, and pass the listings to `Route::transfer` of
+//! `jangada_sync`, which copies the files. A listing is a `Side`. Its `entries` are the files and
+//! folders by relative path, and its `left_out` are the paths that cannot be transferred. The
+//! functions that list take a closure that excludes paths; here it is `|_| false`, which excludes
+//! nothing.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -56,7 +62,8 @@ impl Tree {
             )));
         }
 
-        // The paths of directories end in `/`.
+        // Collect the names that will be stored. Directories, whose paths end in `/`, are stored
+        // only with `preserve`.
         let names = found.entries.keys().map(|path| format!("{prefix}{path}"));
         let names = names.filter(|name| preserve || !name.ends_with('/')).collect();
         Ok(Self { dir: dir.to_owned(), prefix, names, found, preserve, links })
@@ -78,6 +85,7 @@ impl Tree {
         let mut stored = StoredFolder::new(client, &self.prefix, Consistency::Linearizable);
         let settings = Settings {
             preserve: self.preserve,
+            // Whether directories are stored as entries of their own, even empty ones.
             folders: self.preserve,
             no_replace: options.precondition == Precondition::Absent,
             ..Settings::default()
@@ -100,6 +108,7 @@ impl Tree {
                 route.transfer(&self.found, dest, settings, &report).await;
             }
             Err(error) => {
+                // The empty path stands for the folder itself.
                 report.fail("", &error);
                 let paths = self.names.iter().map(|name| &name[self.prefix.len()..]);
                 for path in paths.filter(|it| !it.is_empty()) {

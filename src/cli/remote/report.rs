@@ -242,6 +242,7 @@ impl Reporter for Report<'_> {
     /// nothing here, because it examines the stored files afterwards.
     fn foresee(&self, effects: &RuleEffects) {
         if matches!(self.style, Style::Changes { dry_run: true }) {
+            // With `false`, `--quiet` suppresses the note on which files become public.
             self.bar.suspend(|| print_effects(self.screen, effects, false));
         }
     }
@@ -254,6 +255,7 @@ impl Reporter for Report<'_> {
         self.is_stopped.get()
     }
 
+    // The progress bar counts steps. A step copies, updates or deletes one file or folder.
     fn set_steps(&self, count: usize) {
         self.bar.set_length(count as u64);
     }

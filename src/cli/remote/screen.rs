@@ -235,6 +235,7 @@ async fn closed_pipe() -> io::Result<()> {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NXIO) => return Ok(()),
         pipe => pipe?,
     };
+    // The writing end of a pipe signals an error condition once the last reader has closed it.
     pipe.ready(Interest::ERROR).await.map(|_| ())
 }
 

@@ -26,11 +26,12 @@ pub(crate) struct Status {}
 
 /// What the servers report besides their status.
 struct Details {
-    /// The warning of a server that has started without its data.
+    /// A server's warning that the cluster has started empty, and serves no files until a restore
+    /// begins.
     missing_data: Option<String>,
     has_archive: bool,
-    /// The status of the archive, and the clock reading in milliseconds of the leader that reported
-    /// it.
+    /// The status of the archive, as the leader reports it, and the time on the leader's clock in
+    /// milliseconds.
     archive: Option<(ArchiveStatus, i64)>,
     /// The free disk space of each server, by server ID.
     free_bytes: BTreeMap<u64, u64>,
@@ -65,9 +66,12 @@ impl ClientCommand for Status {
         let details = Details::gather(client, &checkups, &levels, has_leader).await;
         let current = current_members(&answers);
 
-        // A default endpoint may have no server, or belong to another program. So its error is
-        // reported only if it is a member's address, or if it refuses the token and no server
-        // answers.
+        // An error is always reported for an endpoint that the user has named. The default
+        // endpoints are only guesses: one may have no server, or belong to another program. So the
+        // error of a default endpoint is reported in only two cases:
+        //
+        // - The endpoint is the address of a member.
+        // - The endpoint refuses the token, and no other endpoint has answered.
         let is_worth_reporting = |address: &str, error: &Error| {
             let mut members = answers.iter().flat_map(|it| &it.members);
             let refuses_token = matches!(error.code(), "unauthorized" | "forbidden");
@@ -115,8 +119,9 @@ impl ClientCommand for Status {
             return Err(Failure::AlreadyReported(overview.first_error_code.unwrap_or(UNAVAILABLE)));
         }
 
-        // The cluster's problems decide the exit code. Missing data is only a warning, because a
-        // script that restores the data first waits for `status` to succeed.
+        // The cluster's problems decide the exit code. Missing data is only a warning: a recovery
+        // script waits for `status` to succeed before it restores the data, and would otherwise
+        // wait forever.
         if let Some(warning) = &details.missing_data {
             print_error(&format!("jangada: warning: {warning}"));
         }
@@ -155,7 +160,9 @@ impl Details {
         let archiver = archivers.max_by_key(|it| it.status.term);
         let archive = archiver.and_then(|it| Some((it.archive.clone()?, it.clock_ms)));
 
-        // Look up the public buckets. Without a leader, only a stale read can succeed.
+        // Look up the public buckets. There are none to ask for if the cluster runs a custom state
+        // machine, if its feature level is too low for bucket settings, or if its data is missing.
+        // Without a leader, only a stale read can succeed.
         let supports_bucket_settings = levels
             .iter()
             .flatten()
@@ -349,12 +356,13 @@ fn reachability_trouble(
     answers: &[&jangada::client::Status],
     unresponsive: &BTreeSet<u64>,
 ) -> Option<String> {
-    // Treat a refused connection as reaching the member, so that the refusal is not reported a
-    // second time.
+    // `refusal` is set if the member runs, but one of the two servers refuses the other. `troubles`
+    // reports that already, so count the member as reached here.
     let reaches = |status: &jangada::client::Status, id: u64| {
         let mut members = status.members.iter();
         members.any(|member| member.id == id && (member.connected || member.refusal.is_some()))
     };
+    // A server that has just started may have no connections yet, which is no sign of a problem.
     let had_time_to_connect =
         |status: &&jangada::client::Status| status.uptime_seconds >= SETTLING_SECONDS;
 

@@ -41,6 +41,7 @@ pub(crate) struct Put {
     /// With -r, store symbolic links instead of skipping them
     #[arg(short, long, requires = "recursive")]
     links: bool,
+    // With `-r`, the listing of the local directory, which `prepare` reads.
     #[arg(skip)]
     tree: Option<Tree>,
     /// Fail if the destination file already exists
@@ -59,6 +60,7 @@ pub(crate) struct Put {
     /// [default: 64 MiB]
     #[arg(long, value_name = "SIZE", value_parser = jangada_text::size)]
     part_size: Option<u64>,
+    // With `-p`, the modification time and permissions of a single local file.
     #[arg(skip)]
     time_and_mode: TimeAndMode,
 }
@@ -173,6 +175,7 @@ impl ClientCommand for Put {
     }
 
     fn names(&self) -> Names<'_> {
+        // The command writes either one file, whose name is `given`, or the files of `tree`.
         let given = if self.recursive { None } else { self.name.as_deref() };
         Names { given, tree: self.tree.as_ref().map(Tree::names), ..Names::default() }
     }
@@ -340,7 +343,8 @@ impl ClientCommand for Get {
         }
 
         // Refuse to save `NAME/` as a local file, and suggest `-r`. That name may exist as the
-        // folder's marker, an empty file, but the user means the folder.
+        // folder's marker, an empty file, but the user means the folder. A download to standard
+        // output or another stream (`only_prints`) is let through.
         if self.name.ends_with('/') && !self.only_prints() {
             let absent = nothing_below(&self.name);
             let advice = folder::USE_RECURSIVE;

@@ -68,8 +68,9 @@ impl<'a> Names<'a> {
             warn(&variant);
         }
 
-        // Check the files of a written folder. Keep only the names that have more than one Unicode
-        // form, and index them by their composed form (NFC), which all variants have in common.
+        // Check the files of a written folder. `spellings` returns the likely variants of a name,
+        // without the name itself, so it is empty for a plain ASCII name. Keep only the names that
+        // have variants, and index them by their composed form (NFC), which all variants share.
         let Some((prefix, names)) = self.tree else { return };
         let names = names.iter().filter(|name| !twins::spellings(name).is_empty());
         let written: BTreeMap<_, _> = names.map(|name| (twins::composed(name), name)).collect();
@@ -102,6 +103,8 @@ impl<'a> Names<'a> {
 async fn find(client: &Client, name: &str, may_be_folder: bool) -> Option<String> {
     let accepts_folder = may_be_folder || name.ends_with('/');
     for variant in twins::spellings(name) {
+        // The listing has all names that begin with the variant, so for `café` it also has `cafés`.
+        // Accept only `café` itself, or a file below `café/`.
         let files = client.list(&variant, Consistency::Stale).next().await.ok()?;
         let is_match = |found: &String| match found.strip_prefix(variant.trim_end_matches('/')) {
             Some(rest) => rest.is_empty() || (accepts_folder && rest.starts_with('/')),

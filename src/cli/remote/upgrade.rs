@@ -1,5 +1,12 @@
 //! `jangada upgrade` shows the feature level of the cluster and of each member, and raises the
 //! cluster's level. For a custom state machine, it shows and raises the active version instead.
+//!
+//! The *feature level* determines which features a cluster may use. Each server's binary
+//! *understands* the levels up to some number, and the cluster can rise to a level only once every
+//! member understands it. The *active version* plays the same role for a custom state machine.
+//!
+//! A state machine that is a SQLite database also has an *edition*: the set of rules by which it
+//! applies log entries.
 
 use clap::{Args, value_parser};
 use jangada::client::{Client, ClusterLevel, Error, MachineVersions, MemberLevel, MemberVersion};
@@ -66,10 +73,10 @@ impl Upgrade {
         versions: &MachineVersions,
     ) -> Result<(), Failure> {
         let MachineVersions { machine, in_force: active, members, .. } = versions;
+        // The newest version that any member reports, but at least the active one. A member reports
+        // no version if it does not respond, or does not serve requests yet.
         let newest = members.iter().filter_map(|it| it.version).fold(*active, u32::max);
 
-        // Raise the version. That should also raise an outdated edition (the rules by which a
-        // SQLite database applies entries), so check afterwards that it did.
         if self.raise {
             if self.to.is_none() && members.iter().all(|it| it.version.is_none()) {
                 let why = "no node reports the version of its binary, so nothing was raised. The \
@@ -78,6 +85,9 @@ impl Upgrade {
             }
             let version = self.to.unwrap_or(newest);
             client.raise_machine_version(version).await?;
+
+            // The same request should also have raised an outdated edition. Ask again, and fail if
+            // the edition is still outdated.
             if versions.outdated_edition.is_some()
                 && let Some(edition) = client.machine_versions().await?.outdated_edition
             {
@@ -88,6 +98,8 @@ impl Upgrade {
                 );
                 return Err(Error::Unavailable(why).into());
             }
+
+            // The active version may already have been above the requested one.
             let version = version.max(*active);
             let message = format!("version {version} of `{machine}` is active");
             return Ok(screen.show(&json!({ "machine": machine, "in_force": version }), message)?);

@@ -59,6 +59,8 @@ impl ClientCommand for Watch {
 impl Watch {
     /// Prints each change as soon as it arrives, one per line.
     async fn print_changes(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        // A log index has a meaning only in the cluster that it came from. With `--founding`, the
+        // client rejects responses from a cluster with another bootstrap ID.
         let client = self.founding.map_or_else(|| client.clone(), |id| client.of_founding(id));
         let mut watch = client.watch(self.from, &self.prefix).await?;
         let mut out = screen.out();

@@ -3,8 +3,10 @@
 //! The command chooses a point, finds the requested files in it, and then either extracts them into
 //! the directory of `--to`, or restores them into the cluster with the code of `jangada restore`.
 //!
-//! The destination cluster may write to the same archive. Its *own series* is the series of the
-//! restore points that it has written there.
+//! A restore point, or *point*, is a full snapshot in the archive. A *series* is the sequence of
+//! points that one cluster has written. An archive can hold several series: after a disaster, for
+//! example, a new cluster restores a point of the lost cluster, and then writes points of its own
+//! to the same archive. In this module, the *own series* is that of the destination cluster.
 
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
@@ -69,6 +71,7 @@ impl ClientCommand for Restore {
         let point = self.choose_point(&points, client, screen).await?;
         self.chosen.get_or_init(|| point.summary.id.clone());
 
+        // The point of a custom state machine has no files, and is restored as a whole.
         if point.machine().is_some() && self.prefix.is_none() {
             return self.restore_machine(&point, client, screen).await;
         }
@@ -78,6 +81,8 @@ impl ClientCommand for Restore {
         // everything else has been restored.
         let mut found = files_of(&point, self.prefix.as_deref(), screen).await?;
         let loss = found.loss.take();
+        // Some files may have been corrupted on the server already when the point was written, so
+        // that the point lacks their contents. Note them, for the advice at the end.
         let corrupted = found.corrupted_on_server().await;
         let corrupted = corrupted.map_err(|error| self.with_resumption(error))?;
 
@@ -85,6 +90,9 @@ impl ClientCommand for Restore {
         let restored = match &self.to {
             Some(dir) => self.extract(&found, dir, screen).await,
             None => {
+                // A restore of only one folder has two pitfalls. If the folder is a bucket, its
+                // settings are left out. And a cluster that waits for a restore takes this one as
+                // the signal to serve files.
                 if found.lacks_settings {
                     print_error(
                         &"jangada: this bucket had settings, which are restored only when you \
@@ -115,6 +123,8 @@ impl ClientCommand for Restore {
                     keep_later_revocations(settings, &points, &point, &self.rules).await;
                 }
 
+                // Present the files as a backup, which is what the code of `jangada restore` reads.
+                // `select` applies `--no-settings`.
                 let bar = screen.bytes("restore", total_bytes(&found));
                 let progress = bar.clone();
                 let backup = found.into_backup(Arc::new(move |bytes| progress.inc(bytes))).await?;
@@ -129,11 +139,14 @@ impl ClientCommand for Restore {
             }
         };
 
-        // If some files failed, say where to find earlier versions of the corrupted ones. After an
-        // outage, say how to resume.
+        // `AlreadyReported` means that the restore has printed its failures, such as single files
+        // that failed. Say where to find earlier versions of the corrupted files.
         if matches!(restored, Err(Failure::AlreadyReported(_))) {
             print_earlier_versions(&point, &Vec::from_iter(corrupted.into_keys())).await;
         }
+
+        // A `loss` fails even a restore that has otherwise succeeded. After an outage, say how to
+        // resume.
         match restored {
             Ok(()) | Err(Failure::AlreadyReported(_)) => fail_for(loss).and(restored),
             Err(Failure::Client(error)) => Err(self.with_resumption(error).into()),
@@ -187,11 +200,13 @@ impl Restore {
             return Ok(None);
         }
 
-        // An interrupted restore leaves a record (a *procedure*) in the cluster, which names its
-        // point. Ignore the records of tokens without the role `admin`, whose names contain
-        // `OWNER`. Use the result only if exactly one record names a point of another cluster.
+        // An interrupted restore leaves a record in the cluster, an *unfinished procedure*, which
+        // names the point that was being restored. Consider only the restores of admins: if the
+        // token lacked the role `admin`, the record's name contains the separator `OWNER`.
         let mut unfinished = client.unfinished_procedures().await?;
         unfinished.retain(|it| it.name.starts_with(RESTORE_PROCEDURE) && !it.name.contains(OWNER));
+
+        // The guess is unambiguous if exactly one record names a point of another cluster.
         let recorded = unfinished.iter().filter_map(|procedure| points.named(&procedure.point));
         if let [point] = Vec::from_iter(recorded.filter(|point| point.series() != own_series))[..] {
             return Ok(Some(point));
@@ -305,8 +320,11 @@ fn total_bytes(found: &Files) -> u64 {
     found.files.iter().map(|it| it.details.info.size).sum()
 }
 
-/// Returns the short name of the cluster's own series. Returns `None` if the cluster has no point
-/// yet, or if this token may not ask the leader.
+/// Returns the short name of the cluster's own series, which is the part of a point's ID before the
+/// first `.`. The leader's diagnostic report (its *checkup*) has the ID of the cluster's last
+/// point.
+///
+/// Returns `None` if the cluster has no point yet, or if this token may not ask the leader.
 async fn series_of(client: &Client) -> Result<Option<String>, Error> {
     let checkup = match client.checkup_of_leader().await {
         Err(error) if error.code() == "forbidden" => None,
@@ -317,14 +335,19 @@ async fn series_of(client: &Client) -> Result<Option<String>, Error> {
     Ok(last.id.split_once('.').map(|(series, _)| series.to_owned()))
 }
 
-/// Returns whether the cluster was salvaged from data that is older than this point.
+/// Returns whether the cluster was salvaged (created from the disk of one surviving server), and
+/// that disk's data was older than `point`.
+///
+/// A salvaged cluster that finds a newer point in the archive records an incident with that point's
+/// ID. The cluster stores its incidents among the unfinished procedures.
 async fn follows_salvage(client: &Client, point: &Point) -> Result<bool, Error> {
     let procedures = client.unfinished_procedures().await?;
     let mut incidents = procedures.iter().filter_map(Incident::of_record);
     Ok(incidents.any(|it| it.kind == IncidentKind::ArchiveIsNewer && it.detail == point.summary.id))
 }
 
-/// Returns whether the cluster has started empty, and serves no files until a restore begins.
+/// Returns whether the cluster refuses to serve files until a restore begins. A cluster does so if
+/// it has started empty, although the archive has points of an earlier cluster.
 async fn waits_for_restore(client: &Client) -> bool {
     let leader = client.checkup_of_leader().await.ok().flatten();
     leader.is_some_and(|it| it.warnings.iter().any(|warning| warning.starts_with(DATA_MISSING)))

@@ -11,7 +11,11 @@ use super::super::backup::RestoreRules;
 use super::print_error;
 
 /// Removes from `settings`, which belong to the restore point `chosen`, the access that was revoked
-/// afterwards. The evidence is the last restore point of each series, if it is later than `chosen`.
+/// afterwards.
+///
+/// The archive has one *series* of restore points for each cluster that has written to it. The last
+/// point of a series has that cluster's latest known settings. So this function compares `settings`
+/// with the last point of each series, unless that point is no later than `chosen`.
 ///
 /// With `--replace`, revoked access keys and public access are restored anyway, as in a restore
 /// into the original cluster. Revoked tokens are never restored.
@@ -24,6 +28,10 @@ pub(super) async fn keep_later_revocations(
     for last in points.series.iter().filter_map(|series| series.last()) {
         // Within one series, every other point is earlier than the last. Across series, only the
         // timestamps give an order.
+        //
+        // `later_origin` decides what counts as a revocation. If a later point of the same cluster
+        // lacks an access key, the key was revoked. Another cluster (a `Successor`) may simply
+        // never have had the key, so there only explicit revocations count.
         let (later_origin, is_later) = if last.series() == chosen.series() {
             (LaterState::SameCluster, last.summary.id != chosen.summary.id)
         } else {
@@ -45,6 +53,8 @@ pub(super) async fn keep_later_revocations(
             }
         };
 
+        // Each call removes one kind of access from `settings`, and describes what it has removed.
+        // Tokens and keys matter only with `--credentials`, since they are not restored otherwise.
         let mut revoked = Vec::new();
         if rules.credentials {
             revoked.extend(settings.revoke_tokens_as_in(&later_settings));

@@ -60,8 +60,10 @@ pub(crate) struct Restore {
     /// The backup's directory or file; `-` for standard input
     #[arg(value_parser = file())]
     dir: PathBuf,
+    // The backup, if `prepare` has found a tar file with a backup of the file store.
     #[arg(skip)]
     archive: Option<BackupSource>,
+    // The backup, if `prepare` has found that of a custom state machine.
     #[arg(skip)]
     machine: Option<MachineSource>,
     #[command(flatten)]
@@ -102,7 +104,9 @@ pub(super) struct Origin<'a> {
     pub(super) point: Option<&'a str>,
     /// Whether the restore point is known to come from the destination cluster.
     pub(super) is_same_cluster: bool,
-    /// Whether the restore point is later than the data from which the destination was salvaged.
+    /// Whether the destination was salvaged (created from the disk of one surviving server), and
+    /// that disk's data was older than the restore point. If the destination then lacks an access
+    /// key or some public access, that does not show that it was revoked.
     pub(super) is_after_salvage: bool,
     /// Whether the restore point has lost data that cannot be listed, such as files whose names are
     /// unknown.
@@ -155,6 +159,8 @@ impl RestoreRules {
         download_bar: Option<&ProgressBar>,
         origin: Origin<'_>,
     ) -> Result<(), Failure> {
+        // A bucket's lifecycle rules may delete old files as soon as they are restored. In that
+        // case the restore is refused, unless `--expired` says what to do.
         let expired = match self.expired {
             None => Expired::Refuse,
             Some(ExpiredFlag::Keep) => Expired::Keep,
@@ -180,9 +186,13 @@ impl RestoreRules {
         };
         report::warnings(screen, &plan);
         if self.dry_run {
+            // A dry run fetches no contents, so ask which of them a restore point is known to have
+            // lost.
             plan.probe_contents().await?;
             return report::plan(screen, &plan).and(report::require_complete(source.backup()));
         }
+        // Stop if the cluster is going to refuse a part of the restore, unless `--partial` is
+        // given.
         plan.require_no_obstacle()?;
 
         // Carry out the plan. Progress counts bytes if the source reports them, and otherwise
@@ -205,7 +215,9 @@ impl RestoreRules {
         download_bar.unwrap_or(&file_bar).finish_and_clear();
         let (mut done, credentials) = done?;
 
-        // The cluster keeps the restore on record as unfinished if anything was not restored.
+        // The cluster keeps the restore on record as unfinished if anything was not restored. Pass
+        // the number of failures that `done` does not include: one for each refused key or token,
+        // and one if the backup itself is incomplete.
         let refused = credentials.as_ref().map_or(0, |it| it.refused.len());
         let is_incomplete = source.backup().corruption().is_some() || origin.has_lost_files;
         procedure.end_restore(&done, refused + usize::from(is_incomplete)).await;
@@ -316,8 +328,9 @@ impl ClientCommand for Backup {
     }
 
     fn prepare(&mut self) -> Result<(), Failure> {
-        // Verify a backup that is a single file or a stream. `run` prints the result, and verifies
-        // a directory with a backup of the file store.
+        // With `--verify`, check a backup that is a single file or a stream now, and keep the
+        // result for `run` to print. A directory with a backup of the file store is left for `run`
+        // to check.
         if self.verify {
             let Some(input) = open_input(&self.dir)? else { return Ok(()) };
             let is_of_machine = input.is_of_machine;
@@ -400,6 +413,8 @@ impl Backup {
             screen.say("keys and tokens are not saved, because this token lacks the role `admin`");
         }
 
+        // The backup is written, but the command still fails if the backup may lack recent writes,
+        // or lacks corrupted files.
         let stale = backup.staleness().map(|why| {
             format!(
                 "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server \
@@ -443,6 +458,7 @@ impl ClientCommand for Restore {
                     Some(self.rules.select(BackupSource::archive_after(&consumed, file, &what)?));
             }
             // The backup of a custom state machine, from a stream that cannot be opened again.
+            // `consumed` has the first bytes of an input that could not be rewound, such as a pipe.
             Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
                 let (reader, what) = pipe.into_reader();
                 self.machine = Some(MachineSource::new(Content::from_reader(reader, what)?)?);
@@ -459,6 +475,8 @@ impl ClientCommand for Restore {
         }
         let source = match &self.archive {
             Some(archive) => archive,
+            // The cluster's continuous archive has a subdirectory `catalogues`. Such an archive is
+            // easily mistaken for a backup.
             None if self.dir.join("catalogues").is_dir() => {
                 let why =
                     "that directory is an archive, not a backup: use `jangada archive restore`";

@@ -105,6 +105,9 @@ pub(super) fn warnings(screen: &Screen, plan: &RestorePlan<'_>) {
         return;
     }
 
+    // Say which files the buckets' rules will make public or delete. `true` means that the files
+    // may have been private so far, so that the note on public access is printed even with
+    // `--quiet`.
     print_effects(screen, &plan.effects, true);
     for bucket in plan.republished_buckets() {
         warn(format!("warning: `{bucket}` was made private, and --replace makes it public again"));
@@ -152,6 +155,8 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
     });
     dry_run(screen, &written, *present, &lines, json_details)?;
 
+    // Exit as the real restore would: it is either prevented by an obstacle, or has the failures
+    // that the plan predicts.
     plan.require_no_obstacle()?;
     outcome(&plan.report)?;
 

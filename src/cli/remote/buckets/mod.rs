@@ -89,6 +89,7 @@ pub(crate) struct Set {
     /// Read settings from this file, in the format of `bucket show -o json`; flags override them
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
+    // The change that `--from` and the other flags describe together. `prepare` fills it in.
     #[arg(skip)]
     change: Box<BucketChange>,
 }
@@ -159,6 +160,7 @@ impl Set {
                 "`{prefix}` is one prefix: repeat the flag for several, or use '*' or --private"
             ));
         }
+        // A quota of 0 stands for `--quota none`.
         if let Some(quota @ 1..) = self.quota {
             warn_if_tight("quota", quota, bucket.bytes);
         }
@@ -180,6 +182,7 @@ impl Set {
         };
         request.await?;
         match effects {
+            // With `false`, `--quiet` suppresses the note on which files are public.
             Ok(effects) => print_effects(screen, &effects, false),
             // The bucket did not exist before, so it has no files to expire.
             Err(error) if error.code() == "no_such_file" => {}
@@ -202,6 +205,7 @@ impl Set {
         if self.private {
             change.public_read = Some(Vec::new());
             change.public_list = Some(Vec::new());
+            // Ignore the ACL `public-read` on files, and remove that ACL from the bucket itself.
             change.public_acls = Some(false);
             change.has_public_acl = Some(false);
         }

@@ -41,7 +41,8 @@ pub(in crate::cli) fn now() -> Timestamp {
 pub(in crate::cli) struct Written<'a> {
     /// The name of the file, or the name of the folder with a trailing `/`.
     pub(in crate::cli) name: &'a str,
-    /// Whether the content comes from the cluster, where it may have been private.
+    /// Whether the content was already stored in the cluster, as with `cp` and `mv`. It may have
+    /// been private there, so a note that it is now public is printed even with `--quiet`.
     pub(in crate::cli) was_stored: bool,
 }
 
@@ -69,6 +70,9 @@ impl Written<'_> {
 }
 
 /// Names the buckets that no longer exist because a command has deleted or moved their last files.
+/// A bucket is a top-level folder, so unless it was created explicitly, it exists only while it has
+/// files.
+///
 /// `names` are the files that the command removed. Prints nothing if the server has no S3 port.
 pub(in crate::cli) async fn report_ended_buckets(client: &Client, screen: &Screen, names: &[&str]) {
     if screen.is_json() || screen.is_quiet() {
@@ -105,6 +109,8 @@ pub(super) async fn effects_of_change(
     let settings = settings.clone().changed(change).unwrap_or(settings);
     let now = now();
 
+    // Evaluate the new settings for each file. `planned` extracts the properties that rules depend
+    // on, and skips locks, which no rule deletes. `apply_rules` only predicts, and changes nothing.
     let mut effects = RuleEffects::default();
     let mut list = client.list(&format!("{bucket}/"), Consistency::Linearizable);
     while let Some(page) = list.next_page().await? {
@@ -162,6 +168,8 @@ async fn warn_of_expiry(client: &Client, prefix: &str) {
     let Some((name, rest)) = prefix.split_once('/') else { return };
     let rules = expiry_rules(client, prefix).await;
     for rule in rules.iter().filter(|rule| rule.days.is_some() && !rule.disabled) {
+        // A rule's prefix is relative to the bucket, like `rest`. The two overlap if either begins
+        // with the other: a rule for `logs/` affects `logs/old/`, and the reverse.
         if rest.starts_with(&rule.prefix) || rule.prefix.starts_with(rest) {
             print_error(&format!(
                 "jangada: the bucket {name} deletes {}, counted from their local modification \
@@ -172,8 +180,8 @@ async fn warn_of_expiry(client: &Client, prefix: &str) {
     }
 }
 
-/// Returns when the bucket's lifecycle rules will delete a file. Returns `None` for a lock, if no
-/// rule applies, or if the rules cannot be read.
+/// Returns when the bucket's lifecycle rules will delete a file. Returns `None` if the file is a
+/// lock (it has a TTL), if no rule applies, or if the rules cannot be read.
 pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) -> Option<Timestamp> {
     let FileDetails { file, attributes, ttl_ms: None, .. } = details else { return None };
     let tags = attributes.tags();

@@ -51,9 +51,12 @@ pub(super) enum Exit {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Deadline(Duration);
 
-// Each conversion reads two clocks, and the process may be paused between the readings. Both read
-// the clock of their result first. A pause then makes the deadline earlier, which is safe, whereas
-// a later deadline could let the job outlive its lock.
+// Both conversions compute "now on the target clock + time left on the source clock", and the order
+// of the two readings matters, because the process may be paused between them.
+//
+// The target clock is read first. After a pause of 1 s, the time left is then 1 s shorter, so the
+// deadline moves 1 s earlier, which is safe. In the opposite order it would move 1 s later, and the
+// job could outlive its lock.
 impl From<Instant> for Deadline {
     fn from(instant: Instant) -> Self {
         Self(system_clock() + instant.saturating_duration_since(Instant::now()))

@@ -4,9 +4,11 @@
 //! is the user's command and all processes that it starts. The *watchdog* is a child of the wrapper
 //! that starts the job, and kills it if the wrapper dies or does not renew the lock in time.
 //!
-//! The wrapper's process group keeps the terminal until the command tries to use it and is stopped
-//! by SIGTTIN or SIGTTOU. Until then, Ctrl+C still reaches the calling script, and a pager later in
-//! the pipeline can still read the keyboard.
+//! The command runs in a process group of its own, but only one group at a time can *have the
+//! terminal*, that is, be its foreground group. The wrapper's group keeps the terminal for as long
+//! as possible, so that Ctrl+C still reaches the calling script, and a pager later in the pipeline
+//! can still read the keyboard. If the command tries to use the terminal, the kernel stops it with
+//! SIGTTIN or SIGTTOU. Only then does the wrapper hand the terminal over.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -66,7 +68,8 @@ impl Watchdog {
     pub(super) fn start() -> io::Result<Self> {
         let prior_descendants =
             processes::descendants(&[]).into_iter().flatten().map(|it| it.id).collect();
-        // If the watchdog is killed, the job's processes are reparented to the wrapper.
+        // Have the kernel reparent the job's processes to the wrapper if the watchdog is killed, so
+        // that the wrapper can still find and kill them.
         processes::adopt_orphans();
 
         // The watchdog inherits its end of the socket pair, so clear that end's close-on-exec flag.
@@ -108,16 +111,17 @@ impl Watchdog {
                     self.has_job = false;
                     return Err(StartError::Command { is_missing, reason });
                 }
+                // The channel has closed, or the report is unexpected: the process ID is unknown.
                 Ok(_) => break None,
                 // No report yet: the watchdog may have been stopped.
                 Err(_) => _ = self.resume(),
             }
         };
 
-        // If the watchdog was killed before it reported, it may still have started the command. The
-        // wrapper then cleans up as for any job whose watchdog was killed. The command's process
-        // group is unknown, so the watchdog's own group, which is empty by now, serves as a
-        // placeholder.
+        // If the watchdog was killed before it reported, it may still have started the command. So
+        // return a `Job` anyway, whose method `ended` kills any processes that are left. The
+        // command's process group is unknown in that case. The watchdog's own group is a harmless
+        // placeholder, because it is empty by now.
         let group = group.unwrap_or(Pid::from_child(&self.process));
         Ok(Job { group, deadline, watchdog: self })
     }
@@ -200,6 +204,7 @@ impl Job {
         loop {
             processes::signal_all(self.group, &self.watchdog.prior_descendants, Signal::KILL);
             sleep(KILL_INTERVAL).await;
+            // Reap all children that have exited.
             while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
             if self.survivors().is_empty() && !processes::is_group_left(self.group) {
                 return;

@@ -8,6 +8,14 @@
 //!   lost.
 //! - The [`watchdog`] is a second process that starts the job. It kills the job when the lock could
 //!   expire, even if the wrapper has been killed or suspended.
+//!
+//! A lock is a file with a time to live (TTL). The client library renews it in the background for
+//! as long as a `Lock` value exists. `Lock::release` frees the lock at once, whereas
+//! `Lock::abandon` only stops the renewals, so that the lock stays held until it expires.
+//! `Lock::deadline` is the time at which the lock counts as lost, unless a renewal is confirmed
+//! first.
+//!
+//! A *fatal signal* is one that would normally end this process, such as SIGINT or SIGTERM.
 
 mod channel;
 mod job;
@@ -179,9 +187,11 @@ impl ClientCommand for Elect {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         match &self.value {
+            // A candidate wins the election by acquiring the lock, with `value` as its content.
             Some(value) => {
                 self.terms.hold(client, screen, &self.name, value, &self.command, None).await
             }
+            // The value is absent only with `--observe`.
             None => tokio::select! {
                 done = observe(client, screen, &self.name) => done,
                 () = screen.reader_closed() => Ok(()),
@@ -272,11 +282,13 @@ impl Terms {
         // executable file, which an upgrade could replace during a long wait.
         let watchdog = start_watchdog(command)?;
 
-        // Acquire the lock. If this process is killed, the lock expires after `--ttl`, which may be
-        // shorter than `--min-hold`. So `--min-hold` adds a second lock, the *marker*, which
-        // excludes other clients for the full time.
         let wait_began = Instant::now();
         let lock = self.take(client, screen, name, value, &mut signals).await?;
+
+        // `--min-hold` must keep other clients out even if this process is killed. The lock alone
+        // cannot do that: with `--ttl 10s --min-hold 5m`, it would expire after 10 seconds. So take
+        // a second lock, the *marker*, whose TTL is the full 5 minutes. Other clients that run with
+        // `--min-hold` need the marker too, and are kept out by it.
         let mut marker = None;
         if let Some(ttl) = min_hold {
             // Nothing renews the marker, so it expires after `min_hold` at the latest.
@@ -319,13 +331,17 @@ impl Terms {
                 }
                 outcome.map_err(lost)
             }
+            // The watchdog refuses to start the command after the lock's deadline, so report the
+            // loss of the lock as the cause.
             Err(_) if !lock.is_held() => Err(lost(lock.lost().await)),
             Err(error) => Err(fail_to_start(&error, command)),
         };
 
-        // Release the lock, or leave it held for the rest of `--min-hold`. Either way the marker is
-        // no longer needed. But if the lock was lost or could not be left held, the marker must
-        // stay, because nothing else excludes other clients.
+        // If the command has run to its end before `--min-hold` is over, leave the lock held for
+        // the remaining time. Otherwise release it. `outcome` is `Ok` for any exit status.
+        //
+        // Then remove the marker, which has done its job. The marker stays in two cases, because
+        // nothing else would keep other clients out: the lock was lost, or could not be left held.
         let mut marker_to_remove = if lock.is_held() { marker } else { None };
         let remaining_hold = min_hold.and_then(|it| it.checked_sub(hold_began.elapsed()));
         if let Some(rest) = remaining_hold
@@ -401,9 +417,11 @@ async fn retry_during_outage<T, F: Future<Output = Result<T, Error>>>(
     }
 }
 
-/// Lets a job run until its command ends or the lock is lost, and then kills its processes. They
-/// first get `grace` to exit, unless another client may already hold the lock, or a fatal signal
-/// arrives. Returns how the command ended, or why the lock was lost.
+/// Lets a job run until its command ends or the lock is lost, and then kills the job's remaining
+/// processes. Returns how the command ended, or why the lock was lost.
+///
+/// The processes first get SIGTERM, and the time `grace` to exit. A fatal signal cuts that time
+/// short. So does the loss of the lock, because another client may then hold it already.
 async fn supervise(
     job: &mut Job,
     lock: &Lock,
@@ -498,6 +516,8 @@ async fn leave_held(
     time: Duration,
 ) -> bool {
     let value = format!("{value}, which has finished");
+    // `announce` overwrites the lock's file, and `if_lock` lets it do so only while this process
+    // still holds the lock. Abandoning both values ends all renewals.
     let successor =
         client.if_lock(lock.token()).announce(lock.name(), &value, time.max(MIN_TTL)).await;
     lock.abandon();

@@ -1,9 +1,13 @@
 //! Finds and signals all processes of a job: the command that runs under a lock, and its
 //! descendants.
 //!
-//! A process of a job may create its own process group or session, as `timeout` and daemons do. It
-//! still remains a descendant of a *subreaper*, a process to which Linux reparents orphaned
-//! descendants. Other systems have no subreapers, so there a job is just its process group.
+//! Signalling the command's process group is not enough, because a process may move to a group or
+//! session of its own, as `timeout` and daemons do. So this module looks for all descendants of the
+//! calling process. Normally, a process whose parent exits is reparented to `init`, and would no
+//! longer be found. To prevent that, the caller makes itself a *subreaper*: Linux then reparents
+//! orphaned descendants to the caller instead.
+//!
+//! Other systems have no subreapers, so there a job is just its process group.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -83,7 +87,10 @@ pub(super) fn signal_all(group: Pid, spared: &[Pid], signal: Signal) {
 }
 
 /// Returns whether `group` still has processes. Call this only when this process has no children
-/// left. On Linux, the answer is then always no, because orphans become children of the subreaper.
+/// left.
+///
+/// On Linux the answer is then always no: this process is a subreaper, so any surviving process of
+/// the job would be one of its children, or descend from one.
 pub(super) fn is_group_left(group: Pid) -> bool {
     !cfg!(target_os = "linux") && test_kill_process_group(group).is_ok()
 }

@@ -53,7 +53,9 @@ impl Signals {
     pub(super) async fn fatal(&mut self) -> Signal {
         loop {
             match self.next().await {
+                // A resized window does not end a program.
                 Signal::WINCH => {}
+                // Suspend only this process, and not its whole group.
                 Signal::TSTP => suspend(false),
                 signal => return signal,
             }
@@ -65,6 +67,7 @@ impl Signals {
 /// continued. If the group is orphaned, no shell could continue it, so the kernel discards the
 /// signal and this function returns immediately.
 pub(super) fn suspend(whole_group: bool) {
+    // This process catches SIGTSTP, so the signal stops it only with the default action restored.
     with_disposition(Signal::TSTP, libc::SIG_DFL, || {
         if whole_group {
             kill_current_process_group(Signal::TSTP)

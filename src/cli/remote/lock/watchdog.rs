@@ -1,8 +1,12 @@
-//! The watchdog is a second process of `jangada lock`. It runs the user's command (the job) as its
-//! child, while the first process (the wrapper) renews the lock.
+//! The watchdog is a second process of `jangada lock`. It runs the user's command as its child,
+//! while the first process, the *wrapper*, renews the lock. The command and all processes that it
+//! starts are the *job*.
 //!
-//! The watchdog also kills the job if the wrapper is killed, or is suspended and stops renewing the
-//! lock. It exits after the job's last process, which tells the wrapper that the lock can be
+//! The job must never outlive the lock. So the watchdog kills the job at a *deadline*, which the
+//! wrapper moves forward after each renewal. If the wrapper is suspended, the deadline passes. If
+//! the wrapper is killed, its socket closes, and the watchdog kills the job at once.
+//!
+//! The watchdog exits after the job's last process. Its exit tells the wrapper that the lock can be
 //! released.
 
 use std::ffi::{CStr, OsString};
@@ -52,6 +56,8 @@ async fn watch(socket: RawFd) -> io::Result<()> {
     // ignored disposition.
     let _caught = Signals::catch()?;
     let children = unix::signal(SignalKind::child())?;
+    // Become a *subreaper*: Linux then reparents the job's orphaned processes to the watchdog, so
+    // that none of them escapes.
     processes::adopt_orphans();
 
     let Some(Order::Start { command, token, deadline }) = wrapper.receive().await else {
@@ -128,13 +134,16 @@ impl Watched {
                 order = self.wrapper.receive() => match order {
                     Some(Order::Extend(later)) => deadline = later.into(),
                     Some(Order::Terminate) => {
+                        // All descendants belong to the job, so the list of spared ones is empty.
                         processes::signal_all(self.group, &[], Signal::TERM);
                         // A stopped process can handle SIGTERM only after it is continued.
                         processes::signal_all(self.group, &[], Signal::CONT);
                     }
+                    // The caller kills the job. `None` means that the wrapper has died.
                     Some(Order::Kill | Order::Start { .. }) | None => return,
                 },
                 () = sleep_until(deadline) => return,
+                // A child has ended or stopped, so go round the loop to `reap` it.
                 _ = self.children.recv() => {}
                 // Without a subreaper, no SIGCHLD reports the exit of a grandchild, so poll.
                 () = tokio::time::sleep(Duration::from_millis(50)), if !cfg!(target_os = "linux") => {}
@@ -157,6 +166,7 @@ impl Watched {
     fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+                // The command itself has ended or stopped.
                 Ok(Some((child, status))) if child == self.group => {
                     let report = match (status.stopping_signal(), status.terminating_signal()) {
                         (Some(signal), _) => Report::Stopped { signal },

@@ -48,8 +48,10 @@ pub(crate) struct Synchronize {
     /// Synchronize only files, without empty folders or the times and permissions of folders
     #[arg(long)]
     files_only: bool,
+    // The checked arguments, in the form that `jangada_sync` takes. `prepare` fills them in.
     #[arg(skip)]
     job: Synchronization,
+    // The listing of the local directory, which `prepare` reads.
     #[arg(skip)]
     local: Side,
 }
@@ -125,6 +127,7 @@ impl ClientCommand for Synchronize {
             && report.has_changes()
             && let Err(error) = check_writable(&self.dest)
         {
+            // The empty path stands for the directory itself.
             report.fail("", &local_error(&self.dest, error));
         }
         report.finish()
