@@ -13,9 +13,10 @@
 //! year. By the new clock the file has expired, but by the former clock it has not. So its expiry
 //! is *postponed* for 6 more days.
 //!
-//! This is safe because the clock that dated a file is either among the recent clocks, or was last
-//! seen N days of running time ago. Expiry is delayed by N days at most, because older clocks no
-//! longer count.
+//! This is safe for any file. If the clock that dated the file was seen in the last N days, that
+//! clock must agree to the expiry. If it was not, the server has run for N days since the file was
+//! dated, so the file really is that old. A clock delays expiry by N days at most, because it then
+//! no longer counts.
 //!
 //! The history is not replicated, and only restricts what a leader proposes. A server that is new
 //! or was down has missed some clocks, so it [adopts](ClockHistory::adopt) those of its peers.
@@ -80,7 +81,8 @@ struct History {
     last_tick: Option<Time>,
     /// The clocks, ordered by their offsets.
     clocks: Vec<SeenClock>,
-    /// The history includes the clocks of all timestamps in the log up to this entry.
+    /// Commands in the log carry timestamps. Up to this entry, every clock that produced such a
+    /// timestamp is in `clocks`.
     covered: Index,
     /// The number of clocks that this process has added.
     revision: u64,
@@ -142,8 +144,8 @@ impl ClockHistory {
         lock(&self.0).revision
     }
 
-    /// Returns the expiries that this server has postponed, summed over both searches. The count is
-    /// zero unless the server is the leader.
+    /// Describes the files and uploads whose expiry this server has postponed, summed over both
+    /// searches. The count is zero unless the server is the leader.
     pub fn postponed(&self) -> Postponed {
         let [mut total, abandoned_uploads] = lock(&self.0).postponed;
         total.add(abandoned_uploads);
@@ -168,7 +170,8 @@ impl ClockHistory {
             }
         }
 
-        // Convert the peer's clocks to this server's running time.
+        // Convert the peer's clocks to this server's running time. If this server has run 100 s
+        // longer, it reaches the same date with an offset that is 100 s lower.
         for clock in &peer.clocks {
             history.adopt(SeenClock {
                 offset: clock.offset - lead,
@@ -218,7 +221,8 @@ impl ClockHistory {
         }
     }
 
-    /// Returns the log index up to which the history includes the clocks behind all timestamps.
+    /// Returns the log index up to which the history has seen every clock that put a timestamp into
+    /// the log.
     pub(crate) fn covered(&self) -> Index {
         lock(&self.0).covered
     }
@@ -242,10 +246,12 @@ impl ClockHistory {
         let length = end - start;
 
         // A clock is *recent* if it was seen within the last `length` seconds of running time.
-        // A recent clock is relevant only if it could have produced the start date, so a host that
-        // boots in 1970 delays only the files from 1970. The oldest recent clock is always
-        // relevant, because the start date may have come from a client and not from any of these
-        // clocks.
+        // Of the recent clocks, these are *relevant* to the item:
+        //
+        // - Those that could have dated it. A clock that is still more than a day short of `start`
+        //   cannot have. So a host that boots in 1970 delays only the files from 1970.
+        // - The oldest one, because `start` may have come from a client and not from any of these
+        //   clocks.
         let recent = history.clocks.iter().filter(|clock| now - clock.last_seen <= length);
         let oldest_rank = recent.clone().map(|clock| clock.rank).min()?;
         let relevant_clocks = recent
@@ -255,6 +261,7 @@ impl ClockHistory {
         // recent.
         let mut postponed = None;
         for clock in relevant_clocks {
+            // The earliest date that this clock may show now.
             let date = now + clock.offset - TOLERANCE;
             if date < end {
                 let until_expired = end - date;
@@ -297,6 +304,7 @@ impl History {
     /// Records that the date was `date` at the running time `running`. Returns the clock that
     /// explains this reading, which is added if no known clock does.
     fn observe(&mut self, running: i64, date: Timestamp) -> &mut SeenClock {
+        // Look for a known clock whose offset is within `TOLERANCE` of this reading's offset.
         let offset = date.seconds() - running;
         let place = self.clocks.partition_point(|clock| clock.offset < offset - TOLERANCE);
         if self.clocks.get(place).is_some_and(|clock| clock.offset <= offset + TOLERANCE) {

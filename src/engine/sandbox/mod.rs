@@ -81,6 +81,7 @@ impl Sandbox {
             return Err(StartError::NoLocalSet);
         }
 
+        // A student's Raft holds its persistent state itself, so it needs no simulated disk.
         if has_student_servers() {
             options.disks = DiskKind::Memory;
         }
@@ -106,7 +107,8 @@ impl Sandbox {
             network.set_common_latency(LATENCY);
         }
 
-        // Creating the supervisor starts the servers.
+        // Creating the supervisor starts the servers. For each one, `choose_seam` picks the hooks
+        // that suit its state machine, such as those that expire the file store's locks.
         let SandboxOptions { raft, snapshots: policy, machine, announces_exits, .. } = options;
         let server_options =
             ServerOptions { seed, raft, disks, snapshots: policy, machine, seam: choose_seam };
@@ -214,6 +216,7 @@ impl Sandbox {
     /// Returns a proposer that sends opaque commands to one server, if that server is running. The
     /// proposer works until the server ends, and bypasses any latency that was added to the server.
     pub fn proposer(&self, server: ServerId) -> Option<Proposer> {
+        // `own` returns `None` for a student server, which has no queue of client requests.
         let call_queue = self.network.running(server)?.own()?.call_queue;
         Some(Proposer::new(move |call| call_queue.push([call])))
     }

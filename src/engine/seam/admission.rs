@@ -54,8 +54,10 @@ pub(crate) trait Admission {
         ReserveClaim::Always
     }
 
-    /// Returns how many of the last `entries` are *routine*. Routine entries arrive continually and
-    /// free no space, so a server with a full disk takes no snapshots because of them.
+    /// Returns how many consecutive entries at the end of `entries` are *routine*, as lock renewals
+    /// are. A server with a full disk normally takes snapshots after new entries, to free the data
+    /// that they deleted. Routine entries arrive continually and delete nothing, so they must not
+    /// trigger such snapshots.
     fn routine_tail(&self, _entries: &Entries) -> usize {
         0
     }

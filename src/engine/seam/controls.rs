@@ -53,7 +53,7 @@ pub trait Gate: Send + Sync {
     fn snapshot_error(&self) -> Option<String>;
 
     /// Returns the index of the last command that may be applied while the gate is closed. As long
-    /// as no command may be applied, no snapshot is restored either.
+    /// as that is zero, no snapshot is restored either.
     fn applies_up_to(&self) -> Index;
 
     /// Returns whether stale reads are answered although the gate is closed.
@@ -64,10 +64,11 @@ pub trait Gate: Send + Sync {
     /// is no answer yet.
     fn answer(&self, query: &Bytes) -> Option<Bytes>;
 
-    /// Returns whether the state of `leader` is authoritative. If it is, and this server's state
-    /// differs from it, this server counts as wrong even if the majority agrees with it. That is
-    /// the case during a rolling upgrade, when the leader may still run the previous program. This
-    /// is called while the gate is open.
+    /// Returns whether this server counts as wrong if its state differs from that of `leader`.
+    ///
+    /// Normally the majority decides which state is right. But during a rolling upgrade, `leader`
+    /// may still run the previous program, whose results clients have seen. The upgraded server
+    /// then yields, even if a majority shares its state. This is called while the gate is open.
     fn yields_to(&self, leader: ServerId) -> bool;
 
     /// Returns the last entry whose response may be sent. While the servers run different programs,

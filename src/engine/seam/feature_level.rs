@@ -68,8 +68,11 @@ impl KnownLevel {
     }
 
     /// Returns whether a command would raise the level beyond the recorded one, that is, without an
-    /// operator's consent. Such a command is in the log only if a leader of an older release
-    /// accepted it from a client, and it has no effect on servers of that release.
+    /// operator's consent.
+    ///
+    /// `impose_on` keeps such commands out of the log. So the log has one only if a leader of an
+    /// older release accepted it from a client. The command has no effect on servers of that
+    /// release.
     pub(crate) fn is_exceeded_by(&self, command: &Bytes) -> bool {
         let Some(read_recorded) = self.recorded.get() else { return false };
         raised_level(command).is_some_and(|level| level > read_recorded())

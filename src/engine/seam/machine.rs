@@ -59,9 +59,9 @@ use super::disk::MachineOpener;
 ///
 /// **It shares a thread with its server.** Commands are applied for up to 20 ms at a time, during
 /// which no heartbeat is sent, so a command should take microseconds, and so should a query. As
-/// long as the commands of a batch are that fast, the clock is read only after every 32nd command,
-/// and after each one that reads a chunk. A command that takes longer can be
-/// [prepared](Self::prepare).
+/// long as the commands of a batch are that fast, the server checks the 20 ms limit only after
+/// every 32nd command, and after each one that reads a snapshot chunk from the disk. A command that
+/// takes longer can be [prepared](Self::prepare).
 ///
 /// **A panic ends the server.** A command that panics ends every server, and does so again after
 /// each restart. A query that panics ends one server after another, as its client retries it. A
@@ -108,9 +108,12 @@ pub trait StateMachine: 'static {
     /// Sandboxes use it to compare their servers.
     fn digest(&self) -> [u8; 32];
 
-    /// Returns the session and the serial number of the request that the last `apply` carried out;
-    /// `None` if that request was a duplicate and was answered from the session table, if it was
-    /// refused, or if the machine has no sessions.
+    /// Returns the session and the serial number of the request that the last `apply` carried out.
+    /// Returns `None` if:
+    ///
+    /// - the request was a duplicate, and was answered from the session table;
+    /// - the request was refused;
+    /// - the machine has no sessions.
     fn last_executed(&self) -> Option<(u64, u64)> {
         None
     }
@@ -291,6 +294,7 @@ pub(crate) fn restorable_snapshot(
     machine: &dyn StateMachine,
     list_length: Option<usize>,
 ) -> Option<Box<dyn StateSnapshot>> {
+    // This only tests whether the machine supports restoring. The restorer is dropped unused.
     machine.restore()?;
     match list_length {
         Some(length) => machine.snapshot_with_lists(length),

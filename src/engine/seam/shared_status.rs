@@ -43,7 +43,8 @@ struct StatusCells {
     clock_history: OnceCell<ClockHistory>,
     /// The last entry of the log with which the server started; `None` once that entry is applied.
     unapplied_start: Cell<Option<Position>>,
-    /// The term of the last applied entry, and the buckets that have lifecycle rules.
+    /// The term of the last applied entry, and the buckets that had lifecycle rules (rules that
+    /// expire old files) as of that entry.
     expiring: RefCell<(Term, BTreeSet<String>)>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
@@ -135,8 +136,9 @@ impl SharedStatus {
         self.0.gate.get().is_some()
     }
 
-    /// Returns whether the state of `leader` is authoritative. If it is, and this server's state
-    /// differs from it, this server counts as wrong even if the other servers agree with it.
+    /// Returns whether this server counts as wrong if its state differs from that of `leader`, even
+    /// if a majority shares its state. That can be so during a rolling upgrade, while `leader`
+    /// still runs the previous program.
     pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
         self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
     }
@@ -161,7 +163,8 @@ impl SharedStatus {
         self.0.snapshots_may_wait.set(Some(may_wait));
     }
 
-    /// Returns the feature level of a file server, which its `Admission` and its `Upkeep` share.
+    /// Returns the feature level of a file server. The hooks that admit commands (`Admission`) and
+    /// those that run as entries are applied (`Upkeep`) both use it.
     pub(crate) fn feature_level(&self) -> &KnownLevel {
         &self.0.feature_level
     }

@@ -36,6 +36,8 @@ impl Server {
     /// waiting, the batch is small, and the log has more entries that the leader is expected to
     /// commit.
     pub(super) fn may_defer_apply(&self, commit_index: Index) -> bool {
+        // A waiting write has its reply channel in `pending`. A waiting read has raised
+        // `awaited_index` to the entry that the state must include.
         self.pending.is_empty()
             && self.awaited_index <= self.applying
             && commit_index - self.applying < MIN_APPLY_BATCH

@@ -74,7 +74,8 @@ impl Server {
 
         let load = self.write_load();
         let mut batch_date = None;
-        // The peers that are too old to report which state machine they run.
+        // These peers are too old to report which state machine they run. While there are any, each
+        // command is checked, to keep those of another state machine out of the log.
         let nameless_peers = self.network.nameless_peers();
 
         // Start each read, and either refuse each write or add it to the proposal.
@@ -94,8 +95,9 @@ impl Server {
                 && !is_confirmed_removal
                 && self.must_remove(&command)
             {
-                // The disks are full, so first ask the state machine whether the write frees
-                // anything.
+                // The disks are full, and half of the space that they reserve for deletions is
+                // used. So first ask the state machine whether the write frees anything. If it
+                // does, the write returns in a later batch, as a confirmed removal.
                 self.propose_if_it_removes(command, reply, ctx);
             } else if let Some(peers) = &nameless_peers
                 && self.is_foreign_command(&command, peers)
@@ -167,6 +169,8 @@ impl Server {
         if load.accepts_only_cleanup && !self.makes_room(command) {
             return Some(Refusal::DiskFull);
         }
+        // A large command is refused even before the disks are full, if it would not fit on a
+        // majority of them.
         if self.lacks_space_for(command.len(), sizes) && !self.makes_room(command) {
             self.network.count_lack_of_space();
             return Some(Refusal::DiskFull);
@@ -194,7 +198,7 @@ impl Server {
             }
         }
 
-        // A stale read need not wait for any entry.
+        // A stale read need not wait for any entry, which `Index(0)` expresses.
         if consistency == Consistency::Stale {
             return self.machine.do_send(Query { query, index: Index(0), reply });
         }

@@ -3,8 +3,15 @@
 //!
 //! A clock that is ahead would expire files early. So would one that is behind, by making new files
 //! look old. Therefore the servers exchange their wall-clock times (*dates*), and the leader
-//! derives an [`AgreedDate`]: a lower bound for deciding expiry, which a minority of wrong clocks
-//! cannot raise, and an upper bound for dating new files, which such a minority cannot lower.
+//! derives an [`AgreedDate`], which has two bounds:
+//!
+//! - `reached` is the latest date that a majority has reached. It decides expiry, and a minority of
+//!   fast clocks cannot raise it.
+//! - `not_passed` is the earliest date that a majority has not passed. It is used to date new
+//!   files, and a minority of slow clocks cannot lower it.
+//!
+//! For example, if two of three voters have reported 10:00 and 10:05, then `reached` is 10:00 and
+//! `not_passed` is 10:05.
 //!
 //! If a single server forms the majority, the [history of clocks](crate::runtime::clock_history)
 //! protects the data instead.
@@ -51,7 +58,8 @@ impl Server {
         }
 
         // `date_of` returns a server's last reported date, and the age of that report. A custom
-        // transport might not carry dates; this server's date then stands in for every server.
+        // transport might not carry dates, and then lacks even the date that this server has just
+        // reported. In that case, this server's date stands in for every server.
         let carries_dates = self.network.date_of(self.id).is_some();
         let date_of = |server| {
             if carries_dates {

@@ -17,6 +17,9 @@
 //! cluster accepts writes, and to write *routine* entries such as lock renewals. To keep these from
 //! exhausting the reserve, a command's [`ReserveClaim`] decides whether it may use the second half.
 //! The leader may first ask its state machine whether the command would remove anything.
+//!
+//! The servers exchange the reports and permissions as `Audit` messages, which travel outside Raft
+//! and may be lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,8 +45,8 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(1);
 const CLEARING_TIME: Duration = Duration::from_secs(60);
 /// The maximum space that a routine entry, a probe or the opening of a session takes on a disk.
 const SMALL_ENTRY_BYTES: u64 = 128;
-/// Once half of the reserve is used, new sessions may take the whole reserve's size divided by this
-/// number, and so may probes.
+/// Once half of the reserve is used, new sessions may still take 1/32 of its full size, and probes
+/// another 1/32.
 const LATE_SHARE_DIVISOR: u64 = 32;
 
 /// What a server knows about full disks.
@@ -67,6 +70,7 @@ pub(super) struct DiskSpace {
     cleared: Index,
     /// When the disk was last full, or its reserve partly used.
     full_at: Option<Time>,
+    /// How many sessions and probes have arrived since half of the reserve was used.
     late: LateCommands,
     /// Writes that the state machine has confirmed to remove data, waiting to be proposed.
     removals: Vec<Call>,
@@ -143,6 +147,7 @@ impl Server {
 
     /// Returns whether a quorum of the voters is available and has free disk space.
     fn quorum_has_space(&self) -> bool {
+        // `Spent` means that the log has used part of the reserve, which is not refilled yet.
         let is_reserve_unspent = self.storage.reserve() != Reserve::Spent;
         if is_reserve_unspent && self.disk_space.full_peers.is_empty() {
             return true;
@@ -153,9 +158,10 @@ impl Server {
             if server == self.id {
                 is_reserve_unspent && !self.storage.is_full()
             } else {
-                // `counts_on` excludes the peers whose free space cannot help to commit an entry. A
-                // peer that is down stores nothing, and a recovering peer does not count until a
-                // majority of the others has stored an entry.
+                // `counts_on` excludes the peers whose free space cannot help to commit an entry:
+                // those that are down, and those that are *recovering*, which means that they have
+                // started with a formatted disk. A recovering peer does not count until a majority
+                // of the others has stored an entry.
                 self.node.counts_on(server, self.local.at(now)) && !self.disk_space.is_full(server)
             }
         })
@@ -190,6 +196,7 @@ impl Server {
             ReserveClaim::Session => &mut self.disk_space.late.sessions,
             ReserveClaim::Probe => &mut self.disk_space.late.probes,
         };
+        // Charge the command to the share of its kind, and check whether that share is used up.
         *count += 1;
         let reserve_size = self.storage.reserve_bytes().map_or(0, |(_, size)| size);
         *count * SMALL_ENTRY_BYTES > reserve_size / LATE_SHARE_DIVISOR
@@ -280,6 +287,7 @@ impl Server {
 
         // Use the reserve for the entries that the leader has allowed. Votes may use it too:
         // without them, there would be no leader to accept deletions.
+        // (`vote_barrier` is set while a vote is written but not yet durable.)
         let has_waiting_entries = self.durable.last < self.disk_space.reserve_until;
         let has_waiting_vote = self.vote_barrier.is_some();
         if is_full && (has_waiting_entries || has_waiting_vote) {

@@ -120,7 +120,8 @@ impl Server {
         self.vote = Some(vote);
     }
 
-    /// Writes that the server has finished recovering, or has bootstrapped a new cluster.
+    /// Writes that the server may vote and acknowledge entries from now on, because it has finished
+    /// recovering or has bootstrapped a new cluster.
     fn save_recovered(&mut self) {
         let write = self.storage.save_recovered();
         let server = self.id;
@@ -146,6 +147,9 @@ impl Server {
     /// Writes `entries` to the log, starting at the index `first`.
     fn append(&mut self, first: Index, entries: Entries) {
         self.needs_sync = true;
+
+        // Update what the server knows about its disk space. Routine entries, such as lock
+        // renewals, delete nothing, so a full disk takes no snapshots for them.
         self.note_routine_tail(first, &entries);
         let appended_bytes = self.node.bytes_between(first.previous(), self.node.last_log().index);
         self.free_space.note_appended(appended_bytes);

@@ -21,14 +21,14 @@ use super::Server;
 const LARGE_COMMAND: usize = 16 << 10;
 /// How often a server measures its free space, which other processes may also use up.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// A server measures early when its log has grown by the free space divided by `GROWTH_DIVISOR`,
-/// and by at least `MIN_GROWTH` bytes.
+/// A server measures before `INTERVAL` is over if its log has grown by 1/64 of the free space, and
+/// by at least `MIN_GROWTH` bytes.
 const GROWTH_DIVISOR: u64 = 64;
 const MIN_GROWTH: u64 = 256 << 10;
 /// With less free space than this, the space of deleted data is reclaimed immediately.
 const LITTLE_SPACE: u64 = 256 << 20;
-/// Reclaiming immediately is worthwhile if it gains the free space divided by `GAIN_DIVISOR`, and
-/// at least `MIN_GAIN` bytes.
+/// Reclaiming immediately is worthwhile if the deleted data amounts to 1/16 of the free space, and
+/// to at least `MIN_GAIN` bytes.
 const GAIN_DIVISOR: u64 = 16;
 const MIN_GAIN: u64 = 1 << 20;
 /// A server that has neither appended much nor deleted much for this long may shrink its log.
@@ -70,9 +70,12 @@ struct AwaitedRemoval {
 }
 
 impl LocalFreeSpace {
-    /// Returns how many bytes the log may grow beyond the latest snapshot. The limit is the free
-    /// space, because the next snapshot may need as much space again as those entries, and a server
-    /// whose disk is full has to fetch the data that none of its snapshots contains.
+    /// Returns by how many bytes the log may grow before the next snapshot is due.
+    ///
+    /// A snapshot may need as much space again as the new entries. So the limit is the free space:
+    /// with 100 MiB free, the snapshot is due after 100 MiB of entries, while it still fits.
+    /// Waiting longer is costly, because a server whose disk is full has to fetch the data that
+    /// none of its snapshots contains.
     pub(super) fn most_unsaved_bytes(&self) -> u64 {
         self.measured.map_or(u64::MAX, |free_space| free_space.max(MIN_UNSAVED_BYTES))
     }
@@ -117,7 +120,9 @@ impl Server {
 
     /// Reclaims deleted data on a nearly full disk: first from the snapshots, then from the log.
     fn reclaim_space(&mut self, free_space: u64, now: Time) {
-        // If enough data has been deleted, request the snapshots that no longer contain it.
+        // If enough data has been deleted, `conclude_removal` makes the last applied entry the
+        // `last_removal`. `clear_up_to` then requests snapshots until all retained ones cover that
+        // entry, and so no longer contain the data.
         let worthwhile_bytes = MIN_GAIN.max(free_space / GAIN_DIVISOR);
         self.shared.conclude_removal(worthwhile_bytes);
         self.disk_space.clear_up_to(self.shared.last_removal());
@@ -135,6 +140,8 @@ impl Server {
     /// Returns how many deleted bytes may still take disk space. A deletion counts as freed
     /// `REMOVAL_TIME` after all retained snapshots cover it.
     fn bytes_being_freed(&mut self, now: Time) -> u64 {
+        // `removed` and `freed` are totals since the server's start. `removed` counts the bytes
+        // that were deleted up to the entry at `index`, and `freed` those that have left the disk.
         let index = self.shared.last_removal();
         let removed = self.shared.removed_bytes();
         let LocalFreeSpace { freed, awaited, .. } = &mut self.free_space;

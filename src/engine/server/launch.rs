@@ -48,7 +48,7 @@ pub(crate) struct Launch {
     pub(crate) network: Box<dyn Links>,
     pub(crate) recorder: Recorder,
     pub(crate) clock: Clock,
-    /// The server's own clock.
+    /// The server's own clock. Unlike `clock`, it can drift or jump when faults are injected.
     pub(crate) local: LocalClock,
     pub(crate) rng: ChaCha8Rng,
     /// An empty state machine.
@@ -61,7 +61,8 @@ pub(crate) struct Launch {
     pub(crate) black_box: Option<BlackBox>,
 }
 
-/// The addresses of a running server's actors, and the state that they share with their owner.
+/// The addresses of a running server's actors, and the state that they share with the supervisor or
+/// replica that launched them.
 #[derive(Clone)]
 pub(crate) struct RunningServer {
     pub(crate) address: Addr<Server>,
@@ -96,6 +97,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     let shared = SharedStatus::default();
     let call_queue = CallQueue::new(ctx.address().recipient());
     shared.set_role(node.role(), node.term());
+    // Record where the log ends now, so that the server can tell when it has replayed that log.
     shared.set_unapplied_start(Some(node.last_log()));
 
     // The state machine starts empty, so no entry has been sent to it yet.
@@ -106,12 +108,16 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
 
     let next_ticket = first_ticket(&mut rng);
     let disk_space = DiskSpace::new(launch.machine.makes_room());
+    // A custom state machine may have *controls*, through which the server consults it without
+    // waiting, and a *gate*, which keeps the server from serving until the state is verified.
     let controls = launch.machine.controls();
     if let Some(gate) = launch.machine.opener().and_then(|opener| opener.gate()) {
         shared.set_gate(gate);
     }
 
-    // Start the state machine actor, and then the server.
+    // Start the state machine actor, and then the server. `Owner` is the actor's handle to the
+    // server. `Seam` holds the hooks for this kind of state machine: `admission` runs before
+    // commands enter the log, and `upkeep` as they are applied.
     let owner = Owner {
         id,
         cluster: launch.cluster,
@@ -195,6 +201,7 @@ fn load_state(
     // The storage deletes only whole files, so it may still hold entries that were compacted.
     persistent.trim(&options.limits);
     storage.compact(persistent.base.index);
+    // A crash may have left an incomplete write at the end of the log, which `load` has cut off.
     if let Some(tail) = torn {
         recorder.record(EventKind::Torn { server: id, tail });
     }

@@ -311,8 +311,9 @@ impl Server {
             self.poll_snapshots(now);
             self.poll_disk_space(now);
 
-            // Repeat if there are new writes, or if the disk has progressed and may progress
-            // further.
+            // Repeat if there are new writes to fsync. Also repeat if this round made writes
+            // durable and more may follow: a vote was fsynced meanwhile (`saved`), a snapshot
+            // operation is in progress, or the disk is still working.
             let may_progress =
                 has_progressed && (self.saved || self.snapshots.is_busy() || self.disk_is_busy());
             if !self.needs_sync && !may_progress {
@@ -395,6 +396,8 @@ impl Actor for Server {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.recorder.record(EventKind::Started(self.id));
+        // With a custom state machine, drop the start of the log if a snapshot covers it. A new
+        // member's program may be unable to apply those entries, so it must get the snapshot.
         self.drop_first_entries(self.clock.now());
         self.restore_latest();
         self.set_timer(ctx);

@@ -4,8 +4,8 @@
 //! release 0.1.0 (2026-12-25), which does not. While a server has such peers, it inspects the
 //! commands instead, to see whether they are *foreign*: meant for a different state machine.
 //!
-//! Keeping foreign commands out of the log is enough. The server then never applies one, and
-//! servers that have logged such a command cannot elect it.
+//! Keeping foreign commands out of the log is enough. The server then never applies one. Nor can
+//! the peers that have logged such a command elect this server, because its log is behind theirs.
 
 use bytes::Bytes;
 use jangada_net::Attachment;

@@ -56,7 +56,9 @@ impl Server {
     pub(super) fn poll_reclaim(&mut self, now: Time) {
         let is_due = |since: &mut Time| now.since(*since) >= DELAY;
 
-        // Request the snapshots that free a large deletion, after the delay.
+        // Request the snapshots that free a large deletion, after the delay. `last_removal` is the
+        // entry of the latest large deletion, and `cleared` is the entry up to which such snapshots
+        // have been requested already.
         let last_deletion = self.shared.last_removal();
         let is_new_deletion = last_deletion > self.disk_space.cleared();
         if is_new_deletion && self.snapshots.are_automatic() {
@@ -83,9 +85,10 @@ impl Server {
             self.machine.do_send(SnapshotRequest::ChunksInUse(now));
         }
 
-        // Chunks without a snapshot were kept at startup, in case they belong to a snapshot that
-        // was being fetched. Discard them once, `DELAY` after the start: a leader would have
-        // offered that snapshot again by then.
+        // At startup, the disk may hold chunks that belong to no snapshot. They are kept at first,
+        // because they may come from an interrupted download that can continue. Discard them once,
+        // when `DELAY` has passed, a leader is known and no snapshot operation is running. That
+        // leader would have offered the snapshot again by then.
         if self.node.leader().is_none() || self.snapshots.is_busy() {
             return;
         }

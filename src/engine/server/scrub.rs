@@ -51,8 +51,9 @@ impl Scrub {
             return storage.next_chunk(&mut self.cursor);
         }
 
-        // At the end of a pass, start over with the chunks of the latest snapshot. On the first
-        // call, the remainder also brings the random starting position into range.
+        // At the end of a pass, `cursor` equals `pass_length`, and the next pass starts at 0 with
+        // the chunks of the latest snapshot. On the first call, `pass_length` is 0 and `cursor` is
+        // the random starting position, which the remainder brings into range.
         let pass_length = self.snapshot_chunks.len() as u64;
         if self.cursor >= pass_length {
             let distinct_chunks = BTreeSet::from_iter(snapshot.iter().copied());
@@ -95,7 +96,8 @@ impl Server {
         }
 
         // Each chunk that is read adds its share of the period to the pause before the next step.
-        // Keep reading until that pause reaches `MIN_INTERVAL`.
+        // Keep reading until that pause reaches `MIN_INTERVAL`. For example, if the period allows
+        // 2 ms per chunk, a step reads five chunks and then pauses for 10 ms.
         let mut pause = Duration::ZERO;
         let mut bytes = 0;
         for _ in 0..MAX_STEP {

@@ -142,6 +142,7 @@ fn serve(
     jobs: impl Iterator<Item = Job>,
     actor: &Recipient<Report>,
 ) -> Result<(), String> {
+    // The callback returns `false` once the actor has ended, which makes the worker stop early.
     let mut report = |report| {
         actor.do_send(report);
         actor.connected()

@@ -68,7 +68,7 @@ pub trait OpenMachine {
     }
 
     /// Verifies the state, which has applied the log up to `applied`. This is called between two
-    /// jobs, after `request_state_check`.
+    /// jobs, after the server's host has asked for it with `request_state_check`.
     fn check_state(&mut self, _applied: Index) -> Result<(), String> {
         Ok(())
     }

@@ -3,6 +3,8 @@
 //! next.
 //!
 //! To *commit* means here to make the machine's state durable, which is unrelated to Raft's commit.
+//! Each commit stores a *checkpoint*: the index of the last applied entry, and a hash of that entry
+//! (its *fingerprint*). To *export* is to read the committed state as the chunks of a snapshot.
 
 use std::time::Duration;
 

@@ -69,8 +69,11 @@ impl Server {
     }
 
     /// Ends the searches that have waited longer than `TIMEOUT` for an archive that is slow or
-    /// down. The server keeps waiting for a chunk without which the state cannot be restored,
-    /// because the archive is then the only remaining source.
+    /// down.
+    ///
+    /// The exception is an *essential* chunk: an earlier search for it has failed, and the state
+    /// machine has no usable state without it. The archive is then the only remaining source, so
+    /// the server keeps waiting.
     pub(super) fn poll_archive(&mut self, now: Time) {
         let is_overdue = |(chunk, began): &(&ChunkId, &Time)| {
             let is_awaited = self.repairs.lost.get(chunk).is_some_and(|lost| lost.awaits_archive);

@@ -10,7 +10,8 @@
 //!
 //! If applying an entry needs a lost chunk, the state machine is *suspended* at that entry during
 //! the search. A snapshot *replacement* is the attempt to fetch a peer's whole snapshot in place of
-//! the damaged one (`snapshots/replacement.rs`).
+//! the damaged one (`snapshots/replacement.rs`). If the first attempt fails, the server may make a
+//! second and final one, the *last round*.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -91,7 +92,8 @@ impl CorruptedChunks {
         if self.ids.is_empty() || now < self.next_archive_search {
             return Vec::new();
         }
-        // Pause for as long as the latest chunk has been lost, which doubles the pause each time.
+        // Pause for as long as the latest chunk has been lost. The searches thus happen 15 s, 30 s,
+        // 60 s and so on after the loss.
         let pause = now.since(self.lost_at).min(MAX_ARCHIVE_PAUSE);
         self.next_archive_search = now + pause;
         self.ids.iter().copied().collect()
@@ -152,7 +154,9 @@ impl Server {
             return self.begin_last_round(chunk);
         }
 
-        // Continue without the chunk, unless that has been tried and has left no usable state.
+        // Continue without the chunk, unless that has been tried and has left no usable state. The
+        // chunk is already corrupted if an earlier search has failed. `needs_bytes_to_restore`
+        // means that the state machine has discarded its state, and waits for a restore.
         let is_essential = self.is_corrupted(&chunk) && self.needs_bytes_to_restore();
         if !is_essential {
             return self.go_without(chunk);
@@ -226,6 +230,9 @@ impl Server {
         if !was_suspended {
             return;
         }
+
+        // Continue after the last applied entry, and cancel any snapshot that is being taken or
+        // restored.
         self.applying = self.shared.applied();
         self.snapshots.suspend();
         self.apply_committed();
@@ -243,6 +250,8 @@ impl Server {
     }
 
     /// Returns whether the latest snapshot is outdated, and the server is able to take a new one.
+    /// That needs a running state machine, disk space, and the term and the members as of the last
+    /// applied entry (`snapshot_at`).
     fn may_renew_snapshot(&self) -> bool {
         self.is_snapshot_outdated()
             && !self.is_state_stopped()

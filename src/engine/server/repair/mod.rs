@@ -1,14 +1,25 @@
 //! Repairs snapshot chunks that are missing or corrupted on this server's disk.
 //!
-//! A disk can lose or change a block without reporting an error. A chunk's ID is the hash of its
-//! bytes, so the server detects corruption on every read, and can use any peer's copy. The server
-//! tries these sources in order, and writes the chunk to a new location:
+//! A disk can lose or change data without reporting an error. A chunk's ID is the hash of its
+//! bytes, so the server detects corruption on every read, and can use any peer's copy.
+//!
+//! This module uses these terms:
+//!
+//! - A chunk is *lost* from the moment that it cannot be read. The attempt to find a copy is its
+//!   *search*. If the search fails, the file store records the chunk as *corrupted*.
+//! - A lost chunk is *needed* if something is waiting for it, such as a read, an entry or a
+//!   restore.
+//! - A *block* is a chunk with the records of several files. A *list* is a chunk that refers to
+//!   other chunks.
+//! - An *audit* is a message between servers outside Raft. It may be lost.
+//!
+//! The server tries these sources in order, and writes the chunk to a new location:
 //!
 //! 1. Its peers, in turn.
-//! 2. A whole snapshot of a peer (`snapshots/replacement.rs`). This helps if the chunk is a *block*
-//!    with the records of several files, because blocks differ between servers. A lost *list* (a
-//!    chunk that refers to other chunks) is always repaired in this way, because it also recorded
-//!    where its chunks are in the local log.
+//! 2. A whole snapshot of a peer, which is called a *replacement* (`snapshots/replacement.rs`).
+//!    This helps with a block, because blocks differ between servers, so no peer may have this one.
+//!    A lost list is always repaired in this way. Its copy on the disk also recorded where its
+//!    chunks are in the local log, which a peer's copy cannot tell.
 //! 3. For the file store: whatever is left of the corrupted copy, the archive (`archive.rs`), and
 //!    then the snapshots of its peers again.
 //!
@@ -17,17 +28,16 @@
 //! entry; its state is then restored from the snapshot, and it replays the log from there.
 //!
 //! If all sources fail, the file store goes on without the chunk (`corrupted.rs`). The server exits
-//! if it cannot restore its state without the chunk, or if it has peers and its disk loses the same
-//! chunk again. A chunk outside the newest snapshot never makes it exit, even if a client is
-//! reading that chunk: it holds deleted data, which a restored state no longer refers to.
+//! in two cases:
+//!
+//! - It cannot restore its state without the chunk.
+//! - It has peers, and its disk loses a chunk that was already repaired once.
+//!
+//! A chunk outside the newest snapshot never makes the server exit, even if a client is reading it.
+//! Such a chunk holds deleted data, which a restored state no longer refers to.
 //!
 //! The corrupted copy may be inside a log entry, which a restart reads. The server therefore
 //! replaces the log with a snapshot if the storage requests that.
-//!
-//! In this module, a chunk is *lost* from the moment that it cannot be read, and the attempt to
-//! find a copy is its *search*. The chunk is *needed* if something is waiting for it, such as a
-//! read, an entry or a restore. `is_corrupted` is true for a chunk whose search has failed. The
-//! second source above is called a snapshot *replacement*.
 
 pub(crate) mod archive;
 mod corrupted;
@@ -58,8 +68,8 @@ pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 /// The maximum number of chunks that are being repaired at one time.
 const MAX_LOST_CHUNKS: usize = 64;
-/// The maximum number of chunks that are repaired while the server runs. A disk that exceeds either
-/// limit should be replaced.
+/// The maximum number of chunks that are repaired while the server runs. A disk that exceeds this
+/// limit or `MAX_LOST_CHUNKS` should be replaced.
 const MAX_REPAIRED_CHUNKS: usize = 1024;
 /// After this many requests to peers, a chunk is also looked for in the archive.
 const REQUESTS_BEFORE_ARCHIVE: usize = 8;
@@ -96,8 +106,9 @@ pub(super) struct Repairs {
 
 /// The search for one lost chunk.
 struct LostChunk {
-    /// Whether something needs the chunk. Scrubbing and garbage collection also find chunks that
-    /// nothing reads, and the state in memory may be intact without them.
+    /// Whether something is waiting for the chunk. This is `false` if only the background check of
+    /// the disk (`scrub.rs`) or garbage collection has noticed the loss. The state in memory may be
+    /// intact without such a chunk.
     needed: bool,
     /// When the loss was detected, or a peer last reported that it lacks the chunk too.
     since: Time,
@@ -164,9 +175,12 @@ impl Server {
     /// Starts to repair a chunk that the state machine could not read, unless the state can be
     /// restored without it. Afterwards, the state is restored.
     pub(super) fn repair_state(&mut self, chunk: ChunkId) {
+        // The state machine has discarded its state, so stop taking or restoring a snapshot.
         self.snapshots.suspend();
         self.repairs.state_needs_restore = true;
         self.repairs.is_state_suspended = false;
+
+        // The restore waits for the chunk only if the newest snapshot may contain it.
         if self.snapshots.needs(&chunk, &*self.storage) {
             self.repair(chunk);
         } else {
@@ -188,6 +202,7 @@ impl Server {
         self.snapshots.suspend();
         self.repairs.state_needs_restore = true;
         self.repairs.is_state_suspended = true;
+        // If a replacement is running, the peer's snapshot must now cover the suspended entry too.
         self.restart_replacement();
         self.repair(chunk);
         self.restore_if_repaired();
@@ -226,7 +241,8 @@ impl Server {
             return;
         }
 
-        // A lost list is never requested from the peers, because it also recorded local positions.
+        // Skip the first source, the peers' copies, if it cannot help. It never helps with a list,
+        // whose lost copy also recorded where its chunks are in this server's log.
         if is_list(&chunk) || !self.can_repair(&chunk) {
             return self.give_up(chunk, needed);
         }
@@ -273,9 +289,10 @@ impl Server {
         // A newer snapshot may no longer contain the chunk.
         let is_in_snapshot = self.snapshots.needs(&chunk, &*self.storage);
 
-        // A chunk of the snapshot must be repaired if something needs it. The file store also keeps
-        // small files in its blocks, so for it even a chunk that nothing reads matters, once all
-        // peers have said that they lack it.
+        // A chunk of the snapshot must be repaired if something needs it. In the file store
+        // (`tolerates_loss`), it must also be repaired if nothing needs it but all peers have said
+        // that they lack it. The chunk may be a block, and blocks also hold the content of small
+        // files.
         let is_denied_by_all = lost.is_some_and(|lost| self.are_all_peers(&lost.missing_at));
         let must_repair = is_in_snapshot && (needed || (tolerates_loss && is_denied_by_all));
 
@@ -285,18 +302,22 @@ impl Server {
         let are_peers_useless = is_alone || (needed && !is_in_snapshot);
 
         if is_for_entry && self.can_repair(&chunk) {
-            // Wait for a peer's snapshot if all peers have responded, and so are up. If a peer is
-            // down, wait for it only if it may have the last copy of the chunk.
+            // Decide whether to wait for a peer's snapshot. If all peers have responded, they are
+            // up, so one can send a snapshot. Otherwise a peer may be down. It is worth waiting for
+            // only if it may have the last copy: the chunk is in this server's snapshot, and no
+            // earlier search has failed.
             let awaits_peers = is_denied_by_all || (is_in_snapshot && !self.is_corrupted(&chunk));
             self.repair_for_entry(chunk, awaits_peers);
         } else if must_repair && self.can_repair(&chunk) {
             self.repair_from_snapshot(chunk);
         } else if tolerates_loss && !is_list(&chunk) && are_peers_useless {
+            // Try the damaged local copy and the archive, and otherwise go on without the chunk.
             self.repair_without_peers(chunk, needed);
         } else if must_repair {
             // No source is left, so the server exits.
             self.failure = Some(self.storage.chunk_error(chunk));
         } else {
+            // The server can do without the chunk, so it abandons the search.
             log::info!(
                 "{}: {}. Nothing needs the chunk now, but it cannot be repaired. \
                  `jangada log verify` lists the corrupted data",
@@ -313,9 +334,10 @@ impl Server {
     /// Turns to the next source of a chunk that a suspended entry needs. `awaits_peers` says
     /// whether to wait for a peer's snapshot.
     ///
-    /// The server tries to reconstruct the chunk from its own damaged copy before it waits, and not
-    /// afterwards. While it waits, it refuses its peers' requests for a snapshot. Peers that have
-    /// lost the same chunk would then continue without it, although this server could recover it.
+    /// Unlike in other repairs, the damaged local copy is tried before the peers' snapshots. The
+    /// reason is that a server which waits at a suspended entry refuses its peers' requests for a
+    /// snapshot. Peers that have lost the same chunk would then continue without it, although this
+    /// server could have reconstructed it.
     fn repair_for_entry(&mut self, chunk: ChunkId, awaits_peers: bool) {
         if !awaits_peers {
             let needed = true;
@@ -340,6 +362,7 @@ impl Server {
         log::warn!(
             "{id}: {error}. {why}, so {id} is fetching a replacement snapshot from another server"
         );
+        // The whole snapshot is replaced, so the searches for single chunks end.
         self.repairs.lost.clear();
         self.replace_snapshot(chunk);
         // Ask the archive too. The peers may be down, or may lose the same bytes and then offer a
@@ -396,6 +419,7 @@ impl Server {
         if !self.snapshots.is_being_replaced()
             && let Some(chunk) = self.storage.take_lost_chunk()
         {
+            // `false`: nothing is waiting for the chunk.
             self.start_repair(chunk, false);
         }
         self.repairs.abandoned.retain(|_, ended| now.since(*ended) < SEARCH_PAUSE);
@@ -475,7 +499,8 @@ impl Server {
             None => {
                 self.network.audit(self.id, to, Audit::NoChunk(chunk));
                 if self.storage.has_chunk(&chunk) && !self.repairs.abandoned.contains_key(&chunk) {
-                    // This server's copy is corrupted too.
+                    // The chunk is stored here but unreadable, so this server has lost it too.
+                    // `false`: nothing on this server is waiting for it.
                     self.start_repair(chunk, false);
                 }
             }
@@ -524,6 +549,8 @@ impl Server {
             && !self.snapshots.has_requested(&part);
         let is_lost = self.repairs.lost.contains_key(&chunk) || self.is_corrupted(&chunk);
         if !is_lost && !ends_replacement {
+            // This server was not looking for the chunk, so only a replacement can have a use for
+            // it.
             return self.receive_replacement_part(part, bytes);
         }
 
@@ -580,6 +607,7 @@ impl Server {
     fn note_readable(&mut self, chunk: ChunkId) {
         self.repairs.lost.remove(&chunk);
         if let Some(corrupted) = &mut self.repairs.corrupted {
+            // Tell the file store that it can read the chunk again.
             corrupted.remove(&chunk);
             self.machine.do_send(SnapshotRequest::Retry(chunk));
         }

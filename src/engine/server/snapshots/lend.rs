@@ -133,9 +133,10 @@ impl Server {
     /// Handles a chunk that the archiver has requested and the disk cannot read. Starts a repair if
     /// that can help, and returns the response for the archiver.
     fn on_unreadable_lent_chunk(&mut self, id: ChunkId) -> Result<ChunksRead, &'static str> {
-        // A chunk is *corrupted* if the server has found no copy of it. Until the server has taken
-        // a new snapshot, it is unknown whether such a chunk is a file's content or a block of file
-        // records, so the archiver must wait.
+        // A chunk is *corrupted* if the server has found no copy of it. The archive can do without
+        // a file's content, but not without a block of file records. The server's next snapshot
+        // tells the two apart, because it no longer refers to corrupted blocks. So the archiver
+        // must wait for that snapshot.
         if self.is_corrupted(&id) && self.is_snapshot_outdated() {
             return Ok(ChunksRead::Repairing);
         }
@@ -151,6 +152,7 @@ impl Server {
         // if it is repairable.
         let can_repair = self.can_repair(&id);
         self.start_repair(id, can_repair);
+        // A file server without peers still tries its damaged local copy and the archive.
         let is_alone = self.peer(0).is_none();
         if can_repair || (self.tolerates_loss() && is_alone) {
             return Ok(ChunksRead::Repairing);

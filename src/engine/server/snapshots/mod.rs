@@ -49,10 +49,9 @@ const DISK_FULL_AFTER: Duration = Duration::from_secs(1);
 /// A snapshot of a small state is worthwhile when the log has grown by this many times the
 /// snapshot's size, even if the policy's threshold is higher.
 const MIN_LOG_GROWTH_FACTOR: u64 = 16;
-/// For small snapshots, the policy's threshold is scaled down in steps of `1 / POLICY_STEPS`.
+/// For a small state, the policy's threshold is scaled down in this many steps: to 3/4, 2/4 or 1/4.
 const POLICY_STEPS: u64 = 4;
-/// The lower limit for a threshold that is scaled down. A policy that is lower still takes
-/// precedence.
+/// A threshold is not scaled down below this. If the policy itself is lower, the policy applies.
 const MIN_GROWTH: SnapshotPolicy = SnapshotPolicy { entries: 1 << 15, bytes: 4 << 20 };
 /// A server that has applied nothing for this long is idle, and takes the next snapshot sooner.
 /// Otherwise, if nobody wrote for days, the latest entries would stay in memory and be applied
@@ -63,8 +62,8 @@ const IDLE_AFTER: Duration = Duration::from_secs(5);
 const FULL_PEER_INTERVAL: Duration = Duration::from_secs(10);
 /// An idle server takes a snapshot after `1 / IDLE_POLICY_STEPS` of the policy's threshold.
 const IDLE_POLICY_STEPS: u64 = 32;
-/// The lower limit for the threshold of an idle server. A policy that is lower still takes
-/// precedence.
+/// The threshold of an idle server is not scaled down below this. If the policy itself is lower,
+/// the policy applies.
 const MIN_IDLE_GROWTH: SnapshotPolicy = SnapshotPolicy { entries: 1 << 12, bytes: 1 << 20 };
 
 /// A server's snapshots, and the snapshot operations in progress.
@@ -164,8 +163,10 @@ impl Unsynced {
 /// A snapshot of another server, which is being fetched.
 struct FetchState {
     fetch: SnapshotDownload,
-    /// The sending peer, if this replaces a corrupted snapshot and keeps the log. `None` if the
-    /// leader sends the snapshot, which then replaces the log too.
+    /// Tells the two kinds of download apart:
+    ///
+    /// - `Some(peer)`: that peer's snapshot replaces a corrupted one, and the log is kept.
+    /// - `None`: the leader's snapshot lets this follower catch up, and replaces the log too.
     source: Option<ServerId>,
     /// Whether the leader has offered the snapshot, and is waiting for the requests for missing
     /// parts.
@@ -234,6 +235,7 @@ impl Snapshots {
             {
                 fetching.offered = true;
             }
+            // Start a new download, in place of any other and of the server's own snapshot.
             _ => {
                 self.taking = None;
                 let fetch = SnapshotDownload::new(last_included, self.lost_chunk());
@@ -245,6 +247,7 @@ impl Snapshots {
     /// Returns whether both retained snapshots (the latest and the previous) cover this entry.
     pub(super) fn all_cover(&self, index: Index) -> bool {
         let covers = |snapshot: &Snapshot| snapshot.meta.last_included.index >= index;
+        // Index 0 stands for no entry, so it needs no snapshot.
         if index == Index(0) {
             return true;
         }
@@ -390,8 +393,12 @@ impl Server {
         let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
         let has_new_entries = index > latest.unwrap_or_default();
 
-        // A snapshot at the same index as the latest is useful only in special cases, such as when
-        // the previous snapshot still contains deleted data.
+        // A snapshot at the same index as the latest is useful only in these cases:
+        //
+        // - It pushes out the previous snapshot, which still contains deleted data. (`cleared` is
+        //   the entry up to which the space of deleted data is to be freed.)
+        // - It is meant to replace the whole log.
+        // - The latest is *outdated*: chunks have been lost or repaired since it was taken.
         let frees_space = !self.snapshots.all_cover(self.disk_space.cleared());
         let is_useful_repeat = latest == Some(index)
             && (frees_space || self.snapshots.replaces_log || self.is_snapshot_outdated());
@@ -406,6 +413,7 @@ impl Server {
     /// Dispatches a message from the state machine about a snapshot, a restore or a lost chunk.
     fn on_snapshot_reply(&mut self, message: SnapshotReply) {
         match message {
+            // The state machine does not support snapshots.
             SnapshotReply::Began { index: None, .. } => {
                 self.snapshots.taking = None;
                 self.snapshots.unsupported = true;
@@ -433,11 +441,16 @@ impl Server {
             }
             SnapshotReply::Invalid(reason) => self.failure = Some(StorageError::Snapshot(reason)),
             SnapshotReply::Failed(reason) => self.failure = Some(StorageError::Machine(reason)),
+            // The state machine could not read a chunk, and has discarded its state.
             SnapshotReply::Lost(chunk) => self.repair_state(chunk),
+            // It could not read a chunk for an entry. It has stopped there, but keeps its state.
             SnapshotReply::Suspended(chunk) => self.repair_suspended_state(chunk),
             SnapshotReply::Resumed => self.on_resumed(),
+            // It could not read a chunk for a query, which now waits.
             SnapshotReply::Unreadable(chunk) => self.repair(chunk),
+            // It could not read a chunk for the snapshot that it was taking.
             SnapshotReply::Abandoned(chunk) => self.abandon_snapshot(chunk),
+            // It had its own copy of a chunk that the disk has lost.
             SnapshotReply::Found(bytes) => self.store_found(bytes),
         }
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use jangada_raft::ServerId;
 
-/// If `SnapshotPace::may_wait` is set, snapshots become rarer as the state grows, so that they
-/// cause about as much I/O as the log. The policy's threshold is multiplied by a factor, which is
-/// the state's size divided by `STATE_BYTES_PER_FACTOR`, and at most `MAX_FACTOR`. For example, a
-/// state of 48 MiB doubles the threshold.
+/// An application can let snapshots become rarer as the state grows (`SnapshotPace::may_wait`), so
+/// that they cause about as much I/O as the log. The threshold is then multiplied by a factor,
+/// which is the state's size divided by `STATE_BYTES_PER_FACTOR`, and at most `MAX_FACTOR`. For
+/// example, a state of 48 MiB doubles the threshold.
 const STATE_BYTES_PER_FACTOR: u64 = 24 << 20;
 const MAX_FACTOR: u64 = 32;
 

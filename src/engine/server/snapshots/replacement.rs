@@ -6,26 +6,43 @@
 //! the server lacks are sent. If the peer's snapshot contains the lost chunk, the peer must be able
 //! to send it; otherwise the replacement would repeat forever.
 //!
+//! The peer first sends *pages* with the IDs of its snapshot's chunks (`SnapshotPart::List`), and
+//! then the chunks. All of this travels as `Audit` messages, which are outside Raft and may be
+//! lost.
+//!
 //! Nothing that other servers rely on is replaced: the term, the vote and the log stay, and the
 //! server continues voting and acknowledging entries meanwhile. The server saves the peer's
 //! snapshot like one of its own, once it knows that every entry which the snapshot covers is
 //! committed. Its log contains those entries by then, and continues from there. If the server
 //! crashes before the snapshot is durable, the replacement starts over.
 //!
-//! The state machine may still have an intact state, for example if only a follower needs the
-//! chunk. The server keeps using that state until the replacement is ready, because its peers may
-//! be down or have less data. If none of them ever has a snapshot, an operator can delete the data
-//! that needs the chunk, and request a snapshot of the state without it.
+//! # If the state is intact
 //!
-//! If applying an entry needs the lost chunk, that entry is *suspended*, and the peer's snapshot
-//! must cover it. The reason is that this server must end up with the same result as its peers. A
-//! peer may have applied the entry with bytes that it has since lost, or has only in memory. A peer
-//! that is itself suspended at an entry responds that it has no such snapshot.
+//! The state machine may not need the chunk at all, for example if the loss was noticed while the
+//! snapshot was being sent to a follower. The server keeps using its state until the replacement is
+//! ready, because its peers may be down or have less data. If none of them ever has a snapshot, an
+//! operator can delete the data that needs the chunk, and request a snapshot of the state without
+//! it.
+//!
+//! # If an entry needs the chunk
+//!
+//! The state machine stops at that entry, which is then *suspended*. This server must get the same
+//! result for the entry as its peers, so it cannot simply apply the entry without the chunk. A peer
+//! that lacks the chunk now may still have applied the entry with its bytes: it may have lost them
+//! since, or have them only in memory. So the peer's snapshot must cover the suspended entry, and
+//! thereby supply the result. A peer that is itself suspended at an entry responds that it has no
+//! such snapshot.
+//!
+//! # If no peer can help
 //!
 //! The peers' snapshots may be corrupted, too. A file server then stops the replacement, and turns
 //! to its remaining sources: its damaged local copy, and the archive. If those fail, it asks for
 //! the peers' snapshots once more, in a *last round*. That may succeed because the first round made
 //! the peers repair their own blocks (chunks of file records), possibly from the archive.
+//!
+//! A chunk for which all sources have failed is recorded as *corrupted* (`is_corrupted`).
+//!
+//! # The download
 //!
 //! A replacement uses the same download state, `Snapshots::fetching`, as a follower that fetches
 //! its leader's snapshot. The field `source` tells them apart: it names the sending peer for a
@@ -183,8 +200,9 @@ impl Server {
         self.snapshots.fetching = Some(FetchState { fetch, source: Some(source), offered: false });
     }
 
-    /// Stops waiting for a peer's snapshot, so that the server can take its own if its state is
-    /// intact. If the new snapshot also needs the lost chunk, the loss is detected again.
+    /// Stops waiting for a peer's snapshot, so that the server can take its own. Does nothing if
+    /// the state needs a restore, or if a download has begun. If the new snapshot also needs the
+    /// lost chunk, the loss is detected again.
     pub(in super::super) fn stop_waiting_for_replacement(&mut self) {
         if !self.repairs.state_needs_restore && self.snapshots.fetching.is_none() {
             self.end_replacement();
@@ -229,13 +247,19 @@ impl Server {
         if self.takes_incomplete_snapshot(from, chunk) {
             return self.fetch_without(chunk, now);
         }
+
+        // This peer's snapshot is of no use. If it was the last peer, the replacement has failed.
         self.snapshots.abandon_source(from);
         self.give_up_replacement(now);
     }
 
-    /// Returns whether to accept a peer's snapshot without a chunk that the peer has lost, too. If
-    /// that chunk is a block, the restore will fail, and the server then fetches the peer's next
-    /// snapshot, which no longer needs the block.
+    /// Returns whether to accept a peer's snapshot without a chunk that the peer has lost, too.
+    /// That is worthwhile if the snapshot supplies the result of a suspended entry, or if this
+    /// server has nothing to lose. A list (a chunk that refers to other chunks) can never be left
+    /// out.
+    ///
+    /// If the chunk is a block of file records, the restore will fail. The server then fetches the
+    /// peer's next snapshot, which no longer needs the block.
     fn takes_incomplete_snapshot(&self, from: ServerId, chunk: ChunkId) -> bool {
         let is_source = self.snapshots.fetching.as_ref().is_some_and(|it| it.source == Some(from));
         let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
@@ -262,6 +286,8 @@ impl Server {
     fn give_up_replacement(&mut self, now: Time) {
         let Some(replacement) = &self.snapshots.replacement else { return };
         let chunk = replacement.lost;
+        // Only the file store (`tolerates_loss`) has further sources, and they cannot supply a list
+        // of chunks. A running download may still succeed.
         if !self.tolerates_loss() || is_list(&chunk) || self.snapshots.fetching.is_some() {
             return;
         }
@@ -318,6 +344,7 @@ impl Server {
         if let Some(peer) = self.peer(turn) {
             self.request_parts(peer, self.wanted_end(), &[SnapshotPart::List(0)]);
         }
+        // A leader whose state awaits a restore cannot respond to clients, so it hands over.
         self.hand_over_without_state(now);
     }
 
@@ -358,7 +385,8 @@ impl Server {
     }
 
     /// Tells a peer that this server does not have the snapshot that the peer wants. The message is
-    /// an empty page, which releases up to 0.1.2 ignore.
+    /// an empty page, which releases up to 0.1.2 ignore. `last_included` identifies the snapshot
+    /// that the peer is fetching, or is `Position::default()` if it asked for no particular one.
     pub(super) fn deny_snapshot(&self, to: ServerId, last_included: Position) {
         let empty = Audit::SnapshotList { last_included, page: 0, list: Bytes::new() };
         self.network.audit(self.id, to, empty);
@@ -372,7 +400,8 @@ impl Server {
         let was_fetching_from_leader =
             self.snapshots.fetching.take_if(is_leaders_snapshot).is_some();
         if was_fetching_from_leader {
-            // The leader has another snapshot of the same entries, so the download starts over.
+            // A repair has replaced the leader's snapshot with another that covers the same
+            // entries, so the download starts over.
             self.snapshots.offered(last_included);
             self.poll_storage(self.clock.now());
         } else if let Some(replacement) = &mut self.snapshots.replacement {

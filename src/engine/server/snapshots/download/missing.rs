@@ -110,7 +110,7 @@ impl Missing {
         }
     }
 
-    /// Returns the IDs in the lists that are not stored yet.
+    /// Returns the IDs that the open lists contain.
     pub(super) fn in_open_lists(&self) -> impl Iterator<Item = ChunkId> {
         self.open.values().flat_map(|list| listed(list))
     }
@@ -156,6 +156,7 @@ impl Missing {
         let mut flat = Vec::new();
         while let Some(id) = walk.advance() {
             match self.open.get(&id) {
+                // Continue inside the list, from its first ID.
                 Some(list) => walk.enter(list, 0),
                 None => flat.push(id),
             }

@@ -30,13 +30,15 @@ const CHUNKS_PER_PAGE: usize = 8192;
 /// The maximum number of pages. Even a large file store needs only one, which names further lists.
 const MAX_PAGES: u32 = 4096;
 /// The maximum number of outstanding requests. With chunks of 1 MiB, one transfer thus holds at
-/// most 16 MiB in memory and in the network, except right after [`SMALL_PARTS`].
+/// most 16 MiB in memory and in the network. Only a run of small chunks widens the window further
+/// ([`SMALL_PARTS`]).
 const WINDOW: usize = 16;
 /// The window on a fast link. More requests would only queue at the sender, and delay its clients.
 const MIN_WINDOW: usize = 4;
-/// `(count, bytes)`: after `count` consecutive parts of at most `bytes` each, the window grows to
-/// `count`. Otherwise blocks of small files could not saturate a link. Large chunks may follow, so
-/// the sender's outbox has room for `count` large ones.
+/// `(count, bytes)`: after `count` consecutive chunks of at most `bytes` each, the window grows to
+/// `count`. With the normal window, the small chunks that hold file records could not saturate a
+/// link. The chunks requested next may turn out to be large, so the sender's outgoing queue has
+/// room for `count` large ones.
 const SMALL_PARTS: (usize, usize) = (64, 64 << 10);
 /// The bounds of the retry timeout, after which a part is requested again.
 const MIN_RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -237,6 +239,7 @@ impl SnapshotDownload {
                 let (_, max_small_bytes) = SMALL_PARTS;
                 let is_small = bytes.len() <= max_small_bytes;
                 self.small_in_a_row = if is_small { self.small_in_a_row + 1 } else { 0 };
+                // `replace_chunk` also overwrites a stored copy that has become unreadable.
                 if !is_list(&id) {
                     writes.push((storage.replace_chunk(id, bytes.clone()), bytes.len()));
                 }
@@ -257,8 +260,9 @@ impl SnapshotDownload {
         let was_repeated = self.repeated.remove(&part);
         let lower_bound = if was_repeated {
             // The part may be the response to an earlier attempt, so `elapsed` may be too short. It
-            // is not used as a round-trip sample (Karn's algorithm), and it must not shrink the
-            // timeout below `PROBE_INTERVAL`.
+            // is not used as a round-trip sample (Karn's algorithm). The timeout may still halve,
+            // but not to less than `PROBE_INTERVAL`, and one that is already shorter does not
+            // shrink.
             (self.retry_after / 2).max(self.retry_after.min(PROBE_INTERVAL))
         } else {
             self.round_trip = Some(self.round_trip.map_or(elapsed, |known| known.min(elapsed)));
@@ -281,6 +285,7 @@ impl SnapshotDownload {
 
     /// Stores the lists whose chunks are all here. Returns their writes and sizes.
     fn store_complete_lists(&mut self, storage: &mut dyn Storage) -> Vec<(ChunkWrite, usize)> {
+        // Once every chunk of the snapshot is known, the leftovers of earlier downloads can go.
         if self.missing.has_all_lists() {
             self.discard_others(storage);
         }
